@@ -23,4 +23,6 @@ pub mod volumes;
 
 pub use application::{Application, single_process};
 pub use fleet::{Fleet, environment};
+/// Returns the component that holds an operator's certificate for a host name.
+pub use groundswell_settings::certificates::component_of as certificate_of;
 pub use release::{Release, Role, SEALED_VALUES_MARK, Stage};

@@ -5,7 +5,9 @@ use std::time::Duration;
 use groundswell_api::Client;
 use groundswell_api::client::{ClientError, EventReader};
 use groundswell_api::messages::{AgentStatus, StreamLine};
+use groundswell_explain::model::releases::Releases;
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_web::releases;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -30,7 +32,7 @@ const MESSAGES_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) enum FeedUpdate {
-    Status(Box<AgentStatus>),
+    Status(Box<AgentStatus>, Releases),
     Lines(Vec<StreamLine>),
     /// The agent is unreachable.
     Gone {
@@ -46,7 +48,7 @@ struct Closed;
 pub(super) fn follow(client: Client) -> mpsc::Receiver<FeedUpdate> {
     let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
     tokio::spawn(async move {
-        let mut feed = Feed { client, sender, after: 0, started_unix_ms: 0 };
+        let mut feed = Feed { client, sender, after: 0, started_unix_ms: 0, releases: Releases::default() };
         while feed.follow_once().await.is_ok() {
             sleep(RETRY_EVERY).await;
         }
@@ -60,6 +62,7 @@ struct Feed {
     /// Number of the last event forwarded. Reset when `started_unix_ms` shows that the agent restarted.
     after: u64,
     started_unix_ms: u64,
+    releases: Releases,
 }
 
 impl Feed {
@@ -110,6 +113,7 @@ impl Feed {
             Err(_) => return Ok(Err(Disconnect::timed_out())),
         };
         self.client.add_votes(&mut status.node, |_| true).await;
+        releases::update(&mut self.releases, &status.node, &self.client).await;
         if status.started_unix_ms != self.started_unix_ms {
             self.started_unix_ms = status.started_unix_ms;
             self.after = 0;
@@ -117,7 +121,7 @@ impl Feed {
         // A small fleet is slow only while the agent waits for a machine, and must be shown soon then.
         let most =
             if status.node.members.len() <= JURY_MAX { SMALL_FLEET_TIME_MAX } else { LARGE_FLEET_TIME_MAX };
-        self.forward(FeedUpdate::Status(Box::new(status))).await?;
+        self.forward(FeedUpdate::Status(Box::new(status), self.releases.clone())).await?;
         Ok(Ok(began.elapsed().min(most)))
     }
 
@@ -215,7 +219,7 @@ mod tests {
             agent.fake.log.push(Event::Policy { version });
         }
         let mut news = follow(agent.client.clone());
-        assert!(matches!(next(&mut news).await, FeedUpdate::Status(_)));
+        assert!(matches!(next(&mut news).await, FeedUpdate::Status(..)));
         assert_eq!(numbers_up_to(&mut news, 3).await, [1, 2, 3]);
         agent.fake.log.push(Event::PersistFailed);
         assert_eq!(numbers_up_to(&mut news, 4).await, [4]);
@@ -227,7 +231,7 @@ mod tests {
         for version in 1..=6 {
             agent.fake.log.push(Event::Policy { version });
         }
-        while !matches!(next(&mut news).await, FeedUpdate::Status(_)) {}
+        while !matches!(next(&mut news).await, FeedUpdate::Status(..)) {}
         assert_eq!(
             numbers_up_to(&mut news, 6).await,
             [1, 2, 3, 4, 5, 6],

@@ -94,7 +94,10 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
 
 fn handle_update(model: &mut Model, update: FeedUpdate) {
     match update {
-        FeedUpdate::Status(status) => model.set_status(*status),
+        FeedUpdate::Status(status, releases) => {
+            model.signed = releases;
+            model.set_status(*status);
+        }
         FeedUpdate::Lines(lines) => model.push_lines(lines),
         FeedUpdate::Gone { why, todo } => model.set_disconnected(why, todo),
     }

@@ -6,6 +6,7 @@ use groundswell_api::approval;
 use groundswell_api::messages::{AgentStatus, EventLine, StreamLine};
 use groundswell_explain::Wording;
 use groundswell_explain::describe::release_name;
+use groundswell_explain::model::releases::Releases;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency, live};
 use groundswell_explain::model::{FleetModel, ReleaseNames};
 use groundswell_protocol::facts::RolloutId;
@@ -121,6 +122,8 @@ pub struct Model {
     /// The names of machines.
     pub names: Admitted,
     pub releases: ReleaseNames,
+    /// The signed releases behind the status.
+    pub signed: Releases,
     explain: Explain,
 }
 
@@ -139,6 +142,7 @@ impl Model {
             colour,
             names: Admitted::default(),
             releases: ReleaseNames::default(),
+            signed: Releases::default(),
             explain,
         }
     }
@@ -150,7 +154,7 @@ impl Model {
         self.names = std::mem::take(&mut self.names).with_names_in(&status.node);
         self.releases = ReleaseNames::new(&status.node, &[]);
         let wording = self.wording(&status);
-        self.overview.update(&FleetModel::new(&status, &[], &wording));
+        self.overview.update(&FleetModel::new(&status, &[], &wording).with_releases(&self.signed));
 
         // The console opens on the rollouts if one is live and nothing else needs attention.
         let is_rolling = live(&status.node).next().is_some();
@@ -173,6 +177,7 @@ impl Model {
                 StreamLine::Event(line) if matches!(line.event, Event::Vote { .. }) => {
                     push_bounded(&mut self.votes, *line);
                 }
+                StreamLine::Event(line) if matches!(line.event, Event::Synced { learned: 0, .. }) => {}
                 StreamLine::Event(line) => push_bounded(&mut self.events, TailLine::Event(line)),
                 StreamLine::Missed { missed } => {
                     push_bounded(&mut self.events, TailLine::Missed(missed));

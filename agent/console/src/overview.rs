@@ -1,19 +1,22 @@
-//! The console's first view: what needs attention, the components, and the steps from one of them to an operation.
+//! The console's first view: what needs attention, the applications, and the steps from one of them to an operation.
 
 use groundswell_explain::health::attention::Item;
 use groundswell_explain::health::components::{Installation, Row, Standing};
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::model::FleetModel;
+use groundswell_explain::model::applications::ApplicationRow;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_web::operations::Preview;
 
 use super::key::Key;
 
 const NUMBER_LENGTH_MAX: usize = 5;
 
-/// A machine in the list below a component.
+/// One process on one machine, in the list below an application.
 #[derive(Clone, Debug)]
 pub struct Machine {
     pub name: String,
+    pub process: ComponentName,
     pub standing: Standing,
     pub version: String,
     pub operations: Vec<Operation>,
@@ -29,11 +32,19 @@ impl Machine {
         }
         Self {
             name: fleet.wording.machine(&node),
+            process: installation.component.clone(),
             standing: installation.standing,
             version: installation.version.unwrap_or("-").to_owned(),
             operations,
         }
     }
+}
+
+fn machines_of(application: &ApplicationRow, fleet: &FleetModel<'_>) -> Vec<Machine> {
+    let installations = application.processes.iter().flat_map(|process| fleet.notable_installations(process));
+    let mut machines: Vec<_> = installations.map(|installation| Machine::new(&installation, fleet)).collect();
+    machines.sort_by_key(|machine| machine.standing);
+    machines
 }
 
 /// One step on the way to an operation. It covers the view.
@@ -64,42 +75,37 @@ pub enum Request {
     Logs(Operation),
 }
 
-/// A component in one environment, with its machines.
-#[derive(Clone, Debug)]
-pub struct ComponentEntry {
-    pub row: Row,
-    pub machines: Vec<Machine>,
-}
-
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
     pub items: Vec<Item>,
-    pub components: Vec<ComponentEntry>,
-    /// The selected line, counted through the items and then the components.
+    pub applications: Vec<ApplicationRow>,
+    /// The machines of each application, the worst first.
+    machines: Vec<Vec<Machine>>,
+    /// The selected line, counted through the items and then the applications.
     pub chosen: usize,
     pub dialogue: Option<Dialogue>,
+    /// The rows of all components, by which an operation knows whether it must name its environment.
+    rows: Vec<Row>,
     /// The menu of each item.
     item_operations: Vec<Vec<Operation>>,
 }
 
 impl Overview {
-    /// Takes a new status. The selection stays on its component, unless the first trouble appears.
+    /// Takes a new status. The selection stays on its application, unless the first trouble appears.
     pub fn update(&mut self, fleet: &FleetModel<'_>) {
-        let same_row = self.chosen_component().and_then(|ComponentEntry { row: chosen, .. }| {
-            fleet
-                .rows()
+        let applications = &fleet.applications().rows;
+        let same_row = self.chosen_application().and_then(|(chosen, _)| {
+            applications
                 .iter()
-                .position(|row| row.component == chosen.component && row.environment == chosen.environment)
+                .position(|row| row.name == chosen.name && row.environment == chosen.environment)
         });
         let is_first_trouble = self.items.is_empty() && !fleet.attention.is_empty();
 
         self.items = fleet.attention.clone();
         self.item_operations = self.items.iter().map(|item| item.operations(fleet.wording)).collect();
-        self.components.clear();
-        for (row, installations) in fleet.rows().iter().zip(fleet.notable_installations_by_row()) {
-            let machines = installations.iter().map(|installation| Machine::new(installation, fleet));
-            self.components.push(ComponentEntry { row: row.clone(), machines: machines.collect() });
-        }
+        self.rows = fleet.rows().to_vec();
+        self.applications.clone_from(applications);
+        self.machines = applications.iter().map(|application| machines_of(application, fleet)).collect();
 
         self.chosen = if is_first_trouble {
             0
@@ -111,22 +117,25 @@ impl Overview {
     }
 
     fn last_line(&self) -> usize {
-        (self.items.len() + self.components.len()).saturating_sub(1)
+        (self.items.len() + self.applications.len()).saturating_sub(1)
     }
 
     /// Returns `None` while an item is selected.
-    pub fn chosen_component(&self) -> Option<&ComponentEntry> {
-        self.components.get(self.chosen.checked_sub(self.items.len())?)
+    pub fn chosen_application(&self) -> Option<(&ApplicationRow, &[Machine])> {
+        let index = self.chosen.checked_sub(self.items.len())?;
+        Some((self.applications.get(index)?, self.machines.get(index)?))
     }
 
     fn chosen_operations(&self) -> Vec<Operation> {
-        let Some(component) = self.chosen_component() else {
+        let Some((application, machines)) = self.chosen_application() else {
             return self.item_operations.get(self.chosen).cloned().unwrap_or_default();
         };
-        let rows: Vec<Row> = self.components.iter().map(|entry| entry.row.clone()).collect();
-        let mut operations = component.row.operations(&rows);
-        for machine in &component.machines {
-            operations.extend_from_slice(&machine.operations);
+        let mut operations: Vec<_> =
+            application.parts().flat_map(|part| part.operations(&self.rows)).collect();
+        for operation in machines.iter().flat_map(|machine| &machine.operations) {
+            if !operations.contains(operation) {
+                operations.push(operation.clone());
+            }
         }
         operations
     }

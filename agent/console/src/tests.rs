@@ -394,3 +394,23 @@ fn trouble_comes_first_and_its_remedy_needs_a_y() {
         assert_eq!(performs, is_performed);
     }
 }
+
+#[test]
+fn ten_applications_fit_the_smallest_screen() {
+    let mut agent = health::fleet();
+    for number in 1..10 {
+        health::add_component(&mut agent, &format!("shop{number}"));
+    }
+    let mut model = Model::new(false, explain);
+    model.set_status(agent);
+    assert_eq!(render(&model, 80, 24).matches("5 of 5").count(), 10);
+}
+
+#[test]
+fn a_sync_without_news_is_no_event() {
+    let mut console = TestConsole::new(3);
+    let before = console.model.events.len();
+    let with = health::fleet().node.node;
+    console.deliver(vec![Event::Synced { with, learned: 0 }, Event::Synced { with, learned: 1 }]);
+    assert_eq!(console.model.events.len(), before + 1);
+}

@@ -6,6 +6,7 @@ use groundswell_api::hosts::{HostReport, HostState};
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Host;
 use groundswell_units::formatting::{count, when};
 
 use crate::Wording;
@@ -23,10 +24,14 @@ pub enum Condition {
 }
 
 /// One host of one component, as its fronts report it.
+#[derive(Clone, Debug)]
 pub struct HostRow {
     pub component: ComponentName,
     /// As in `shop.example/api`.
     pub host: String,
+    /// The host without its path.
+    pub name: String,
+    pub url: String,
     pub condition: Condition,
     /// As in `served by 2 of 3 fronts`.
     pub state: String,
@@ -36,13 +41,23 @@ pub struct HostRow {
     pub error: Option<String>,
 }
 
+impl HostRow {
+    /// Returns the row of a host that is signed, and that no machine reports.
+    pub(crate) fn unreported(host: &Host, component: &ComponentName, wording: &Wording) -> Self {
+        row(&host.name, &host.path, component, &[], wording)
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.component == other.component && self.host == other.host
+    }
+}
+
 /// Lists the fleet's hosts, those in trouble first.
 pub fn rows(agent: &AgentStatus, wording: &Wording) -> Vec<HostRow> {
     let mut by_host = BTreeMap::<_, Vec<_>>::new();
     for machine in &agent.health.reports {
         for report in &machine.hosts {
-            let host = format!("{}{}", report.name, report.path);
-            let fronts = by_host.entry((host, &report.component)).or_default();
+            let fronts = by_host.entry((&report.name, &report.path, &report.component)).or_default();
             // What a silent machine said before is no longer known to hold.
             if report.state != HostState::Backend && !agent.health.is_unanswered(&machine.node) {
                 fronts.push((machine.node, report));
@@ -51,9 +66,9 @@ pub fn rows(agent: &AgentStatus, wording: &Wording) -> Vec<HostRow> {
     }
 
     let mut rows = Vec::new();
-    for ((host, component), mut fronts) in by_host {
+    for ((name, path, component), mut fronts) in by_host {
         fronts.sort_by_key(|(_, report)| condition_of(report));
-        rows.push(row(host, component, &fronts, wording));
+        rows.push(row(name, path, component, &fronts, wording));
     }
     rows.sort_by_key(|row| row.condition);
     rows
@@ -61,7 +76,8 @@ pub fn rows(agent: &AgentStatus, wording: &Wording) -> Vec<HostRow> {
 
 /// `fronts` has the worst first.
 fn row(
-    host: String,
+    name: &str,
+    path: &str,
     component: &ComponentName,
     fronts: &[(NodeId, &HostReport)],
     wording: &Wording,
@@ -85,7 +101,20 @@ fn row(
         Some(format!("on {}: {obstacle}", wording.machine(node)))
     });
     let condition = fronts.first().map_or(Condition::Unknown, |(_, report)| condition_of(report));
-    HostRow { component: component.clone(), host, condition, state, expiry, error }
+    let url = match fronts.iter().filter_map(|(_, report)| report.https_port).min() {
+        None | Some(443) => format!("https://{name}{path}"),
+        Some(port) => format!("https://{name}:{port}{path}"),
+    };
+    HostRow {
+        component: component.clone(),
+        host: format!("{name}{path}"),
+        name: name.to_owned(),
+        url,
+        condition,
+        state,
+        expiry,
+        error,
+    }
 }
 
 fn condition_of(report: &HostReport) -> Condition {

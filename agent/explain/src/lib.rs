@@ -18,6 +18,7 @@ pub mod commands;
 pub mod conflicts;
 pub mod describe;
 pub mod devices;
+pub mod environments;
 mod explanation;
 #[cfg(test)]
 mod gate_tests;
@@ -36,6 +37,7 @@ pub mod rings;
 pub mod rules;
 pub mod schedules;
 mod severity;
+pub mod stops;
 #[cfg(test)]
 mod tests;
 mod wording;

@@ -11,6 +11,7 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, span, when};
 
 use crate::describe::release_name;
+use crate::stops;
 
 pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
@@ -18,7 +19,7 @@ pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
         Some(Ending::Done) => "was done".to_owned(),
         Some(Ending::Superseded) => "was superseded by a later release".to_owned(),
         Some(Ending::Stopped) => {
-            let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
+            let why = stops::recorded_reason(record).unwrap_or("the reason is not known to this agent");
             format!("was stopped: {why}{}", stoppers(record, machines))
         }
         None => "was in progress when this agent last heard of it".to_owned(),

@@ -156,6 +156,11 @@ pub fn drained(status: &PlacementStatus) -> impl Iterator<Item = (NodeId, &Direc
     })
 }
 
+/// Leaves out machines that were retired while they were drained.
+pub fn drained_members(status: &Status) -> impl Iterator<Item = (NodeId, &Directive)> {
+    drained(&status.placement).filter(|(node, _)| member(status, node).is_some())
+}
+
 /// What keeps the groups from having their replicas, a sentence each. What holds for several is said once.
 pub fn problems<'a>(
     status: &PlacementStatus,

@@ -18,8 +18,11 @@ use groundswell_units::formatting::roughly;
 use crate::Wording;
 
 /// One scheduled task in one environment.
+#[derive(Clone, Debug)]
 pub struct ScheduleRow {
     pub component: ComponentName,
+    /// It is `None` for a task that runs on every machine.
+    pub environment: Option<String>,
     /// As in `shop mail`, or `shop mail (staging)`.
     pub name: String,
     pub schedule: String,
@@ -27,7 +30,7 @@ pub struct ScheduleRow {
     pub next: String,
     /// Says that the schedule does not run as in cron.
     pub warning: Option<String>,
-    has_trouble: bool,
+    pub has_trouble: bool,
 }
 
 /// Lists the fleet's scheduled tasks, those in trouble first.
@@ -53,6 +56,7 @@ pub fn rows(agent: &AgentStatus, wording: &Wording) -> Vec<ScheduleRow> {
         rows.push(ScheduleRow {
             warning: Times::decode(&schedule).and_then(|times| times.warning(&name)),
             component: task.component.clone(),
+            environment: task.ring.clone(),
             name,
             schedule,
             last: last_run(task, &reports).map_or("none yet".to_owned(), |run| describe_run(run, wording)),

@@ -197,8 +197,10 @@ fn ending_is_reported_with_its_reason() {
         "web 1.2.0 (sequence 2) was stopped with 3 of 12 members open: 4 voting machines saw enough machines fail.
 This machine has rank 5 in wave 3 (12 machines open by then): never opened, staged.
 Votes of the open machines: 1 failed, and the old version is healthy: 00000000; 1 healthy: 01010101; 1 trying: 02020202.
-Machines on it roll back to the previous version, the failing ones at once; a fixed release with a higher sequence may follow."
+No earlier release of it is done on these machines; a fixed release with a higher sequence may follow."
     );
+    let before = RolloutStatus { ending: Some(Ending::Done), ..rollout("web", 1) };
+    assert!(explain(&status(vec![before]), &stopped).contains("roll back to the previous version"));
     let mut done = opened(rollout("web", 2), 13, &[HEALTHY; 12]);
     done.ending = Some(Ending::Done);
     done.my_stage = Stage::Confirmed;

@@ -12,6 +12,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentPast, MachineReport, Period};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::timeline::Step;
+use groundswell_explain::model::releases::Releases;
 use groundswell_history::audit::{Entry, line};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
@@ -40,6 +41,7 @@ const TIMELINES_KEPT: usize = 8;
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub agent: AgentStatus,
+    pub releases: Releases,
     /// The agent's records of rollouts, the newest first.
     pub records: Arc<[RolloutRecord]>,
     /// The end of the audit log, the oldest first.
@@ -56,11 +58,14 @@ impl Snapshot {
         let mut agent = client.fleet_status().await?;
         client.add_votes(&mut agent.node, |_| true).await;
         agent.remove_output();
+        let mut releases = before.map(|before| before.releases.clone()).unwrap_or_default();
+        crate::releases::update(&mut releases, &agent.node, client).await;
         if let Some(before) =
             before.filter(|before| before.agent.history == agent.history && agent.history.entries > 0)
         {
             return Ok(Self {
                 agent,
+                releases,
                 records: Arc::clone(&before.records),
                 entries: Arc::clone(&before.entries),
             });
@@ -72,7 +77,7 @@ impl Snapshot {
             }
             entries => entries?,
         };
-        Ok(Self { agent, records: client.rollouts().await?.into(), entries: entries.into() })
+        Ok(Self { agent, releases, records: client.rollouts().await?.into(), entries: entries.into() })
     }
 }
 

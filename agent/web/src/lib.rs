@@ -5,6 +5,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`feed`] | asks the agent, once for all readers |
+//! | [`releases`] | fetches the signed releases behind a status |
 //! | [`page`] | each page as a pure function of that, through [`groundswell_explain::model`]; also the pages that are saved as files |
 //! | [`access`] | tokens, client certificates and TLS; slows wrong tries down |
 //! | [`signing`] | shows what a command would sign, and signs exactly that |
@@ -19,6 +20,7 @@ pub mod access;
 pub mod feed;
 pub mod operations;
 pub mod page;
+pub mod releases;
 pub mod server;
 pub mod signing;
 mod tickets;

@@ -5,12 +5,13 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::Wording;
 use groundswell_explain::describe::gates::pins_of;
 use groundswell_explain::describe::{
     describe_ending, describe_rollout_state, describe_waiting_reason, needs_operator,
 };
 use groundswell_explain::devices::machines_reached;
+use groundswell_explain::model::releases::{Accessories, routine_rollouts};
+use groundswell_explain::{Wording, stops};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
@@ -28,6 +29,8 @@ use crate::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
 
 /// How many rows are shown without `--all`. Live rollouts are always shown.
 const SHOWN: usize = 20;
+/// The newest rows are shown whatever they are, since the operator may be looking for the change just made.
+const NEWEST_KEPT: usize = 3;
 
 /// Lists rollouts, the newest first
 #[derive(Args, Debug)]
@@ -66,11 +69,31 @@ struct RolloutRow {
 pub(super) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let status = context.daemon()?.status_with_votes(|_| true)?.node;
     let history = past::records(context)?;
-    let rows = rows(&status, &history);
+    let mut rows = rows(&status, &history);
+    let hidden = if args.all { 0 } else { remove_routine(&mut rows, &status, &history) };
     let most = if args.all { usize::MAX } else { SHOWN };
-    let text = render(&rows, most, context.screen, unix_seconds()) + &summary(&status);
+    let mut text = render(&rows, most, context.screen, unix_seconds());
+    if hidden > 0 {
+        let hint = format!("and {hidden} of variables and certificates: --all shows them");
+        let _ = writeln!(text, "{}", context.screen.faint(&hint));
+    }
+    text += &summary(&status);
     let history = &history[..history.len().min(most)];
     Ok(CommandOutput::new(text, &ListReport { rollouts: &status.rollouts, ended: &status.ended, history }))
+}
+
+/// Removes the finished changes of variables and certificates but for the newest few, and returns how many that were.
+fn remove_routine(rows: &mut Vec<RolloutRow>, status: &Status, history: &[RolloutRecord]) -> usize {
+    let accessories = Accessories::of(status);
+    let mut routine = routine_rollouts(status);
+    let recorded = history.iter().filter(|record| accessories.is_routine(&record.component, record.ending));
+    routine.extend(recorded.map(|record| record.rollout));
+    let ended =
+        status.ended.iter().filter(|ended| accessories.is_routine(&ended.component, Some(ended.ending)));
+    routine.extend(ended.map(|ended| ended.rollout));
+
+    let newest = rows.len().min(NEWEST_KEPT);
+    rows.extract_if(newest.., |row| routine.contains(&row.rollout) && row.why.is_empty()).count()
 }
 
 /// Merges tracked rollouts, history records and bare endings, in that order of preference.
@@ -123,7 +146,7 @@ fn record_row(record: &RolloutRecord) -> RolloutRow {
         release: format!("{} {}{}", record.component, record.version, audiences::suffix(&record.select)),
         state: record.ending.map_or("not known", describe_ending),
         open: format!("{}/{}", record.open, record.members),
-        why: record.stopped_why.clone().unwrap_or_default(),
+        why: stops::recorded_reason(record).unwrap_or_default().to_owned(),
         began: record.began_unix_ms,
         sequence: record.order.sequence,
         is_live: false,
@@ -148,7 +171,7 @@ fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let why = match rollout.ending {
         None => describe_waiting_reason(rollout).to_owned() + &outlook(status, rollout, wording),
         Some(_) if needs_operator(rollout) => "no more devices begin".to_owned(),
-        Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
+        Some(_) => stops::reason(rollout).unwrap_or_default().to_owned(),
     };
     let number = pins_of(status, rollout).len() as u64;
     if number == 0 || rollout.hold == Hold::Pinned {

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use groundswell_api::rollouts::{RingApproval, RolloutRecord};
 use groundswell_explain::describe::{describe_ending, describe_signers};
 use groundswell_explain::past::{stoppers, times};
+use groundswell_explain::stops;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
@@ -52,7 +53,7 @@ pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> 
     text.push_str(&approvals(record));
     text.extend(record.pins.iter().map(|pin| format!("pin      {pin}\n")));
 
-    if let Some(why) = &record.stopped_why {
+    if let Some(why) = stops::recorded_reason(record) {
         let _ = writeln!(text, "why      {why}{}", stoppers(record, names));
     }
     text.extend(record.found_worse.iter().map(|what| format!("measured {what}\n")));

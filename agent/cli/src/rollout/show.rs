@@ -9,6 +9,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::gates::describe_wait;
 use groundswell_explain::describe::{describe_signers, describe_stage, describe_stop_reason};
 use groundswell_explain::past::stoppers;
+use groundswell_explain::stops;
 use groundswell_explain::{Wording, describe_error, lacks_comparison};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -95,7 +96,7 @@ fn recorded_details(rollout: &RolloutStatus, context: &Context) -> String {
     if rollout.ending == Some(Ending::Stopped)
         && let Some(record) = past::record_of(context, rollout.rollout)
     {
-        let why = record.stopped_why.as_deref().unwrap_or_default();
+        let why = stops::recorded_reason(&record).unwrap_or_default();
         let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record, &context.names()));
         if lacks_comparison(rollout) {
             text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));

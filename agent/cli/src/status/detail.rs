@@ -5,7 +5,7 @@ use std::fmt::Write;
 use groundswell_api::reports::{ComponentReport, MachineReport};
 use groundswell_explain::Wording;
 use groundswell_explain::health::attention::Item;
-use groundswell_explain::health::components::{Figure, Installation, Row, coverage};
+use groundswell_explain::health::components::{Figure, Installation, coverage};
 use groundswell_explain::health::operation::Verb;
 use groundswell_explain::health::resources;
 use groundswell_explain::model::{ComponentDetail, FleetModel, MachineDetail};
@@ -50,7 +50,7 @@ fn of_component(
     context: &Context,
 ) -> CommandOutput {
     let screen = context.screen;
-    let ComponentDetail { attention, rows, installations, report } = component;
+    let ComponentDetail { attention, applications, rows, installations, report } = component;
     let mut sheet = sheet_with_items(attention, fleet, verbosity, context);
     for rollout in &fleet.agent.node.rollouts {
         let is_its_own =
@@ -60,7 +60,8 @@ fn of_component(
             sheet.add("rollouts", Rank::Headline, &rollout_line(rollout, screen));
         }
     }
-    sheet.add_table("processes", Rank::Headline, &render_rows(rows.iter().copied(), screen));
+    super::applications::add_details(&mut sheet, applications);
+    sheet.add_table("processes", Rank::Headline, &render_rows(rows.iter().copied(), fleet, screen));
 
     let has_several = component.has_several_processes();
     let name = |installation: &Installation<'_>| {
@@ -69,42 +70,30 @@ fn of_component(
     };
     let heading = if has_several { "PROCESS" } else { "MACHINE" };
     sheet.add_table("machines", Rank::Headline, &installation_table(heading, name, installations, screen));
-    super::hosts::render(&mut sheet, fleet, |name| rows.iter().any(|row| row.component == *name));
-    let tasks = super::schedules::render(fleet, |name| rows.iter().any(|row| row.component == *name), screen);
+    super::hosts::render(&mut sheet, fleet, |host| rows.iter().any(|row| row.component == host.component));
+    let tasks = super::schedules::render(
+        fleet,
+        |task| rows.iter().any(|row| row.component == task.component),
+        screen,
+    );
     sheet.add_table("schedules", Rank::Headline, &tasks);
 
     let lacks_reports = installations.iter().any(|installation| installation.report.is_none());
     if lacks_reports && let Some(coverage) = coverage(fleet.agent) {
         sheet.add_list("notes", &literal(&coverage));
     }
-    sheet.add_list("notes", &address_lines(rows));
     if let Some(report) = report {
         sheet.add_list("notes", &component_lines(report));
     }
 
-    let json = json!({ "attention": attention, "rows": rows, "machines": to_json(installations) });
+    let json = json!({
+        "attention": attention, "applications": applications, "rows": rows, "machines": to_json(installations),
+    });
     CommandOutput::new(sheet.finish(), &json)
-}
-
-fn address_lines(rows: &[&Row]) -> String {
-    let mut text = String::new();
-    for row in rows.iter().filter(|row| !row.addresses.is_empty()) {
-        let addresses: Vec<&str> = row.addresses.iter().map(|address| address.text.as_str()).collect();
-        let mut line = addresses.join(", ");
-        if rows.len() > 1 {
-            let _ = write!(line, "   {} {}", row.component, row.environment);
-        }
-        let _ = writeln!(text, "address  {}", literal(line.trim_end()));
-    }
-    text
 }
 
 fn component_lines(report: &ComponentReport) -> String {
     let mut text = String::new();
-    let settings: Vec<String> = report.traits.settings.iter().map(ToString::to_string).collect();
-    if !settings.is_empty() {
-        let _ = writeln!(text, "settings {}", literal(&settings.join(", ")));
-    }
     if !report.traits.tasks.is_empty() {
         let _ = writeln!(text, "tasks    {}", literal(&report.traits.tasks.join(", ")));
     }
@@ -135,11 +124,16 @@ pub(super) fn of_machine(
         sheet.add("the machine", Rank::Detail, line);
     }
 
+    let shown = if verbosity == Verbosity::All {
+        installations.clone()
+    } else {
+        fleet.without_accessories(&installations)
+    };
     let component_name = |installation: &Installation<'_>| installation.component.to_string();
     sheet.add_table(
         "components",
         Rank::Headline,
-        &installation_table("COMPONENT", component_name, &installations, screen),
+        &installation_table("COMPONENT", component_name, &shown, screen),
     );
     sheet.add_list("tasks", &task_lines(&installations, fleet.wording));
 

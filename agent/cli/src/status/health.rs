@@ -1,4 +1,4 @@
-//! The top of `swell status`: what needs attention, and a row for each component and environment.
+//! The top of `swell status`: what needs attention, and the applications.
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Severity;
@@ -7,9 +7,9 @@ use groundswell_explain::health::components::{Row, coverage};
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::silences;
 use groundswell_explain::model::FleetModel;
-use groundswell_terminal::screen::{Screen, literal, table};
+use groundswell_terminal::screen::{Screen, literal};
 
-use super::layout::Verbosity;
+use super::layout::{ENVIRONMENT, Table, Verbosity};
 use super::sheet::{Rank, Sheet};
 use crate::context::Context;
 use crate::last_lines::{LineReader, ready_keys};
@@ -50,8 +50,9 @@ pub(super) fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &Las
     let screen = sheet.screen;
     sheet.add(TOPIC, Rank::Essential, &format!("health  {}", describe_health(fleet, screen)));
     add_items(sheet, fleet.attention.iter(), fleet, last_lines);
-    if !fleet.rows().is_empty() {
-        sheet.add_table("components", Rank::Headline, &render_rows(fleet.rows().iter(), screen));
+    super::applications::render(sheet, fleet);
+    if sheet.verbosity == Verbosity::All && !fleet.rows().is_empty() {
+        sheet.add_table("components", Rank::Headline, &render_rows(fleet.rows().iter(), fleet, screen));
     }
 }
 
@@ -140,8 +141,16 @@ fn add_explanation(
     }
 }
 
-pub(super) fn render_rows<'a>(rows: impl Iterator<Item = &'a Row>, screen: Screen) -> String {
-    let cells = |row: &Row| row.cells().map(|cell| literal(&cell));
-    let heading = ["COMPONENT", "ENVIRONMENT", "VERSION", "READY", "REQUESTS", "ERRORS", "P95", "15 MIN"];
-    table(screen, heading, &rows.map(cells).collect::<Vec<_>>())
+pub(super) fn render_rows<'a>(
+    rows: impl Iterator<Item = &'a Row>,
+    fleet: &FleetModel<'_>,
+    screen: Screen,
+) -> String {
+    let mut table =
+        Table::new(["COMPONENT", ENVIRONMENT, "VERSION", "READY", "REQUESTS", "ERRORS", "P95", "15 MIN"]);
+    for row in rows {
+        table.push(row.cells());
+    }
+    table.hide_unnamed_environment(&fleet.agent.node);
+    table.render(screen)
 }

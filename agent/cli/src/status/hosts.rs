@@ -1,19 +1,18 @@
 //! The table of host names in `swell status`.
 
-use groundswell_explain::hosts;
+use groundswell_explain::hosts::{self, HostRow};
 use groundswell_explain::model::FleetModel;
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::screen::{literal, table};
 
 use super::sheet::{Rank, Sheet};
 
-/// Adds the hosts whose component `is_wanted`. Their errors are too long for a column, so they follow the table.
-pub(super) fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, is_wanted: impl Fn(&ComponentName) -> bool) {
+/// Adds the hosts that `is_wanted` accepts. Their errors are too long for a column, so they follow the table.
+pub(super) fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, is_wanted: impl Fn(&HostRow) -> bool) {
     let screen = sheet.screen;
     let mut rows = Vec::new();
     let mut errors = Vec::new();
     for row in hosts::rows(fleet.agent, fleet.wording) {
-        if !is_wanted(&row.component) {
+        if !is_wanted(&row) {
             continue;
         }
         if let Some(error) = &row.error {

@@ -8,10 +8,10 @@ use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::members::{LastHeard, MemberRow, Members};
 use groundswell_explain::past::release_names;
 use groundswell_protocol::node::status::{BehindStatus, Status};
-use groundswell_terminal::screen::{Screen, literal, table};
+use groundswell_terminal::screen::{Screen, literal};
 use groundswell_units::formatting::{span, truncated_list};
 
-use super::layout::{MEMBERS_SHOWN, Verbosity, more_line, paragraph, split_shown};
+use super::layout::{ENVIRONMENT, MEMBERS_SHOWN, Table, Verbosity, more_line, paragraph, split_shown};
 use crate::members::Machine;
 
 /// How many releases a member's row names without `--all`.
@@ -53,8 +53,12 @@ pub(super) fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Scree
     let sorted = [unwell, well].concat();
     let (shown, hidden) = split_shown(&sorted, most);
 
-    let rows: Vec<_> = shown.iter().map(|member| cells(members.row(member), fleet, verbosity)).collect();
-    let mut text = table(screen, ["MEMBER", "ZONE", "ENVIRONMENT", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
+    let mut table = Table::new(["MEMBER", "ZONE", ENVIRONMENT, "HEARD", "LINK", "AGENT", "RUNS"]);
+    for member in shown {
+        table.push(cells(members.row(member), fleet, verbosity));
+    }
+    table.hide_unnamed_environment(&fleet.agent.node);
+    let mut text = table.render(screen);
     text += &more_line("", hidden, screen);
     paragraph(&text)
 }

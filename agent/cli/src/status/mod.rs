@@ -3,6 +3,7 @@
 //! The facts come from [`groundswell_explain::model`]. Each module here lays out one part, and `render` has their order.
 //! Without `--all`, `sheet` keeps what fits one screen.
 
+mod applications;
 mod components;
 mod conditions;
 mod detail;
@@ -30,8 +31,11 @@ use groundswell_api::network::NoticeKind;
 use groundswell_explain::health::attention::Item;
 use groundswell_explain::health::components::Row;
 use groundswell_explain::health::last_lines::LastLines;
+use groundswell_explain::hosts::Condition;
 use groundswell_explain::model::FleetModel;
-use groundswell_explain::replicas::current_placement;
+use groundswell_explain::model::applications::ApplicationRow;
+use groundswell_explain::model::releases::Releases;
+use groundswell_explain::schedules::ScheduleRow;
 use groundswell_protocol::node::status::Status;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -100,7 +104,9 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
         Vec::new()
     };
     let wording = context.wording(&agent.node);
-    let fleet = FleetModel::new(&agent, &history, &wording);
+    let mut releases = Releases::default();
+    daemon.run(async |client| groundswell_web::releases::update(&mut releases, &agent.node, client).await);
+    let fleet = FleetModel::new(&agent, &history, &wording).with_releases(&releases);
 
     if let Some(machine) = &args.machine {
         return detail::of_machine(machine, &fleet, verbosity, context);
@@ -115,7 +121,12 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
     if let Some(why) = differing_directory(&agent.node, context) {
         sheet.add("notes", Rank::Headline, &format!("{} {why}", screen.warn("warning:")));
     }
-    let report = Report { status: &agent, attention: &fleet.attention, rows: fleet.rows() };
+    let report = Report {
+        status: &agent,
+        attention: &fleet.attention,
+        rows: fleet.rows(),
+        applications: &fleet.applications().rows,
+    };
     Ok(CommandOutput::new(sheet.finish(), &report))
 }
 
@@ -134,8 +145,11 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
 
     let most = verbosity.limit(ITEMS_SHOWN);
     sheet.add_list("rollouts", &rollouts::render(status, wording, most, screen));
-    hosts::render(sheet, fleet, |_| true);
-    sheet.add_table("schedules", Rank::Detail, &schedules::render(fleet, |_| true, screen));
+    // Hosts and schedules that are well are details of their application.
+    let shows_all = verbosity == Verbosity::All;
+    hosts::render(sheet, fleet, |host| shows_all || host.condition != Condition::Served);
+    let is_notable = |task: &ScheduleRow| shows_all || task.has_trouble || task.warning.is_some();
+    sheet.add_table("schedules", Rank::Detail, &schedules::render(fleet, is_notable, screen));
     let notes = [
         notices::render(agent, wording, most, screen),
         components::render(fleet, last_lines, verbosity, screen),
@@ -147,11 +161,8 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
     for lines in &notes {
         sheet.add_list("notes", lines);
     }
-    sheet.add_table(
-        "replicas",
-        Rank::Detail,
-        &replicas::render(&current_placement(status), wording, verbosity, screen),
-    );
+    sheet.add("notes", Rank::Rest, &applications::unused_line(fleet));
+    sheet.add_table("replicas", Rank::Detail, &replicas::render(status, wording, verbosity, screen));
     sheet.add_table("machines", Rank::Rest, &members::render(fleet, verbosity, screen));
 }
 
@@ -172,6 +183,7 @@ struct Report<'a> {
     status: &'a AgentStatus,
     attention: &'a [Item],
     rows: &'a [Row],
+    applications: &'a [ApplicationRow],
 }
 
 /// Says so if the fleet directory is of another fleet, or has a change that this agent lacks.

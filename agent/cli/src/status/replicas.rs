@@ -2,20 +2,17 @@
 
 use groundswell_explain::Wording;
 use groundswell_explain::replicas::{
-    describe_machines, describe_number, drained, lacks_replicas, name, problems,
+    current_placement, describe_machines, describe_number, drained_members, lacks_replicas, name, problems,
 };
+use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
 use groundswell_terminal::screen::{Screen, literal, table};
 
 use super::layout::{ITEMS_SHOWN, Verbosity, paragraph};
 
 /// Shows the groups that are not settled, or with `--all` each of them.
-pub(super) fn render(
-    status: &PlacementStatus,
-    wording: &Wording,
-    verbosity: Verbosity,
-    screen: Screen,
-) -> String {
+pub(super) fn render(node: &Status, wording: &Wording, verbosity: Verbosity, screen: Screen) -> String {
+    let status = &current_placement(node);
     let most = verbosity.limit(ITEMS_SHOWN);
     let (mut shown, settled): (Vec<_>, Vec<_>) = status.groups.iter().partition(|group| !group.is_settled());
     if verbosity == Verbosity::All {
@@ -31,7 +28,7 @@ pub(super) fn render(
     for problem in problems(status, shown.iter().copied(), wording).into_iter().take(most) {
         text += &format!("replica {}\n", screen.warn(&problem));
     }
-    for (node, directive) in drained(status).take(most) {
+    for (node, directive) in drained_members(node).take(most) {
         let reason = if directive.reason.is_empty() {
             String::new()
         } else {

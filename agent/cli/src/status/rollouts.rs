@@ -6,12 +6,12 @@ use std::fmt::Write;
 
 use groundswell_api::rollouts::next_unapproved;
 use groundswell_explain::Wording;
-use groundswell_explain::conflicts;
 use groundswell_explain::describe::gates::{current_ring, describe_wait, marks};
 use groundswell_explain::describe::{describe_waiting, nonzero_counts, release_name};
 use groundswell_explain::devices::machines_reached;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency};
+use groundswell_explain::{conflicts, stops};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -121,8 +121,9 @@ pub(crate) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
     let name = release_name(rollout);
     let state = match rollout.ending {
         Some(Ending::Done) => screen.good("done"),
-        Some(Ending::Stopped) => screen
-            .bad(&format!("stopped: {}", rollout.stopped_why.as_deref().unwrap_or("no reason is known"))),
+        Some(Ending::Stopped) => {
+            screen.bad(&format!("stopped: {}", stops::reason(rollout).unwrap_or("no reason is known")))
+        }
         Some(Ending::Superseded) => screen.faint("superseded"),
         None => describe_waiting(rollout).to_owned(),
     };

@@ -33,18 +33,27 @@ pub(super) struct Sheet {
     pub(super) screen: Screen,
     /// The width at which the terminal wraps lines, if there is one.
     columns: Option<usize>,
+    rows: usize,
     pieces: Vec<Piece>,
     paragraph: usize,
 }
 
 impl Sheet {
     pub(super) fn new(verbosity: Verbosity, screen: Screen, columns: Option<usize>) -> Self {
-        Self { verbosity, screen, columns, pieces: Vec::new(), paragraph: 0 }
+        Self { verbosity, screen, columns, rows: ROWS, pieces: Vec::new(), paragraph: 0 }
     }
 
     pub(super) fn for_stdout(verbosity: Verbosity, screen: Screen) -> Self {
-        let size = console::Term::stdout().size_checked();
-        Self::new(verbosity, screen, size.map(|(_, columns)| usize::from(columns)))
+        let Some((rows, columns)) = console::Term::stdout().size_checked() else {
+            return Self::new(verbosity, screen, None);
+        };
+        let rows = usize::from(rows).saturating_sub(2).max(ROWS);
+        Self { rows, ..Self::new(verbosity, screen, Some(usize::from(columns))) }
+    }
+
+    /// Returns the width that a table should keep to.
+    pub(super) fn width(&self) -> usize {
+        self.verbosity.limit(self.columns.unwrap_or(usize::MAX))
     }
 
     pub(super) fn begin_paragraph(&mut self) {
@@ -64,7 +73,7 @@ impl Sheet {
         let mut entries = 0;
         for line in text.lines() {
             if !line.is_empty() {
-                self.add(topic, rank_of_entry(entries), line);
+                self.add(topic, rank_of_entry(entries, ENTRIES_PREFERRED), line);
                 entries += 1;
             } else if self.verbosity == Verbosity::All {
                 self.begin_paragraph();
@@ -74,12 +83,17 @@ impl Sheet {
 
     /// Adds a table as a paragraph. No row ranks above `best`, and the heading goes with the first.
     pub(super) fn add_table(&mut self, topic: &'static str, best: Rank, text: &str) {
+        self.add_long_table(topic, best, ENTRIES_PREFERRED, text);
+    }
+
+    /// Adds a table of which the first `preferred` rows come before the background of troubles.
+    pub(super) fn add_long_table(&mut self, topic: &'static str, best: Rank, preferred: usize, text: &str) {
         let lines: Vec<&str> = text.trim_start_matches('\n').lines().collect();
         let (top, rows) = lines.split_at(lines.len().min(2));
         self.begin_paragraph();
         self.add(topic, best, &top.join("\n"));
         for (index, row) in rows.iter().enumerate() {
-            self.add(topic, rank_of_entry(index + 1).max(best), row);
+            self.add(topic, rank_of_entry(index + 1, preferred).max(best), row);
         }
         self.begin_paragraph();
     }
@@ -89,7 +103,7 @@ impl Sheet {
         by_rank.sort_by_key(|index| self.pieces[*index].rank);
 
         // The first paragraph has no blank line before it.
-        let mut room = self.verbosity.limit(ROWS + 1);
+        let mut room = self.verbosity.limit(self.rows + 1);
         let mut is_begun = vec![false; self.paragraph + 1];
         let mut shown = Vec::new();
         let mut cut_topics = Vec::new();
@@ -139,10 +153,10 @@ impl Sheet {
     }
 }
 
-fn rank_of_entry(index: usize) -> Rank {
+fn rank_of_entry(index: usize, preferred: usize) -> Rank {
     match index {
         0 => Rank::Headline,
-        1..ENTRIES_PREFERRED => Rank::Detail,
+        _ if index < preferred => Rank::Detail,
         _ => Rank::Rest,
     }
 }

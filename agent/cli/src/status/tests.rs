@@ -149,7 +149,7 @@ fn a_hundred_machines_with_nine_troubles_fit_one_screen() {
     let piped = draw(Verbosity::Brief, None);
     assert!(piped.lines().count() < 24, "{piped}");
     for words in
-        ["\n\n! db is unhealthy", "not found", "first fix db", "COMPONENT", "alarm ", "--all has more"]
+        ["\n\n! db is unhealthy", "not found", "first fix db", "APPLICATION", "alarm ", "--all has more"]
     {
         assert!(piped.contains(words), "{words}: {piped}");
     }

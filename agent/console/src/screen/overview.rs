@@ -1,10 +1,11 @@
-//! The overview: what needs attention, the components, what is known of the chosen line, and the dialogues.
+//! The overview: what needs attention, the applications, what is known of the chosen line, and the dialogues.
 
 use groundswell_api::messages::AgentStatus;
-use groundswell_explain::Wording;
 use groundswell_explain::health::attention::{FactKind, Item, verdict};
 use groundswell_explain::health::components::{Standing, coverage};
+use groundswell_explain::model::applications::{ApplicationRow, Column};
 use groundswell_explain::model::rollouts::live;
+use groundswell_explain::{Wording, environments};
 use groundswell_terminal::screen::literal;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -21,6 +22,9 @@ use crate::overview::{Dialogue, Machine, Overview};
 
 const ITEMS_SHOWN: usize = 5;
 const DETAIL_ROWS: u16 = 8;
+/// With this, ten applications fit a screen of 24 rows.
+const DETAIL_ROWS_MIN: u16 = 6;
+const DETAIL_ROWS_MAX: u16 = 12;
 const MACHINES_SHOWN: usize = 100;
 const LABEL_COLUMNS: usize = 6;
 const CELL_COLUMNS_MAX: usize = 20;
@@ -39,7 +43,8 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     let Some(agent) = &model.status else { return };
     let overview = &model.overview;
     let item_rows = u16::try_from(overview.items.len().clamp(1, ITEMS_SHOWN) + 2).unwrap_or(0);
-    let heights = [Constraint::Length(item_rows), Constraint::Min(4), Constraint::Length(DETAIL_ROWS)];
+    let detail_rows = detail_rows(overview, area.height.saturating_sub(item_rows));
+    let heights = [Constraint::Length(item_rows), Constraint::Min(4), Constraint::Length(detail_rows)];
     let [items_area, rows_area, detail_area] = Layout::vertical(heights).areas(area);
     // A panel's border and padding take four columns, and the mark of the chosen line two more.
     let columns = usize::from(area.width) - 4;
@@ -50,17 +55,14 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     frame.render_widget(Paragraph::new(item_lines(overview, agent, columns - 2, palette)), inside);
 
     let title = match live(&agent.node).count() {
-        0 => "Components".to_owned(),
-        rollouts => format!("Components; rollouts in progress: {rollouts}"),
+        0 => "Applications".to_owned(),
+        rollouts => format!("Applications; rollouts in progress: {rollouts}"),
     };
     let inside = panel(frame, rows_area, heading(&title, palette), palette);
-    frame.render_widget(
-        Paragraph::new(component_table(overview, usize::from(inside.height), palette)),
-        inside,
-    );
+    frame.render_widget(Paragraph::new(application_table(overview, agent, inside, palette)), inside);
 
-    let details = if let Some(component) = overview.chosen_component() {
-        machine_lines(&component.machines, columns, palette)
+    let details = if let Some((application, machines)) = overview.chosen_application() {
+        application_details(application, machines, columns, palette)
     } else if let Some(item) = overview.items.get(overview.chosen) {
         item_details(item, &model.wording(agent), columns, palette)
     } else {
@@ -72,6 +74,15 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     if let Some(dialogue) = &overview.dialogue {
         dialogue_popup(dialogue, area, palette).draw(frame, area, palette);
     }
+}
+
+/// Returns the height of the lowest panel, which shares `room` with the table.
+fn detail_rows(overview: &Overview, room: u16) -> u16 {
+    if overview.chosen_application().is_none() {
+        return DETAIL_ROWS;
+    }
+    let table_rows = u16::try_from(overview.applications.len() + 3).unwrap_or(u16::MAX);
+    room.saturating_sub(table_rows).clamp(DETAIL_ROWS_MIN, DETAIL_ROWS_MAX)
 }
 
 fn item_lines(
@@ -99,26 +110,61 @@ fn item_lines(
     scroll_to(lines, chosen, ITEMS_SHOWN)
 }
 
-fn component_table(overview: &Overview, rows: usize, palette: Palette) -> Vec<Line<'static>> {
-    let headings =
-        ["component", "in", "version", "ready", "requests", "errors", "p95", "15 min"].map(str::to_owned);
-    let cells: Vec<_> =
-        overview.components.iter().map(|entry| entry.row.cells().map(|cell| literal(&cell))).collect();
-    let widths: [usize; 8] = std::array::from_fn(|column| {
-        let widest = cells.iter().chain([&headings]).map(|row| width(&row[column])).max();
-        widest.unwrap_or(0).min(CELL_COLUMNS_MAX)
-    });
+fn application_table(
+    overview: &Overview,
+    agent: &AgentStatus,
+    area: Rect,
+    palette: Palette,
+) -> Vec<Line<'static>> {
+    let rows = &overview.applications;
+    let room = usize::from(area.width).saturating_sub(2);
+    let columns = Column::fitting(rows, environments::are_named(&agent.node), room);
+    let headings: Vec<_> = columns.iter().map(|column| column.heading().to_lowercase()).collect();
+    let mut widths = Vec::new();
+    for column in &columns {
+        // An address that is cut cannot be opened.
+        let most = if *column == Column::Address { room } else { CELL_COLUMNS_MAX };
+        widths.push(column.width(rows).min(most));
+    }
 
     let chosen = overview.chosen.checked_sub(overview.items.len());
     let mut body = Vec::new();
-    for (index, entry) in overview.components.iter().enumerate() {
-        let style = if entry.row.is_well() { Style::new() } else { palette.bad() };
-        let text = join_cells(&cells[index], &widths);
+    for (index, row) in rows.iter().enumerate() {
+        let style = if row.is_well() { Style::new() } else { palette.severity(row.severity()) };
+        let cells: Vec<_> = columns.iter().map(|column| literal(&column.text(row))).collect();
+        let text = cut(join_cells(&cells, &widths).trim_end(), room);
         body.push(Line::from(vec![mark(Some(index) == chosen, palette), Span::styled(text, style)]));
     }
 
     let mut lines = vec![Line::styled(format!("  {}", join_cells(&headings, &widths)), palette.dim())];
-    lines.extend(scroll_to(body, chosen.unwrap_or(0), rows.saturating_sub(1)));
+    lines.extend(scroll_to(body, chosen.unwrap_or(0), usize::from(area.height).saturating_sub(1)));
+    lines
+}
+
+/// The worst machines come first, and the other machines last, so that a large fleet leaves room for the details.
+fn application_details(
+    application: &ApplicationRow,
+    machines: &[Machine],
+    columns: usize,
+    palette: Palette,
+) -> Vec<Line<'static>> {
+    let mut lines = machine_lines(machines, application.processes.len() > 1, columns, palette);
+    let other_machines = lines.split_off(1);
+    let mut add = |label: &str, text: &str| {
+        let label = format!("{label:11} ");
+        let text = cut(&literal(text), columns.saturating_sub(label.len()));
+        lines.push(Line::from(vec![Span::styled(label, palette.dim()), Span::raw(text)]));
+    };
+    for host in &application.hosts {
+        add("host", &format!("{} {}; {}", host.url, host.state, host.error.as_ref().unwrap_or(&host.expiry)));
+    }
+    for schedule in &application.schedules {
+        add("schedule", &format!("{}: {}; next {}", schedule.name, schedule.last, schedule.next));
+    }
+    for detail in application.details() {
+        add(detail.label, &format!("{}: {}", detail.component, detail.text));
+    }
+    lines.extend(other_machines);
     lines
 }
 
@@ -128,11 +174,22 @@ fn join_cells(cells: &[String], widths: &[usize]) -> String {
 }
 
 /// Puts as many machines on each line as fit.
-fn machine_lines(machines: &[Machine], columns: usize, palette: Palette) -> Vec<Line<'static>> {
+fn machine_lines(
+    machines: &[Machine],
+    names_processes: bool,
+    columns: usize,
+    palette: Palette,
+) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
     let mut line = Line::default();
     for machine in machines.iter().take(MACHINES_SHOWN) {
-        let text = literal(&format!("{} {} {}", machine.name, machine.version, machine.standing.describe()));
+        let process = if names_processes { format!("{} on ", machine.process) } else { String::new() };
+        let text = literal(&format!(
+            "{process}{} {} {}",
+            machine.name,
+            machine.version,
+            machine.standing.describe()
+        ));
         if line.width() > 0 && line.width() + width(&text) > columns {
             lines.push(std::mem::take(&mut line));
         }

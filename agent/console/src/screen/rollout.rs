@@ -9,6 +9,7 @@ use groundswell_explain::devices::machines_reached;
 use groundswell_explain::model::rollouts::worst_rule;
 use groundswell_explain::model::waves::current_wave;
 use groundswell_explain::rules::unwatched_in;
+use groundswell_explain::stops;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_units::formatting::{bytes, roughly};
@@ -168,7 +169,7 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
         Some(Ending::Done) => "done: complete on the fleet".to_owned(),
         Some(Ending::Superseded) => "superseded by a later release".to_owned(),
         Some(Ending::Stopped) => {
-            format!("stopped: {}", rollout.stopped_why.as_deref().unwrap_or("the reason is not known here"))
+            format!("stopped: {}", stops::reason(rollout).unwrap_or("the reason is not known here"))
         }
         None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => describe_stop_ballots(rollout),
         None if rollout.paused => "paused by an operator".to_owned(),

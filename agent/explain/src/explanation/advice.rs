@@ -126,6 +126,9 @@ pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: End
             "This machine has no version to roll back to, so it keeps running it, unless it is an application's \
              further process: release a fix with a higher sequence."
         }
+        Ending::Stopped if audiences::done(status, &rollout.component, &rollout.select).is_empty() => {
+            "No earlier release of it is done on these machines; a fixed release with a higher sequence may follow."
+        }
         Ending::Stopped => {
             "Machines on it roll back to the previous version, the failing ones at once; a fixed release with a \
              higher sequence may follow."

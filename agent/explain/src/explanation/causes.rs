@@ -12,6 +12,7 @@ use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Statu
 use groundswell_units::formatting::{count, seconds, truncated_list};
 
 use crate::describe::{describe_ending, describe_hold, name_with_sequence};
+use crate::stops;
 use crate::{NODES_SHOWN, Wording};
 
 /// An open node sends beacons every few seconds.
@@ -71,7 +72,7 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
                     name_with_sequence(other)
                 );
             }
-            Some(ending) => (name_with_sequence(other), ending, other.stopped_why.as_deref()),
+            Some(ending) => (name_with_sequence(other), ending, stops::reason(other)),
         },
         (None, Some(other)) => (format!("sequence {}", other.order.sequence), other.ending, None),
         (None, None) => return "no such release is known here".to_owned(),

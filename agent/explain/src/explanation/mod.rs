@@ -20,6 +20,7 @@ use self::votes::{describe_ballots, describe_votes};
 use crate::describe::gates::current_ring;
 use crate::describe::{describe_stage, is_planned_wait, name_with_sequence, open_count, release_name};
 use crate::gates::{Gates, Reason};
+use crate::stops;
 use crate::{Wording, describe_error, measured};
 
 /// Explains `rollout` as this node sees it, one topic per line.
@@ -166,7 +167,7 @@ fn describe_ending(rollout: &RolloutStatus) -> String {
         Some(Ending::Stopped) => format!(
             "{name} was stopped with {} of {members} open: {}.",
             open_count(rollout),
-            rollout.stopped_why.as_deref().unwrap_or("the reason is not known on this machine")
+            stops::reason(rollout).unwrap_or("the reason is not known on this machine")
         ),
         Some(Ending::Superseded) => {
             format!(

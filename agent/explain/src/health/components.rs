@@ -8,6 +8,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, Figures, Trouble, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::silence::{SILENT_AFTER_MS, is_silent, lacks_beacons};
+use groundswell_application::Fleet;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{BeaconInstalled, RolloutId, VoteState};
@@ -17,6 +18,7 @@ use groundswell_protocol::measure::metric::Unit;
 use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, truncated_list};
@@ -297,6 +299,9 @@ pub struct Row {
     /// How many machines have it ready, not counting devices.
     pub ready: usize,
     pub wanted: usize,
+    /// How many of its machines do not answer.
+    #[serde(skip)]
+    pub not_known: usize,
     pub devices: usize,
     pub has_replicas: bool,
     /// It has a process somewhere.
@@ -334,7 +339,7 @@ pub fn environment_of<'a>(agent: &'a AgentStatus, installation: &Installation<'a
 
 /// Sums up each component in each environment. An application's processes stand together, and those
 /// applications come first that lack ready machines.
-pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row> {
+pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>], signed: &Fleet) -> Vec<Row> {
     let placement = current_placement(&agent.node);
     let mut sources = BTreeMap::<_, RowSource<'_>>::new();
     for installation in installations {
@@ -348,7 +353,12 @@ pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row>
 
     let mut rows = Vec::new();
     for ((component, environment), source) in sources {
-        rows.push(source.sum_up(agent, component, environment));
+        let mut row = source.sum_up(agent, component, environment);
+        // A process belongs to its application also while no machine reports it.
+        if let Some(release) = signed.installed(component, &row.audience()).first() {
+            row.application = release.definition.application.clone().or(row.application);
+        }
+        rows.push(row);
     }
 
     let group = |row: &Row| (row.application_name().clone(), row.environment.clone());
@@ -387,6 +397,7 @@ impl RowSource<'_> {
             versions: self.versions(),
             ready: ready + self.unreported_ready_replicas(agent),
             wanted,
+            not_known: machines.iter().filter(|machine| machine.standing == Standing::NotKnown).count(),
             devices: self.installations.len() - machines.len(),
             has_replicas,
             runs: has_replicas || reports.iter().any(|report| has_process(report)),
@@ -442,6 +453,15 @@ impl RowSource<'_> {
 }
 
 impl Row {
+    /// Returns the machines that it sums up.
+    pub(crate) fn audience(&self) -> Select {
+        if self.environment.is_empty() {
+            Select::default()
+        } else {
+            groundswell_application::environment(&self.environment)
+        }
+    }
+
     /// Returns the name of its application, which for a main process is its own.
     pub fn application_name(&self) -> &ComponentName {
         self.application.as_ref().unwrap_or(&self.component)

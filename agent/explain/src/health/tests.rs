@@ -7,6 +7,7 @@ use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{BeaconInstalled, Failure, VoteState};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::gates::PartStatus;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::directive::{Demand, Directive};
@@ -14,7 +15,7 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::sample;
 
 use super::attention::{Item, find};
-use super::components::{coverage, installations, rows, sparkline};
+use super::components::{Row, coverage, installations, sparkline};
 use super::effects::of_restart;
 use super::last_lines::{Source, Writer};
 use super::operation::{Operation, Verb};
@@ -24,6 +25,10 @@ use crate::model::FleetModel;
 
 fn wording(agent: &AgentStatus) -> Wording {
     Wording { names: Wording::of(&agent.node).names, ..Wording::sample() }
+}
+
+fn rows(agent: &AgentStatus) -> Vec<Row> {
+    FleetModel::new(agent, &[], &wording(agent)).rows().to_vec()
 }
 
 fn attention(agent: &AgentStatus) -> Vec<Item> {
@@ -59,7 +64,7 @@ fn environments_are_counted_and_mended_apart() {
     agent.node.members[4].enrolment.ring = "staging".to_owned();
     fail(&mut agent, 4);
     assert_eq!(attention(&agent)[0].remedies[0].command_line(), "swell rollback site --ring staging");
-    let all = rows(&agent, &installations(&agent, &[]));
+    let all = rows(&agent);
     let shown: Vec<_> = all
         .iter()
         .map(|row| (row.environment.as_str(), row.describe_ready(), row.figures.requests))
@@ -82,7 +87,7 @@ fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
     agent.node.rollouts.push(release);
     assert!(coverage(&agent).unwrap().starts_with("the agent on m2 is too old"));
     agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
-    assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "4 of 5");
+    assert_eq!(rows(&agent)[0].describe_ready(), "4 of 5");
     assert_eq!(attention(&agent)[0].title, "m2 does not answer");
     agent.node.members[2].silent_ms = None;
     assert!(attention(&agent)[0].why.ends_with("it has not been heard since this agent started"));
@@ -159,7 +164,7 @@ fn a_conflict_needs_attention_until_the_next_release() {
 fn a_machine_of_a_large_fleet_counts_without_a_report_or_a_beacon() {
     let mut agent = large_fleet();
     agent.health.unreported = 1;
-    assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "99 of 100");
+    assert_eq!(rows(&agent)[0].describe_ready(), "99 of 100");
     assert_eq!(coverage(&agent).unwrap(), "the figures of 1 of 100 machines have not come yet");
     agent.health.is_uncertain = true;
     assert_eq!(coverage(&agent).unwrap(), "it is not known whether 1 of 100 machines are healthy");
@@ -280,9 +285,8 @@ fn a_restart_that_was_in_vain_on_one_machine_is_only_offered() {
 fn replicas_are_in_the_environment_that_all_their_machines_share() {
     let mut agent = fleet();
     agent.node.placement.groups.push(GroupStatus { fixed: None, wanted: 5, ..bound_group("web", &[]) });
-    let environments = |agent: &AgentStatus| -> Vec<String> {
-        rows(agent, &installations(agent, &[])).into_iter().map(|row| row.environment).collect()
-    };
+    let environments =
+        |agent: &AgentStatus| -> Vec<String> { rows(agent).into_iter().map(|row| row.environment).collect() };
     assert_eq!(environments(&agent), ["live"]);
     agent.node.members[4].enrolment.ring = "staging".to_owned();
     assert_eq!(environments(&agent), [""]);
@@ -304,7 +308,7 @@ fn a_machine_that_a_narrower_release_has_taken_lacks_no_replica_of_the_wider_one
     assert_eq!(attention(&agent)[0].title, "db lacks 1 of 1 replica");
     agent.node.members[1].enrolment.class = "db".to_owned();
     assert!(attention(&agent).is_empty());
-    assert!(rows(&agent, &installations(&agent, &[])).iter().all(|row| row.component.as_str() != "db"));
+    assert!(rows(&agent).iter().all(|row| row.component.as_str() != "db"));
 }
 
 #[test]
@@ -338,11 +342,20 @@ fn a_failed_release_needs_attention_only_while_nothing_takes_its_place() {
     assert_eq!(item.title, "the first release of api has failed");
     assert_eq!(Source::of(item, &agent).unwrap().writer, Writer::FailedVersion);
 
+    let main = ended("api", 2, Ending::Stopped);
+    let mut worker = failed_release("api-worker");
+    let component = main.component.clone();
+    worker.gates.bundle.push(PartStatus {
+        component,
+        order: main.order,
+        rollout: Some(main.rollout),
+        awaited: false,
+    });
     for rollouts in [
         vec![failed_release("api"), sample::rollout("api", 3)],
         vec![ended("api", 1, Ending::Done), failed_release("api")],
         vec![ended("api", 1, Ending::Stopped)],
-        vec![ended("api", 1, Ending::Done), ended("api", 2, Ending::Stopped), failed_release("api-worker")],
+        vec![ended("api", 1, Ending::Done), main, worker],
         vec![failed_release("swell")],
     ] {
         agent.node.rollouts = rollouts;
@@ -359,4 +372,20 @@ fn no_start_is_advised_for_what_the_agent_keeps_stopped() {
     let [item] = &attention(&agent)[..] else { panic!("one item") };
     assert!(item.suggestions()[0].contains("deploy it again"));
     assert!(item.remedies.is_empty());
+}
+
+#[test]
+fn only_a_drain_that_keeps_a_replica_away_is_to_be_lifted() {
+    let mut agent = fleet();
+    let [home, other] = [3, 4].map(|index| agent.node.members[index].enrolment.node);
+    agent.node.placement.groups.push(bound_group("db", &[home]));
+    for node in [home, other] {
+        let demand = Demand::Drain { node };
+        let drain =
+            Directive { register: 0, policy: 1, counter: 1, demand, is_lifted: false, reason: String::new() };
+        agent.node.placement.directives.push(drain);
+    }
+    assert_eq!(attention(&agent)[0].remedies, [Operation::new(Verb::Undrain).on("m3")]);
+    agent.node.members.remove(3);
+    assert!(attention(&agent)[0].remedies.is_empty());
 }

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent, silent_for_ms};
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, MemberStatus, Status};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_units::formatting::truncated_list;
 
+use super::releases::routine_rollouts;
 use super::{FleetModel, ReleaseNames};
 use crate::member_health::MemberHealth;
 use crate::{behind, devices};
@@ -18,6 +20,7 @@ use crate::{behind, devices};
 pub struct Members<'a> {
     fleet: &'a FleetModel<'a>,
     releases: ReleaseNames,
+    routine: BTreeSet<RolloutId>,
     behind: BTreeMap<NodeId, Vec<&'a BehindStatus>>,
     /// The machines that are in any item that needs attention.
     needing_attention: BTreeSet<NodeId>,
@@ -85,6 +88,7 @@ impl<'a> Members<'a> {
         Self {
             fleet,
             releases: ReleaseNames::new(status, fleet.history),
+            routine: routine_rollouts(status),
             behind: behind::by_machine(status),
             needing_attention: fleet.attention.iter().flat_map(|item| &item.machines).copied().collect(),
         }
@@ -141,7 +145,11 @@ impl<'a> Members<'a> {
         } else {
             devices::describe_link(member).unwrap_or("-")
         };
-        let runs = member.installed.iter().map(|installed| RunningRelease {
+        let notable = member
+            .installed
+            .iter()
+            .filter(|installed| !installed.healthy || !self.routine.contains(&installed.rollout));
+        let runs = notable.map(|installed| RunningRelease {
             name: self.releases.get(installed.rollout),
             health: Some(MemberHealth::of(&agent.node, member, installed)),
         });
@@ -232,6 +240,8 @@ pub fn release_counts(status: &Status, names: &ReleaseNames) -> Vec<ReleaseCount
             }
         }
     }
+    let routine = routine_rollouts(status);
+    counts.retain(|id, count| count.unhealthy > 0 || !routine.contains(id));
     let mut counts: Vec<_> = counts.into_values().collect();
     counts.sort_by_cached_key(|count| Reverse((count.nodes, count.name.clone())));
     counts

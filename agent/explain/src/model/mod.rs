@@ -5,11 +5,15 @@
 //! | part | has |
 //! |---|---|
 //! | [`FleetModel`] | what needs attention, the components' rows, and all about one component or one machine |
+//! | [`applications`] | a row for each application and environment, with its parts |
+//! | [`releases`] | the signed releases that say what belongs to an application |
 //! | [`members`] | who is heard and linked, and what each runs |
 //! | [`rollouts`] | their order, and those that are stopped or blocked |
 //! | [`waves`] | how far each machine of a rollout has got |
 
+pub mod applications;
 pub mod members;
+pub mod releases;
 pub mod rollouts;
 #[cfg(test)]
 mod tests;
@@ -21,18 +25,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, MachineReport, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
+use groundswell_application::Fleet;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::definition::MAIN_PROCESS;
 
+use self::applications::{ApplicationRow, Applications};
+use self::releases::{Accessories, Releases};
 use crate::health::attention::{self, Item};
 use crate::health::components::{self, Installation, Row, Standing};
 use crate::health::last_lines::{Source, Writer};
 use crate::health::member;
 use crate::past::release_names;
-use crate::{Wording, behind};
+use crate::{Wording, behind, environments};
 
 /// A fleet's health, as one agent sees it at one moment.
 pub struct FleetModel<'a> {
@@ -45,12 +52,17 @@ pub struct FleetModel<'a> {
     installations: Vec<Installation<'a>>,
     /// The rows are summed up when first asked for, since most web pages show none.
     rows: OnceCell<Vec<Row>>,
+    applications: OnceCell<Applications>,
+    /// The applications as they are signed. It is empty until [`Self::with_releases`].
+    signed: Fleet,
 }
 
 /// One component, or all processes of an application, on all machines.
 pub struct ComponentDetail<'a> {
     /// Its troubles, and those that cause them.
     pub attention: Vec<&'a Item>,
+    /// The application that it is or belongs to, in each environment.
+    pub applications: Vec<&'a ApplicationRow>,
     /// Its sums in each environment.
     pub rows: Vec<&'a Row>,
     /// Its installations, the worst first and then by the machine's name.
@@ -95,25 +107,44 @@ impl<'a> FleetModel<'a> {
     pub fn new(agent: &'a AgentStatus, history: &'a [RolloutRecord], wording: &'a Wording) -> Self {
         let installations = components::installations(agent, history);
         let attention = attention::find(agent, &installations, wording);
-        Self { agent, history, wording, attention, installations, rows: OnceCell::new() }
+        Self {
+            agent,
+            history,
+            wording,
+            attention,
+            installations,
+            rows: OnceCell::new(),
+            applications: OnceCell::new(),
+            signed: Fleet::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn with_releases(self, releases: &Releases) -> Self {
+        Self {
+            signed: releases.model(&self.agent.node),
+            rows: OnceCell::new(),
+            applications: OnceCell::new(),
+            ..self
+        }
+    }
+
+    pub fn applications(&self) -> &Applications {
+        self.applications.get_or_init(|| Applications::of(self))
     }
 
     /// Returns a row for each component and environment. Those that lack ready machines come first.
     pub fn rows(&self) -> &[Row] {
-        self.rows.get_or_init(|| components::rows(self.agent, &self.installations))
+        self.rows.get_or_init(|| components::rows(self.agent, &self.installations, &self.signed))
     }
 
-    /// Returns for each of the [`Self::rows`] its installations that have a report or are not ready, the worst first.
-    pub fn notable_installations_by_row(&self) -> Vec<Vec<Installation<'a>>> {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for installation in self.worst_first(|installation| {
-            installation.report.is_some() || installation.standing != Standing::Ready
-        }) {
-            let environment = components::environment_of(self.agent, &installation);
-            groups.entry((installation.component, environment)).or_default().push(installation);
-        }
-        let keys = self.rows().iter().map(|row| (&row.component, row.environment.as_str()));
-        keys.map(|key| groups.remove(&key).unwrap_or_default()).collect()
+    /// Returns a row's installations that have a report or are not ready, the worst first.
+    pub fn notable_installations(&self, row: &Row) -> Vec<Installation<'a>> {
+        self.worst_first(|installation| {
+            *installation.component == row.component
+                && (installation.report.is_some() || installation.standing != Standing::Ready)
+                && components::environment_of(self.agent, installation) == row.environment
+        })
     }
 
     /// An application's name means all its processes, and `APPLICATION-main` the main one alone. Returns `None` if the
@@ -133,7 +164,9 @@ impl<'a> FleetModel<'a> {
     }
 
     fn is_known(&self, name: &str) -> bool {
-        self.rows().iter().any(|row| row.component.as_str() == name)
+        self.rows()
+            .iter()
+            .any(|row| row.component.as_str() == name || row.application_name().as_str() == name)
             || self.agent.node.rollouts.iter().any(|rollout| rollout.component.as_str() == name)
     }
 
@@ -144,11 +177,26 @@ impl<'a> FleetModel<'a> {
         let mut reports = installations.iter().filter_map(|installation| installation.report);
         let report = reports.find(|report| report.component.as_str() == name);
 
+        let mut applications: Vec<_> = self.applications().rows.iter().collect();
+        applications.retain(|application| {
+            application.processes.iter().any(|row| processes.contains(row.component.as_str()))
+        });
+        let mut files = BTreeSet::new();
+        for application in &applications {
+            files.extend(
+                application.parts().map(|row| &row.component).filter(|part| !application.has_process(part)),
+            );
+        }
+
         // Causes stand before their effects, so going backwards finds whole chains.
         let mut concerned: Vec<&str> = processes.iter().copied().collect();
         let mut attention = Vec::new();
         for item in self.attention.iter().rev() {
-            if concerned.iter().any(|component| item.concerns(component, &self.installations)) {
+            let is_about_its_files =
+                item.component.as_ref().is_some_and(|component| files.contains(component));
+            if is_about_its_files
+                || concerned.iter().any(|component| item.concerns(component, &self.installations))
+            {
                 attention.push(item);
                 if let Some(cause) = &item.cause {
                     concerned.push(cause.as_str());
@@ -156,7 +204,7 @@ impl<'a> FleetModel<'a> {
             }
         }
         attention.reverse();
-        ComponentDetail { attention, rows, installations, report }
+        ComponentDetail { attention, applications, rows, installations, report }
     }
 
     pub fn machine(&self, node: NodeId) -> MachineDetail<'_> {
@@ -165,6 +213,9 @@ impl<'a> FleetModel<'a> {
             let Enrolment { zone, ring, class, .. } = &member.enrolment;
             labels = vec![("zone", zone.as_str()), ("ring", ring.as_str()), ("class", class.as_str())];
             labels.retain(|(_, value)| !value.is_empty());
+            if !environments::are_named(&self.agent.node) {
+                labels.retain(|(key, _)| *key != "ring");
+            }
         }
         MachineDetail {
             attention: self.attention.iter().filter(|item| item.machines.contains(&node)).collect(),
@@ -172,6 +223,16 @@ impl<'a> FleetModel<'a> {
             installations: self.worst_first(|installation| installation.node() == node),
             report: self.agent.health.report_of(&node),
         }
+    }
+
+    /// Leaves out the variables and certificates that are ready.
+    pub fn without_accessories<'b>(&self, installations: &[Installation<'b>]) -> Vec<Installation<'b>> {
+        let accessories = Accessories::of(&self.agent.node);
+        let mut kept = installations.to_vec();
+        kept.retain(|installation| {
+            installation.standing != Standing::Ready || !accessories.contains(installation.component)
+        });
+        kept
     }
 
     /// Returns the machines that lack a release and need no attention: they are catching up, or are held back on purpose.

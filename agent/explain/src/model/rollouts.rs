@@ -7,6 +7,7 @@ use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_release::audiences;
 
+use super::releases::routine_rollouts;
 use crate::describe::gates::{pins_of, urgency};
 use crate::describe::{CONCERN_SERIOUS, needs_operator, rule_concern};
 
@@ -21,12 +22,15 @@ pub enum ThenBy {
     Component,
 }
 
-/// Returns all rollouts: live ones before ended ones, and among both first those that need an operator.
+/// Returns the rollouts: live ones before ended ones, and among both first those that need an operator. Finished changes of
+/// variables and certificates are left out.
 pub fn by_urgency(status: &Status, then_by: ThenBy) -> Vec<&RolloutStatus> {
     // A lane counts only while the rollout is live.
     let lane =
         |rollout: &RolloutStatus| if rollout.ending.is_none() { Some(rollout.gates.lane) } else { None };
     let mut rollouts: Vec<_> = status.rollouts.iter().collect();
+    let routine = routine_rollouts(status);
+    rollouts.retain(|rollout| needs_operator(rollout) || !routine.contains(&rollout.rollout));
     match then_by {
         ThenBy::Lane => rollouts.sort_by_key(|rollout| Reverse(lane(rollout))),
         ThenBy::LaneAndNewest => rollouts

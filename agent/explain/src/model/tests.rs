@@ -34,7 +34,7 @@ fn a_trouble_is_found_by_its_component_and_by_its_machine() {
     assert!(model.component("db").is_none());
 
     let failing = web.installations[0].node();
-    assert_eq!(model.notable_installations_by_row()[0][0].node(), failing);
+    assert_eq!(model.notable_installations(web.rows[0])[0].node(), failing);
     assert_eq!(model.machine(failing).attention.len(), 1);
     assert!(model.machine(agent.node.node).attention.is_empty());
 }

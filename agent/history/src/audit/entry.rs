@@ -7,6 +7,7 @@ use groundswell_api::output::without_output;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::{describe_event, rollout_of};
 use groundswell_explain::past::stoppers;
+use groundswell_explain::stops;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -328,7 +329,7 @@ impl Entry {
                 (Kind::Superseded, format!("Superseded, with {open} of {members} machines open."))
             }
             Ending::Stopped => {
-                let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
+                let why = stops::recorded_reason(record).unwrap_or("the reason is not known to this agent");
                 let by = stoppers(record, &Admitted::default());
                 (Kind::Stopped, format!("Stopped, with {open} of {members} machines open: {why}{by}."))
             }

@@ -119,5 +119,5 @@ fn status_and_logs_tell_of_a_first_release_that_runs_nowhere() {
     );
     fleet.exits("deploy web --yes --release-version 7 @a", 1);
     fleet.says("logs web --machine all @a", 0, &["no database"]);
-    fleet.says("status web @a", 0, &["web 7", "stopped"]);
+    fleet.says("status web @a", 0, &["web 7", "stopped: it failed"]);
 }

@@ -1,12 +1,12 @@
 //! What needs attention, the tables of components, and the buttons beside both.
 
 use groundswell_api::reports::Figures;
-use groundswell_explain::Severity;
 use groundswell_explain::health::addresses::ServiceAddress;
 use groundswell_explain::health::attention::{FactKind, Item};
 use groundswell_explain::health::components::{Figure, Installation, Row, Standing, has_errors, has_process};
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
+use groundswell_explain::{Severity, environments};
 use maud::{Markup, html};
 
 use super::parts::{ROWS, badge, capitalise, cell, css_class, sentence, table};
@@ -118,11 +118,11 @@ pub(super) fn printed(view: &View<'_>, source: &Source, lines: &[String]) -> Mar
     }
 }
 
-fn address_list(view: &View<'_>, addresses: &[ServiceAddress]) -> Markup {
+pub(super) fn address_list(addresses: &[ServiceAddress]) -> Markup {
     html! {
         @for address in addresses {
             div {
-                @if address.is_url && !address.is_loopback && view.mode != Mode::File {
+                @if address.is_url && !address.is_loopback {
                     a href=(address.text) rel="noreferrer" { (address.text) }
                 } @else {
                     (address.text)
@@ -132,41 +132,31 @@ fn address_list(view: &View<'_>, addresses: &[ServiceAddress]) -> Markup {
     }
 }
 
-fn figure_cell(figure: Figure, figures: &Figures) -> Markup {
+pub(super) fn figure_cell(figure: Figure, figures: &Figures) -> Markup {
     let text = figure.describe(figures);
     if figure == Figure::Errors && has_errors(figures) { badge(Severity::Bad, &text) } else { cell(text) }
 }
 
 pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>) -> Markup {
+    let has_environments = environments::are_named(&view.snapshot.agent.node);
     let cells = |row: &Row| {
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure_cell(figure, &row.figures));
         let name =
             html! { span.process[row.application.is_some()] { (view.component_link(&row.component)) } };
         let ready = badge(row.severity(), &row.describe_ready());
         // A phone shows only the first columns.
-        [
-            name,
-            ready,
-            errors,
-            cell(&row.environment),
-            cell(row.describe_versions()),
-            address_list(view, &row.addresses),
-            requests,
-            latency,
-            trends::small(&row.recent),
-        ]
+        let mut cells = vec![name, ready, errors];
+        if has_environments {
+            cells.push(cell(&row.environment));
+        }
+        cells.extend([cell(row.describe_versions()), requests, latency, trends::small(&row.recent)]);
+        cells
     };
-    let headings = [
-        "Component",
-        "Ready",
-        "Errors",
-        "Environment",
-        "Version",
-        "Address",
-        "Requests",
-        "Latency p95",
-        "Last 15 min",
-    ];
+    let mut headings = vec!["Component", "Ready", "Errors"];
+    if has_environments {
+        headings.push("Environment");
+    }
+    headings.extend(["Version", "Requests", "Latency p95", "Last 15 min"]);
     table("Components", &headings, rows.take(ROWS * 2).map(cells))
 }
 

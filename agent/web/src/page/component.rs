@@ -5,15 +5,15 @@ use std::cmp::Reverse;
 use groundswell_api::reports::{Figures, Period};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::settings::SettingsView;
-use groundswell_explain::health::components::{Installation, Row};
+use groundswell_explain::health::components::Installation;
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::resources::correct_time;
+use groundswell_explain::model::applications::ApplicationRow;
 use groundswell_explain::model::{ComponentDetail, FleetModel};
-use groundswell_explain::{Severity, replicas};
+use groundswell_explain::{Severity, environments, replicas, stops};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences;
 use groundswell_release::rollback::without_sequence;
 use maud::{Markup, html};
 
@@ -39,11 +39,12 @@ pub(super) fn sections(
     let component = fleet.component(name.as_str())?;
     let has_several = component.has_several_processes();
     let sources = component.sources();
-    let ComponentDetail { attention, rows, installations, report } = component;
+    let ComponentDetail { attention, applications, rows, installations, report } = component;
     let settings = report.map_or(&[][..], |report| &report.traits.settings);
     // A command that names an application reaches all its processes.
     let own_rows = rows.iter().filter(|row| row.component == name);
-    let operations: Vec<Operation> = own_rows.flat_map(|row| row.operations(fleet.rows())).collect();
+    let mut operations: Vec<Operation> = own_rows.flat_map(|row| row.operations(fleet.rows())).collect();
+    operations.extend(settings_rollbacks(&applications, fleet));
     let groups = agent.node.placement.groups.iter().filter(|group| group.component == name);
 
     let summary = html! {
@@ -80,13 +81,13 @@ pub(super) fn sections(
     let sections = vec![
         ("heading", html! { h1 { (name.as_str()) } }),
         ("attention", items(view, attention.into_iter(), &details.last_lines)),
+        ("details", super::applications::details(view, &applications)),
         ("summary-table", summary),
         ("output", output(view, &name, &sources, &details.last_lines)),
         ("charts", charts(view, address, &name, settings, details)),
         ("machines", machines),
-        ("hosts", super::hosts::table(view, Some(&name))),
+        ("hosts", super::hosts::table(view, |host| rows.iter().any(|row| row.component == host.component))),
         ("schedules", super::schedules::table(view, &name)),
-        ("settings", settings_list(view, settings, fleet)),
         ("files", html! { @for (name, files) in &details.settings { (settings_files(name, files)) } }),
         ("releases", releases(view, &name)),
         ("entries", history(view, &name, details)),
@@ -146,22 +147,10 @@ fn release_mark(view: &View<'_>, record: &RolloutRecord, period: Period) -> Opti
     Some(Mark { label: format!("{} {} at {time}", record.component, record.version), age_s })
 }
 
-fn settings_list(view: &View<'_>, settings: &[ComponentName], fleet: &FleetModel<'_>) -> Markup {
-    let rows: Vec<&Row> = fleet.rows().iter().filter(|row| settings.contains(&row.component)).collect();
-    let mut rollbacks: Vec<Operation> = rows.iter().flat_map(|row| row.operations(fleet.rows())).collect();
-    rollbacks.retain(|operation| operation.verb == Verb::Rollback);
-
-    let cells = rows.iter().map(|row| {
-        [
-            view.component_link(&row.component),
-            cell(&row.environment),
-            cell(row.describe_versions()),
-            cell(row.describe_ready()),
-        ]
-    });
-    html! {
-        (titled_table("Settings", &["Component", "Environment", "Version", "Ready"], cells)) (buttons(view, &rollbacks))
-    }
+fn settings_rollbacks(applications: &[&ApplicationRow], fleet: &FleetModel<'_>) -> Vec<Operation> {
+    let settings = applications.iter().flat_map(|application| &application.settings);
+    let operations = settings.flat_map(|row| row.operations(fleet.rows()));
+    operations.filter(|operation| operation.verb == Verb::Rollback).collect()
 }
 
 /// Shows the files as they were released, so without any secret's value, and not at all if they were encrypted.
@@ -199,12 +188,12 @@ fn releases(view: &View<'_>, name: &ComponentName) -> Markup {
         let note = view
             .wording
             .names
-            .add_names(record.stopped_why.as_deref().unwrap_or(&without_sequence(&record.note)));
+            .add_names(stops::recorded_reason(record).unwrap_or(&without_sequence(&record.note)));
         let began = record.began_unix_ms.map(|began| view.time(began)).unwrap_or_default();
         [
             view.rollout_link(record.rollout, &record.version),
             ending_badge(record.ending, "in progress"),
-            cell(audiences::describe(&record.select)),
+            cell(environments::describe_audience(&record.select, &view.snapshot.agent.node)),
             cell(began),
             cell(note),
         ]

@@ -1,8 +1,9 @@
 //! Earlier rollouts, and the end of the audit log.
 
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::Severity;
 use groundswell_explain::describe::describe_signers;
+use groundswell_explain::model::releases::{Accessories, routine_rollouts};
+use groundswell_explain::{Severity, stops};
 use groundswell_history::audit::Entry;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::span;
@@ -10,6 +11,8 @@ use maud::{Markup, html};
 
 use super::parts::{ROWS, cell, ending_badge, notice, titled_table};
 use super::{Sections, View};
+
+const LATEST_SHOWN: usize = 5;
 
 pub(super) fn sections(view: &View<'_>) -> Sections {
     let log = &view.snapshot.agent.history;
@@ -32,19 +35,33 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
             ending_badge(record.ending, "in progress"),
             cell(record.began_unix_ms.map(|began| view.time(began)).unwrap_or_default()),
             cell(took.filter(|ms| *ms > 0).map(span).unwrap_or_default()),
-            cell(view.wording.names.add_names(record.stopped_why.as_deref().unwrap_or(&record.note))),
+            cell(view.wording.names.add_names(stops::recorded_reason(record).unwrap_or(&record.note))),
         ]
     };
-    let rollouts = titled_table(
-        "Rollouts",
-        &["Release", "State", "Began", "Took", "Why, or note"],
-        view.snapshot.records.iter().take(ROWS).map(row),
-    );
-    vec![("heading", heading), ("rollouts", rollouts), ("entries", entries(view, "Latest entries", ROWS))]
+    let accessories = Accessories::of(&view.snapshot.agent.node);
+    let (routine, others): (Vec<_>, Vec<_>) = view
+        .snapshot
+        .records
+        .iter()
+        .partition(|record| accessories.is_routine(&record.component, record.ending));
+    let headings = ["Release", "State", "Began", "Took", "Why, or note"];
+    vec![
+        ("heading", heading),
+        ("rollouts", titled_table("Rollouts", &headings, others.into_iter().take(ROWS).map(row))),
+        (
+            "routine",
+            titled_table("Variables and certificates", &headings, routine.into_iter().take(ROWS).map(row)),
+        ),
+        ("entries", entry_table(view, "Latest entries", view.snapshot.entries.iter().rev().take(ROWS))),
+    ]
 }
 
-pub(super) fn entries(view: &View<'_>, title: &str, most: usize) -> Markup {
-    entry_table(view, title, view.snapshot.entries.iter().rev().take(most))
+/// Shows the last few entries, without those of finished changes of variables and certificates.
+pub(super) fn latest(view: &View<'_>) -> Markup {
+    let routine = routine_rollouts(&view.snapshot.agent.node);
+    let entries = view.snapshot.entries.iter().rev();
+    let notable = entries.filter(|entry| entry.rollout.is_none_or(|id| !routine.contains(&id)));
+    entry_table(view, "Latest history", notable.take(LATEST_SHOWN))
 }
 
 pub(super) fn entry_table<'a>(

@@ -50,7 +50,7 @@ pub(super) fn sections(
     let sections = vec![
         ("heading", heading),
         ("attention", warnings(view, fleet, details, member, &machine)),
-        ("components", components(view, member, &machine.installations)),
+        ("components", components(view, member, &fleet.without_accessories(&machine.installations))),
         ("resources", html! { @if let Some(report) = machine.report { (resource_list(view, report)) } }),
         ("links", html! { @if let Some(report) = machine.report { (links(view, report)) } }),
     ];

@@ -3,6 +3,7 @@
 use groundswell_explain::Severity;
 use groundswell_explain::behind::describe;
 use groundswell_explain::devices::why_behind;
+use groundswell_explain::environments;
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::members::{LastHeard, MemberRow, Members, is_lost};
 use groundswell_protocol::node::status::MemberStatus;
@@ -19,8 +20,15 @@ pub(super) fn sections(view: &View<'_>, address: &Address, fleet: &FleetModel<'_
     let members = Members::new(fleet);
     let mut found = members.by_urgency();
     found.retain(|member| matches_query(view, address, &member.enrolment));
-    let rows =
-        found[shown(address, found.len())].iter().map(|member| cells(view, member, members.row(member)));
+    let has_environments = environments::are_named(&fleet.agent.node);
+    let mut headings = vec!["Machine", "Zone"];
+    if has_environments {
+        headings.push("Environment");
+    }
+    headings.extend(["Heard", "Link", "Agent", "Runs"]);
+    let rows = found[shown(address, found.len())]
+        .iter()
+        .map(|member| cells(view, member, members.row(member), has_environments));
 
     let heading = html! {
         h1 { "Machines" }
@@ -37,7 +45,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, fleet: &FleetModel<'_
             @if let Some(ring) = &address.ring { ", environment “" (ring) "”" }
             "."
         }
-        (table("Machines", &["Machine", "Zone", "Ring", "Heard", "Link", "Agent", "Runs"], rows))
+        (table("Machines", &headings, rows))
         (pager(view, address, "machines", found.len()))
     };
     vec![("heading", heading), ("machines", list)]
@@ -60,7 +68,12 @@ fn matches_query(view: &View<'_>, address: &Address, member: &Enrolment) -> bool
         || member.node.to_string().starts_with(&search)
 }
 
-fn cells(view: &View<'_>, member: &MemberStatus, mut row: MemberRow<'_>) -> [Markup; 7] {
+fn cells(
+    view: &View<'_>,
+    member: &MemberStatus,
+    mut row: MemberRow<'_>,
+    has_environments: bool,
+) -> Vec<Markup> {
     row.sort_runs();
     let name = html! {
         (view.machine_link(&row.enrolment.node))
@@ -77,7 +90,12 @@ fn cells(view: &View<'_>, member: &MemberStatus, mut row: MemberRow<'_>) -> [Mar
         }
         @if let Some(why) = why_behind(member, None) { div { (badge(Severity::Warn, "behind")) " " (why) } }
     };
-    [name, cell(&row.enrolment.zone), cell(&row.enrolment.ring), heard, cell(row.link), cell(row.agent), runs]
+    let mut cells = vec![name, cell(&row.enrolment.zone)];
+    if has_environments {
+        cells.push(cell(&row.enrolment.ring));
+    }
+    cells.extend([heard, cell(row.link), cell(row.agent), runs]);
+    cells
 }
 
 fn describe_heard(heard: LastHeard) -> String {

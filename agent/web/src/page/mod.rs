@@ -1,5 +1,6 @@
 //! The pages. Each is a list of sections, so that a browser can be sent those that have changed.
 
+mod applications;
 mod attention;
 mod charts;
 mod component;
@@ -208,7 +209,8 @@ pub(crate) struct Page {
 impl Page {
     pub(crate) fn new(view: &View<'_>, address: &Address, details: &Details) -> Self {
         let agent = &view.snapshot.agent;
-        let fleet = FleetModel::new(agent, &view.snapshot.records, view.wording);
+        let fleet = FleetModel::new(agent, &view.snapshot.records, view.wording)
+            .with_releases(&view.snapshot.releases);
         let found = match address.page {
             Name::Overview => Some(("Overview".to_owned(), overview::sections(view, &fleet, details))),
             Name::Machines => Some(("Machines".to_owned(), machines::sections(view, address, &fleet))),

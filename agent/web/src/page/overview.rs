@@ -1,4 +1,4 @@
-//! The first page: what needs attention, the components, the rollouts, and the fleet by zone and ring.
+//! The first page: what needs attention, the applications, the rollouts, and the fleet by zone and ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +9,20 @@ use groundswell_explain::devices::{describe_check_ins, machines_reached, summary
 use groundswell_explain::health::components::coverage;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::silences::{self, Silence};
+use groundswell_explain::hosts::Condition;
 use groundswell_explain::model::members::is_lost;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency, has_successor};
 use groundswell_explain::model::{FleetModel, ReleaseNames};
-use groundswell_explain::{Severity, behind, clock_warning, explain_with, headline, missing_lines, replicas};
+use groundswell_explain::{
+    Severity, behind, clock_warning, environments, explain_with, headline, missing_lines, replicas, stops,
+};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Signing};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_units::formatting::{bytes, count, when};
 use maud::{Markup, html};
 
-use super::attention::{buttons, items, row_table};
+use super::attention::{buttons, items};
 use super::parts::{ROWS, badge, cell, notice, sentence, state_badges, table, titled_table};
 use super::{Address, Details, Mode, Sections, View, charts, history};
 
@@ -37,18 +40,21 @@ pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>, details: &Detail
             @if status.policy > 0 { " The policy expires " (when(status.policy_expires, view.wording.now)) "." }
         }
     };
-    let rows = fleet.rows();
     vec![
         ("heading", heading),
         ("attention", attention(view, fleet, details)),
-        ("components", html! { @if !rows.is_empty() { h2 { "Components" } (row_table(view, rows.iter())) } }),
-        ("hosts", super::hosts::table(view, None)),
+        ("components", super::applications::table(view, fleet)),
+        // A file has no pages of applications, on which the hosts that are well could stand.
+        (
+            "hosts",
+            super::hosts::table(view, |host| view.mode == Mode::File || host.condition != Condition::Served),
+        ),
         ("rollouts", rollouts(view)),
         ("devices", devices(view)),
         ("fleet", zones_and_rings(view)),
         ("transfers", transfers(view)),
         ("receivers", receivers(view)),
-        ("recent", history::entries(view, "Latest history", 5)),
+        ("recent", history::latest(view)),
     ]
 }
 
@@ -133,7 +139,7 @@ fn remarks(fleet: &FleetModel<'_>) -> Vec<String> {
     let in_force = status.pins.iter().filter(|signed| signed.in_force);
     let pins = in_force.map(|signed| format!("Pinned: {}", wording.pin(&signed.pin)));
     let drains =
-        replicas::drained(&status.placement).map(|(node, _)| format!("Drained: {}", wording.machine(&node)));
+        replicas::drained_members(status).map(|(node, _)| format!("Drained: {}", wording.machine(&node)));
     remarks.extend(pins.chain(drains).take(CARDS_MAX * 2));
     remarks
 }
@@ -188,7 +194,7 @@ fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
 fn rollout_row(view: &View<'_>, rollout: &RolloutStatus) -> [Markup; 4] {
     let why = match rollout.ending {
         None => describe_waiting(rollout),
-        Some(_) => rollout.stopped_why.as_deref().unwrap_or_default(),
+        Some(_) => stops::reason(rollout).unwrap_or_default(),
     };
     [
         view.rollout_link(rollout.rollout, release_name(rollout)),
@@ -223,7 +229,10 @@ fn zones_and_rings(view: &View<'_>) -> Markup {
     let is_cut = rings.len() > RINGS_MAX || zones.len() > ROWS;
     let rings: Vec<&str> = rings.into_iter().take(RINGS_MAX).collect();
     let mut headings = vec!["Zone"];
-    headings.extend(rings.iter().map(|ring| name_or(ring, "no environment")));
+    let are_named = environments::are_named(&agent.node);
+    headings.extend(
+        rings.iter().map(|ring| if are_named { name_or(ring, "no environment") } else { "Machines" }),
+    );
 
     let mut rows = Vec::new();
     for (zone, counts) in zones.iter().take(ROWS) {
@@ -232,7 +241,7 @@ fn zones_and_rings(view: &View<'_>) -> Markup {
         rows.push(cells);
     }
     html! {
-        (titled_table("Zones and environments", &headings, rows))
+        (titled_table(if are_named { "Zones and environments" } else { "Zones" }, &headings, rows))
         @if is_cut { p.soft { "There are more zones or environments; the page of machines finds them." } }
     }
 }

@@ -4,6 +4,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_daemon::control::Backend;
 use groundswell_daemon::control::testing::{FakeBackend, large_fleet};
 use groundswell_explain::explain_with;
+use groundswell_explain::model::releases::Releases;
 use groundswell_history::audit::{Entry, Kind};
 
 use super::*;
@@ -17,7 +18,7 @@ async fn snapshot(machines: u32) -> (Snapshot, Vec<Step>) {
         now_unix_ms: 600_000,
         ..FakeBackend::default().status().await
     };
-    (Snapshot { agent, records: [].into(), entries: [].into() }, steps)
+    (Snapshot { agent, releases: Releases::default(), records: [].into(), entries: [].into() }, steps)
 }
 
 fn pages(snapshot: &Snapshot, steps: &[Step], address: &Address) -> [String; 4] {

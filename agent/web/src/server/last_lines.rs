@@ -16,7 +16,7 @@ pub(super) fn sources(address: &Address, snapshot: &Snapshot) -> Vec<Source> {
     }
 
     let wording = Wording::of(&agent.node);
-    let fleet = FleetModel::new(agent, &snapshot.records, &wording);
+    let fleet = FleetModel::new(agent, &snapshot.records, &wording).with_releases(&snapshot.releases);
     if shows_troubles {
         return fleet.attention.iter().filter_map(|item| Source::of(item, agent)).collect();
     }

@@ -65,12 +65,11 @@ fn has_done_release(status: &Status, rollout: &RolloutStatus) -> bool {
     !audiences::done(status, &rollout.component, &rollout.select).is_empty()
 }
 
-/// Whether it is a new process whose application runs on without it. A status has no definitions, so the name must tell.
+/// Whether it is a new part of a bundle whose other parts run on without it, as a new process of an application is.
 fn has_application_gone_back(status: &Status, process: &RolloutStatus) -> bool {
-    status.rollouts.iter().any(|main| {
-        main.ending == Some(Ending::Stopped)
-            && main.select == process.select
-            && process.component.as_str().starts_with(&format!("{}-", main.component))
-            && has_done_release(status, main)
+    status.rollouts.iter().any(|other| {
+        other.kind != ComponentKind::Config
+            && process.gates.bundle.iter().any(|part| part.rollout == Some(other.rollout))
+            && has_done_release(status, other)
     })
 }

@@ -364,13 +364,20 @@ impl<'a> Survey<'a> {
         for node in stopped.iter().take(MACHINES_MENDED) {
             item.remedies.push(Operation::new(Verb::Start).of(&group.component).on(&names.argument(node)));
         }
-        for (node, _) in replicas::drained(&status.placement).take(MACHINES_NAMED) {
+        let drained = replicas::drained(&status.placement).map(|(node, _)| node);
+        for node in drained.filter(|node| self.could_host(group, node)).take(MACHINES_NAMED) {
             item.remedies.push(Operation::new(Verb::Undrain).on(&names.argument(&node)));
         }
         if stopped.is_empty() {
             item.advice = Some(self.advice_for_missing(group));
         }
         Some(item)
+    }
+
+    /// Whether lifting a machine's drain could bring a replica back. It cannot if the machine is retired, or meant for others.
+    fn could_host(&self, group: &GroupStatus, node: &NodeId) -> bool {
+        member(&self.agent.node, node).is_some_and(|member| group.audience.selects(&member.enrolment))
+            && group.fixed.as_ref().is_none_or(|fixed| fixed.contains(node))
     }
 
     fn advice_for_missing(&self, group: &GroupStatus) -> String {

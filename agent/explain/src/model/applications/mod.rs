@@ -1,0 +1,130 @@
+//! One row for each application and environment.
+//!
+//! [`groundswell_application`] says what belongs to an application, and the machines' reports say how each part fares.
+
+mod assembly;
+mod columns;
+#[cfg(test)]
+mod tests;
+
+use groundswell_api::reports::Figures;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_units::formatting::truncated_list;
+use serde::Serialize;
+
+pub use self::columns::Column;
+use crate::Severity;
+use crate::health::addresses::ServiceAddress;
+use crate::health::components::Row;
+use crate::hosts::HostRow;
+use crate::schedules::ScheduleRow;
+
+const UNUSED_NAMED: usize = 3;
+
+#[derive(Clone, Debug, Default)]
+pub struct Applications {
+    /// Those with a problem come first.
+    pub rows: Vec<ApplicationRow>,
+    /// The variables and certificates that are well, and that nothing uses in any environment.
+    pub unused: Vec<ComponentName>,
+}
+
+impl Applications {
+    pub fn describe_unused(&self) -> Option<String> {
+        if self.unused.is_empty() {
+            return None;
+        }
+        Some(format!("nothing that is deployed uses {}", truncated_list(&self.unused, UNUSED_NAMED)))
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct ApplicationRow {
+    pub name: ComponentName,
+    /// It is empty for replicas that may be in several.
+    pub environment: String,
+    /// Its hosts, and then its ports.
+    pub addresses: Vec<ServiceAddress>,
+    /// The parts that have a problem, in a word each.
+    pub problems: Vec<String>,
+    /// There is at least one, and the main one comes first.
+    pub processes: Vec<Row>,
+    pub variables: Vec<Row>,
+    pub settings: Vec<Row>,
+    /// Those that an operator has supplied.
+    pub certificates: Vec<Row>,
+    /// The processes that have state.
+    pub state: Vec<ComponentName>,
+    #[serde(skip)]
+    pub hosts: Vec<HostRow>,
+    #[serde(skip)]
+    pub schedules: Vec<ScheduleRow>,
+}
+
+/// One labelled line about an application.
+pub struct Detail<'a> {
+    pub label: &'static str,
+    pub component: &'a ComponentName,
+    pub text: String,
+}
+
+impl ApplicationRow {
+    /// Returns the rows of all its components.
+    pub fn parts(&self) -> impl Iterator<Item = &Row> {
+        self.processes.iter().chain(&self.variables).chain(&self.settings).chain(&self.certificates)
+    }
+
+    pub fn has_process(&self, component: &ComponentName) -> bool {
+        self.processes.iter().any(|process| process.component == *component)
+    }
+
+    /// Returns the process that fares worst, which is the main one if all are well.
+    pub fn least_ready(&self) -> &Row {
+        let unwell = self.processes.iter().filter(|process| !process.is_well());
+        unwell.min_by_key(|process| process.ready).unwrap_or(&self.processes[0])
+    }
+
+    pub fn is_well(&self) -> bool {
+        self.problems.is_empty() && self.least_ready().is_well()
+    }
+
+    pub fn figures(&self) -> Figures {
+        Figures::total(self.processes.iter().map(|process| process.figures))
+    }
+
+    /// Returns the figures of the last quarter of an hour.
+    pub fn recent(&self) -> Vec<Figures> {
+        let series: Vec<_> = self.processes.iter().map(|process| &process.recent[..]).collect();
+        Figures::total_series(&series)
+    }
+
+    pub fn severity(&self) -> Severity {
+        match self.least_ready().severity() {
+            Severity::Good | Severity::Plain if !self.is_well() => Severity::Warn,
+            severity => severity,
+        }
+    }
+
+    /// Describes its variables, settings, certificates and state.
+    pub fn details(&self) -> Vec<Detail<'_>> {
+        let mut details = Vec::new();
+        for (label, rows) in [
+            ("variables", &self.variables),
+            ("settings", &self.settings),
+            ("certificate", &self.certificates),
+        ] {
+            for row in rows {
+                let text = format!("version {}, ready on {}", row.describe_versions(), row.describe_ready());
+                details.push(Detail { label, component: &row.component, text });
+            }
+        }
+        for component in &self.state {
+            details.push(Detail {
+                label: "state",
+                component,
+                text: format!("`swell snapshot list {component}` shows its snapshots"),
+            });
+        }
+        details
+    }
+}
