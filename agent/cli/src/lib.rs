@@ -90,6 +90,7 @@ pub mod context;
 mod copies;
 pub mod daemon;
 mod datasets;
+mod definition_lines;
 mod deploy;
 mod doctor;
 pub mod fleet;

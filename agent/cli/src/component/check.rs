@@ -15,6 +15,8 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde::Serialize;
 
+use crate::definition_lines;
+
 /// Checks definitions, and explains each mistake
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
@@ -179,6 +181,8 @@ fn render(report: &FileReport, screen: Screen) -> String {
         && let Some(definition) = &report.definition
     {
         let _ = writeln!(text, "{} is valid: {}", screen.good(&report.file), describe(definition));
+        text += &definition_lines::schedules(definition);
+        text += &definition_lines::variables(definition);
     }
     text
 }

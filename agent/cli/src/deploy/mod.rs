@@ -12,6 +12,7 @@ mod homes;
 mod hosts;
 mod overview;
 mod parts;
+mod ports;
 mod present_images;
 mod processes;
 mod publication;

@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::path::PathBuf;
 
+use groundswell_application::environment;
+use groundswell_explain::environments;
 use groundswell_project::compose::Mark;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::builds::Builds;
@@ -17,6 +19,7 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::exposure;
 use groundswell_release::plan_file::estimate::Estimate;
 use groundswell_release::release_set::ReleaseSet;
+use groundswell_settings::variables::read_by;
 use groundswell_terminal::screen::render_warnings;
 use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
 use serde::Serialize;
@@ -25,7 +28,9 @@ use super::hosts::Address;
 use super::parts::Part;
 use super::session::Session;
 use crate::applications::application_of;
+use crate::catalog::variables::Record;
 use crate::catalog::{definition_of, title_of};
+use crate::definition_lines;
 use crate::following::{Followed, estimate_for};
 use crate::release::render_unwatched;
 
@@ -87,17 +92,24 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
     let screen = session.context.screen;
     let main = set.manifests().filter(|manifest| application_of(manifest).is_none()).last();
     let Some(last) = main.or(set.manifests().last()) else { return String::new() };
+    let is_dry_run = matches!(report.state, State::DryRun);
     let mut text = String::new();
     for (manifest, release) in set.manifests().zip(&report.releases) {
         if application_of(manifest).is_some() && !manifest.removes {
             let _ =
                 writeln!(text, "process {}, from the same files", screen.strong(manifest.component.as_str()));
             text += &describe_machines(manifest, session);
-            continue;
+        } else {
+            text += &describe_release(manifest, release, session);
+            if is_service(manifest) || manifest.component == last.component {
+                text += &describe_machines(manifest, session);
+            }
         }
-        text += &describe_release(manifest, release, session);
-        if is_service(manifest) || manifest.component == last.component {
-            text += &describe_machines(manifest, session);
+        if is_dry_run {
+            text += &describe_setup(manifest, session).concat();
+            text += &describe_set_variables(manifest, session);
+        } else {
+            text += &only_new(manifest, session, |manifest| describe_setup(manifest, session)).concat();
         }
     }
 
@@ -125,10 +137,58 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
         services.iter().any(|service| service.definition.as_deref().and_then(Mark::parse).is_some());
     let unwatched = if is_compose {
         services.iter().filter_map(|service| unwatched_of_service(service)).collect()
-    } else {
+    } else if is_dry_run {
         exposure::unwatched(last)
+    } else {
+        only_new(last, session, exposure::unwatched)
     };
     text + &render_warnings(&warnings, screen) + &render_unwatched(&unwatched, screen)
+}
+
+/// Leaves out what was also true of each release that this one replaces.
+fn only_new(
+    manifest: &Manifest,
+    session: &Session,
+    describe: impl Fn(&Manifest) -> Vec<String>,
+) -> Vec<String> {
+    let replaced = session.model.done(&manifest.component, &manifest.select);
+    let before: Vec<_> = replaced.iter().map(|release| describe(&release.manifest)).collect();
+    let mut texts = describe(manifest);
+    texts.retain(|text| before.is_empty() || before.iter().any(|known| !known.contains(text)));
+    texts
+}
+
+/// Describes what seldom changes from one release to the next, in one text for each topic.
+fn describe_setup(manifest: &Manifest, session: &Session) -> Vec<String> {
+    let definition = definition_of(manifest).unwrap_or_default();
+    let mut texts = vec![describe_hosts(manifest), definition_lines::schedules(&definition)];
+    if definition.application.is_none() {
+        texts.push(describe_container(&definition));
+        texts.push(super::snapshots::describe(&definition, session.node.members.len()));
+        texts.push(definition_lines::variables(&definition));
+    }
+    texts
+}
+
+/// Names the variables that an application has from `swell env` in each of its environments.
+fn describe_set_variables(manifest: &Manifest, session: &Session) -> String {
+    let definition = definition_of(manifest).unwrap_or_default();
+    let Some(component) = read_by(&manifest.component, &definition) else { return String::new() };
+    if definition.application.is_some() || session.model.releases(&component).is_empty() {
+        return String::new();
+    }
+    let mut text = String::new();
+    for name in session.model.environments(&manifest.select) {
+        let place =
+            if environments::are_named(&session.node) { format!(" in {name}") } else { String::new() };
+        let origin = format!("`swell env`{place}");
+        let record = Record::read(&component, session.agent(), &session.fleet);
+        text += &match record.and_then(|record| record.variables(&environment(name))) {
+            Ok(variables) => definition_lines::variable_names(&Vec::from_iter(variables.keys()), &origin),
+            Err(error) => format!("env     those from {origin} are not known: {}\n", error.why),
+        };
+    }
+    text
 }
 
 fn is_service(manifest: &Manifest) -> bool {
@@ -153,7 +213,6 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
     }
 
     let definition = definition_of(manifest).unwrap_or_default();
-    text += &describe_container(&definition);
     if definition.is_removal() {
         let _ = writeln!(text, "        {}", screen.warn(&manifest.note));
     } else if is_service(manifest) {
@@ -167,7 +226,6 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
     if definition.state.is_some() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";
     }
-    text += &super::snapshots::describe(&definition, session.node.members.len());
     if manifest.migrates {
         text += "first   its migration runs, on one machine\n";
     }
@@ -240,8 +298,9 @@ fn describe_container(definition: &Definition) -> String {
 fn describe_machines(manifest: &Manifest, session: &Session) -> String {
     let Some(census) = session.fleet.census() else { return String::new() };
     let mut text = format!("for     {}", count(members_of_release(census, manifest), "machine"));
-    if !manifest.select.is_everybody() {
-        let _ = write!(text, " of {}", audiences::describe(&manifest.select));
+    let audience = environments::shown_audience(&manifest.select, &session.node);
+    if !audience.is_everybody() {
+        let _ = write!(text, " of {}", audiences::describe(&audience));
     }
     if let Some(estimate) = estimate_for(manifest, &session.fleet) {
         let steps = truncated_list(&step_sizes(&estimate), 8);
@@ -249,7 +308,7 @@ fn describe_machines(manifest: &Manifest, session: &Session) -> String {
         let likely = roughly(estimate.likeliest_end.saturating_sub(estimate.begins));
         let _ = write!(text, ", in steps of {steps}; {least} to {likely}");
     }
-    text + "\n" + &describe_replicas(manifest, census, session) + &describe_hosts(manifest)
+    text + "\n" + &describe_replicas(manifest, census, session)
 }
 
 fn describe_hosts(manifest: &Manifest) -> String {

@@ -51,9 +51,11 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
     let mut publication = publisher.check(set, &session.daemon, &status, UNDEPLOYED)?;
     add_releases(&mut report, &publication, &parts.built);
 
-    let overview = overview::describe(publication.set(), &report, session);
     if args.dry_run {
         report.state = State::DryRun;
+    }
+    let overview = overview::describe(publication.set(), &report, session);
+    if args.dry_run {
         let text = overview + "nothing was signed, since this is a dry run\n";
         return screen.print(&CommandOutput::new(text, &report));
     }
@@ -157,7 +159,9 @@ fn follow_and_report(
     if followed.outcome != Outcome::Done {
         return followed.print(String::new(), &report, context);
     }
-    report_hosts(parts, followed.describe(context), report)
+    let addresses =
+        if screen.json { String::new() } else { super::ports::describe(&report.releases, context) };
+    report_hosts(parts, followed.describe(context) + &addresses, report)
 }
 
 /// Prints `text`, waits for the hosts of a deployment that is done, and prints the report.

@@ -81,7 +81,10 @@ pub(crate) fn follow(
 ) -> Result<Followed, CliError> {
     let outlines: Vec<_> = rollouts.iter().map(|id| outline(&daemon, *id).unwrap_or_default()).collect();
     let main = outlines.iter().rposition(|part| !part.is_further_process);
-    let mut progress = Progress::new(outlines.into_iter().map(|part| part.estimate), context.screen);
+    let further =
+        rollouts.iter().zip(&outlines).filter(|(_, part)| main.is_some() && part.is_further_process);
+    let further = further.map(|(id, _)| *id).collect();
+    let mut progress = Progress::new(outlines.into_iter().map(|part| part.estimate), further, context.screen);
     let mut debounce = Debounce { until, since: None };
     let mut names = None;
     let mut seen_at = Instant::now();

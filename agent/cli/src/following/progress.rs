@@ -28,12 +28,19 @@ const MIGRATION_NOTE_EVERY: Duration = Duration::from_secs(30);
 /// A machine counts as silent after the time of three beacons of a rollout.
 const SILENT_NOTE_AFTER_MS: u64 = 6_000;
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
+/// Once the open machines have passed, a silence of this length is explained.
+const QUIET_NOTE_AFTER: Duration = Duration::from_secs(10);
 
 /// The display of one rollout or bundle. It remembers what it has said, so that each change gets one line.
 pub(super) struct Progress {
     screen: Screen,
     bar: Option<ProgressBar>,
     began: Instant,
+    last_line_at: Instant,
+    /// The rollouts of further processes. Of their machines, only those that fail get a line.
+    further: BTreeSet<RolloutId>,
+    /// The rollouts that were said to wait after their trials, each with the number of its open machines then.
+    rests: BTreeSet<(RolloutId, u32)>,
     votes: BTreeMap<(RolloutId, NodeId), Discriminant<VoteState>>,
     /// How many failures a larger rollout has had.
     failures: u32,
@@ -54,11 +61,18 @@ struct OngoingHold {
 }
 
 impl Progress {
-    pub(super) fn new(estimates: impl Iterator<Item = Option<Estimate>>, screen: Screen) -> Self {
+    pub(super) fn new(
+        estimates: impl Iterator<Item = Option<Estimate>>,
+        further: BTreeSet<RolloutId>,
+        screen: Screen,
+    ) -> Self {
         Self {
             screen,
             bar: spinner("rolling out", screen),
             began: Instant::now(),
+            last_line_at: Instant::now(),
+            further,
+            rests: BTreeSet::new(),
             votes: BTreeMap::new(),
             failures: 0,
             silent: BTreeSet::new(),
@@ -73,7 +87,8 @@ impl Progress {
         self.began.elapsed().as_secs()
     }
 
-    fn say(&self, what: &str) {
+    fn say(&mut self, what: &str) {
+        self.last_line_at = Instant::now();
         let line = literal(&format!("{:>4}:{:02}  {what}", self.seconds() / 60, self.seconds() % 60));
         match &self.bar {
             Some(bar) => bar.println(line),
@@ -99,6 +114,7 @@ impl Progress {
         }
         self.note_migration(parts);
         self.note_hold(parts);
+        self.note_rest(parts);
 
         if let Some(progress) = &self.bar {
             let total = last.members;
@@ -118,10 +134,29 @@ impl Progress {
         left
     }
 
+    fn names_machines(&self, part: &RolloutStatus) -> bool {
+        is_small(part) && !self.further.contains(&part.rollout)
+    }
+
+    /// Says what a rollout waits for while no machine has anything left to do.
+    fn note_rest(&mut self, parts: &[&RolloutStatus]) {
+        if self.last_line_at.elapsed() < QUIET_NOTE_AFTER {
+            return;
+        }
+        // Where all parts are followed, the one that the others wait for has the news.
+        let mut live = parts.iter().filter(|part| part.ending.is_none());
+        let Some(part) = live.find(|part| parts.len() == 1 || part.hold != Hold::Bundle) else { return };
+        if let Some(line) = describe_rest(part)
+            && self.rests.insert((part.rollout, part.open))
+        {
+            self.say(&line);
+        }
+    }
+
     fn note_wave(&mut self, part: &RolloutStatus, prefix: &str, time_left: &str) {
         let open = machines_reached(part);
         let open_before = self.open.insert(part.rollout, open).unwrap_or(0);
-        if open > open_before && !is_small(part) {
+        if open > open_before && !self.names_machines(part) {
             self.say(&format!("{prefix}open on {open} of {} machines{time_left}", part.members));
         }
     }
@@ -134,8 +169,8 @@ impl Progress {
                 continue;
             }
             let what = match state {
-                VoteState::Trying if is_small(part) => "tries it",
-                VoteState::Healthy if is_small(part) => &format!("has passed{time_left}"),
+                VoteState::Trying if self.names_machines(part) => "tries it",
+                VoteState::Healthy if self.names_machines(part) => &format!("has passed{time_left}"),
                 VoteState::Failed(_) if is_small(part) => "has failed",
                 VoteState::Failed(_) => {
                     self.failures += 1;
@@ -211,6 +246,21 @@ impl Progress {
     }
 }
 
+/// Returns `None` while an open machine is still at work, and for the holds that [`Progress::note_hold`] explains.
+fn describe_rest(part: &RolloutStatus) -> Option<String> {
+    let mut open = part.votes.iter().filter(|vote| vote.rank < part.open);
+    let have_finished = open.all(|vote| matches!(vote.state, Some(VoteState::Healthy | VoteState::Skip(_))));
+    if !have_finished || !is_usual(part.hold) {
+        return None;
+    }
+    let name = &part.component;
+    if part.hold == Hold::WaitingForHealth && passed(part) > 0 && part.plan.bake_s > 0 {
+        let bake = span(u64::from(part.plan.bake_s) * 1000);
+        return Some(format!("{name} must stay healthy for {bake} after its trial, as its plan says"));
+    }
+    Some(format!("{name} {}", describe_waiting_after_name(part)))
+}
+
 fn is_small(part: &RolloutStatus) -> bool {
     part.members <= MACHINES_NAMED_MAX
 }
@@ -255,5 +305,22 @@ impl Countdown {
         }
         let steps_left = u32::try_from(self.steps.len() - finished).unwrap_or(0);
         (self.step_time * steps_left).saturating_sub(since.elapsed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn the_wait_after_the_last_trial_is_explained() {
+        let mut part = RolloutStatus { open: 1, hold: Hold::WaitingForHealth, ..sample::rollout("web", 1) };
+        part.plan.bake_s = 48;
+        part.votes[0].state = Some(VoteState::Trying);
+        assert_eq!(describe_rest(&part), None);
+        part.votes[0].state = Some(VoteState::Healthy);
+        assert!(describe_rest(&part).unwrap().contains("must stay healthy for 48 s"));
     }
 }

@@ -9,6 +9,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_hold;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
+use groundswell_explain::stops;
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
 use groundswell_protocol::measure::Missing;
 use groundswell_protocol::node::Status;
@@ -112,6 +113,9 @@ pub(crate) struct Followed {
     unwatched: Option<String>,
     #[serde(skip)]
     has_probes: bool,
+    /// An earlier release is known to be done on its machines.
+    #[serde(skip)]
+    has_version_before: bool,
     /// It will not go live, or no further.
     pub(crate) is_final: bool,
     /// The version before has failed too, and the release is tried again when that one is well.
@@ -134,7 +138,7 @@ impl Followed {
                 None => Some(describe_hold(part.hold).to_owned()),
             }
         } else {
-            part.stopped_why.clone()
+            stops::reason(part).map(str::to_owned)
         };
         Self {
             outcome,
@@ -150,6 +154,7 @@ impl Followed {
             unread: None,
             unwatched: if outcome == Outcome::Done { unwatched_in(part) } else { None },
             has_probes: !lacks_everywhere(part, Missing::NoProbe),
+            has_version_before: has_version_before(part, status),
             is_final: !matches!(outcome, Outcome::Failed | Outcome::Waiting),
             is_in_doubt: has_version_before(part, status) && part.votes.iter().any(awaits_retry),
         }
@@ -163,7 +168,7 @@ impl Followed {
                 Some(Ending::Stopped) => Outcome::Stopped,
                 _ => Outcome::Superseded,
             },
-            why: record.stopped_why.clone(),
+            why: stops::recorded_reason(record).map(str::to_owned),
             rollout: record.rollout,
             component: record.component.clone(),
             version: record.version.clone(),
@@ -175,6 +180,7 @@ impl Followed {
             unread: None,
             unwatched: None,
             has_probes: false,
+            has_version_before: false,
             is_final: true,
             is_in_doubt: false,
         }
@@ -268,7 +274,8 @@ impl Followed {
         match self.outcome {
             Outcome::Done => format!("{} {name} on {machines}{time}\n", screen.good("done   ")),
             Outcome::Stopped => {
-                format!("{} {name}{time}: {why}; machines keep the previous version\n", screen.bad("stopped"))
+                let kept = if self.has_version_before { "; machines keep the previous version" } else { "" };
+                format!("{} {name}{time}: {why}{kept}\n", screen.bad("stopped"))
             }
             Outcome::Superseded => {
                 format!("{} {name}: a later release has superseded it\n", screen.warn("ended  "))

@@ -18,6 +18,7 @@ mod recovering;
 mod registries;
 mod replicas;
 mod schedules;
+mod showing;
 mod switches;
 mod takeover;
 mod variables;
