@@ -158,4 +158,6 @@ pub enum Input<'a> {
     Restored(ComponentName),
     /// The version that a `revert` has ended left its data as it found it. It comes before that revert's `Activated`.
     WroteNothing { component: ComponentName, tree: Digest },
+    /// This machine has moved to another environment, and cannot take what it has of this component along.
+    Evict(ComponentName),
 }

@@ -104,6 +104,7 @@ impl Node {
                     let members = u32::try_from(census.members.len()).unwrap_or(u32::MAX);
                     out.report(Event::Census { version: census.version, members });
                     self.admit_members(out);
+                    self.evict_foreign(now, out);
                     self.rollouts.review_all_at(now);
                 }
                 self.report_conflict(out);

@@ -342,6 +342,7 @@ impl Node {
             }
             Input::Capacity(capacity) => self.placing.capacity = Some(Box::new(capacity)),
             Input::Usage { component, usage } => self.handle_usage(now, &component, usage),
+            Input::Evict(component) => self.evict(&component, now, out),
             Input::Vacate(component) => self.handle_vacate(now, &component),
             Input::Counted { component, tree, traffic } => self.handle_counted(&component, tree, traffic),
             Input::Retry(component) => self.retry_now(&component, now),

@@ -30,6 +30,18 @@ pub(super) enum ReplicaStep {
     Resume,
     /// The driver is stopping it, and is asked again at that time.
     Stop(Time),
+    /// The same for a component of this machine's former environment, which need not have a replica.
+    Evict { again_at: Time, has_failed: bool },
+}
+
+impl ReplicaStep {
+    /// When the driver is next asked to evict the component, if that is being evicted.
+    pub(super) fn evicts_at(self) -> Option<Time> {
+        match self {
+            Self::Evict { again_at, .. } => Some(again_at),
+            Self::None | Self::Resume | Self::Stop(_) => None,
+        }
+    }
 }
 
 impl Rollout {
@@ -43,7 +55,7 @@ impl Node {
         self.placing.active.as_ref()?.replicas.get(name)
     }
 
-    fn replica_mut(&mut self, name: &ComponentName) -> Option<&mut Replica> {
+    pub(super) fn replica_mut(&mut self, name: &ComponentName) -> Option<&mut Replica> {
         self.placing.active.as_mut()?.replicas.get_mut(name)
     }
 
@@ -247,7 +259,7 @@ impl Node {
         })
     }
 
-    fn set_step(&mut self, name: &ComponentName, step: ReplicaStep) {
+    pub(super) fn set_step(&mut self, name: &ComponentName, step: ReplicaStep) {
         self.components.get_mut(name).into_iter().for_each(|component| component.replica_step = step);
     }
 
@@ -263,6 +275,9 @@ impl Node {
             self.rollouts.unfinished().filter(|one| one.my_rank.is_some() && one.replicas().is_some());
         let names = active.replicas.keys().chain(own).chain(added.map(|one| &one.manifest.component));
         for name in names.cloned().collect::<BTreeSet<_>>() {
+            if self.is_evicting(&name) {
+                continue;
+            }
             self.adopt(&name, now);
             self.review_replica(&name, now, out);
         }
@@ -436,7 +451,7 @@ impl Node {
         out.end_replica(name);
     }
 
-    fn forget_replica(&mut self, name: &ComponentName) {
+    pub(super) fn forget_replica(&mut self, name: &ComponentName) {
         self.placing.active.iter_mut().for_each(|active| drop(active.replicas.remove(name)));
         self.set_step(name, ReplicaStep::None);
     }

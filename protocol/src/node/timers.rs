@@ -11,6 +11,7 @@
 //! | circle | `CIRCLE_EVERY` | Votes and beacons that have risen go to the partners. |
 //! | offer | `OFFER_TIMEOUT` | The next peer that has offered a document is asked for it. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
+//! | eviction | `START_RETRY`, `SWITCH_TIMEOUT` | One that has failed, or was not answered, is repeated. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
 //! | roll call | `ROLL_*` | A grantor asks the next members whether they are there, or forgets a call. |
 //! | placement | `HEARTBEAT_*` and others | Seats are renewed, expire and are filled; an exclusive replica stops. |
@@ -65,6 +66,7 @@ impl Node {
         at(self.placing.active.as_ref().and_then(|active| active.deadline));
         for component in self.components.values() {
             at(component.restart_at);
+            at(component.replica_step.evicts_at());
         }
         for rollout in self.rollouts.iter() {
             at((!rollout.ended()).then_some(rollout.review_at));
@@ -84,6 +86,7 @@ impl Node {
         self.writes.retry(now, out);
         self.persist_unsaved(out);
         self.restart_if_due(now, out);
+        self.repeat_evictions_if_due(now, out);
         self.recover(now, out);
         self.refresh(now, out);
         self.collect_garbage(now, out);

@@ -44,6 +44,7 @@ pub fn describe_input(input: &Input<'_>) -> String {
         }
         Input::Restored(component) => format!("an operator restores the data of {component}"),
         Input::WroteNothing { component, .. } => format!("the data of {component} is as before its trial"),
+        Input::Evict(component) => format!("{component} belongs to the former environment"),
         Input::Retry(component) => format!("an operator has {component} tried again"),
         Input::Checked { rollout, result } => {
             format!("has checked {}: {}", rollout.0.short(), if result.passed { "passed" } else { "failed" })

@@ -176,15 +176,32 @@ fn an_agent_can_tell_beforehand_that_a_release_would_conflict() {
 }
 
 #[test]
-fn a_machine_with_new_labels_keeps_its_version_until_a_higher_one_is_for_it() {
-    for (production, expected) in [(1, "staging2"), (3, "production3")] {
+fn a_machine_that_moves_takes_its_new_environments_release_even_a_lower_one_and_after_a_crash() {
+    for (production, crashes) in [(1, false), (1, true), (3, false)] {
         let mut fleet = fleet();
         complete(&mut fleet, "staging", 2);
         complete(&mut fleet, "production", production);
         relabel(&mut fleet, 0, "production");
+        assert!(fleet.run_until(MINUTE, |fleet| fleet.installed(0).active.is_none()));
+        if crashes {
+            restart_all(&mut fleet);
+        }
         fleet.advance(MINUTE);
-        assert_eq!(versions(&fleet)[0], expected);
+        assert_eq!(versions(&fleet)[0], format!("production{production}"));
+        assert_eq!(fleet.installed(0).previous, None);
     }
+}
+
+#[test]
+fn a_move_ends_a_trial_and_its_rollout_goes_on_without_the_machine() {
+    let mut fleet = fleet();
+    let staging = publish(&mut fleet, "staging", 1);
+    let moved = fleet.rank_order(staging)[0];
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.stage(moved, staging) == Some(Stage::Trial)));
+    relabel(&mut fleet, moved, "production");
+    await_ending(&mut fleet, staging, Ending::Done);
+    let installed = fleet.installed(moved);
+    assert!(installed.trial.iter().chain(&installed.active).all(|slot| slot.rollout != staging));
 }
 
 #[test]

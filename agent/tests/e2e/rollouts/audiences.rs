@@ -71,7 +71,5 @@ fn each_ring_gets_and_leaves_its_own_releases() {
     let node = fleet.machine(0).node();
     let socket = fleet.machine(0).socket();
     fleet.exits(&format!("fleet enrol {node} --ring production --socket {}", socket.display()), 0);
-    let says_so = || fleet.exits("status", 0).contains("3s was released for other labels");
-    until("the machine says that it keeps its version", says_so);
-    assert_eq!(fleet.active_version(0).as_deref(), Some("3s"));
+    fleet.until_installed(first, STAGING);
 }

@@ -395,6 +395,7 @@ impl Node {
             && !self.is_outside_own_window(rollout, now)
             && self.own_pin(rollout, now).is_none()
             && self.has_place_for(rollout, now)
+            && !self.waits_for_eviction(&rollout.manifest.component)
     }
 
     fn last_beacon_rank(&self, juror: &NodeId) -> Option<u64> {

@@ -14,6 +14,7 @@
 //! | `check`, `migration` | runs a ring's check; waits for a release's migration |
 //! | `sharing`, `pairing` | decides which trials may run at once; ties a service to its settings |
 //! | `busy`, `retry` | puts a switch off; times further trials |
+//! | `eviction` | stops what does not belong in this machine's new environment |
 //! | `device` | what differs on one |
 
 mod announce;
@@ -21,6 +22,7 @@ mod busy;
 mod canvass;
 mod check;
 mod device;
+mod eviction;
 mod judging;
 mod migration;
 mod pairing;

@@ -19,6 +19,7 @@ impl Node {
         for position in self.rollouts.positions() {
             self.installer(position, now, out).restore_failure();
         }
+        self.evict_foreign(now, out);
         self.update_placement(now, out);
         for name in self.components.keys().cloned().collect::<Vec<_>>() {
             if !self.defers_resume(&name, now) {

@@ -83,11 +83,11 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    /// The first of the active, previous and anchor slots that is neither this release nor stopped.
+    /// The first of the active, previous and anchor slots that is not this release, stopped, or another environment's.
     pub(super) fn revert_target(&self) -> Option<SlotRecord> {
         swappable!(revert_target(&self.component()?.installed));
         let mut others = self.component()?.slots().filter(|slot| slot.rollout != self.rollout().id);
-        others.find(|slot| !self.node.was_stopped(slot.rollout)).cloned()
+        others.find(|slot| !self.node.was_stopped(slot.rollout) && !self.node.is_foreign(slot)).cloned()
     }
 
     fn request_revert(&mut self, note: &str) {

@@ -24,6 +24,10 @@ impl<O: Outbox> Installer<'_, O> {
         if self.component().is_some_and(|component| component.replica_step != ReplicaStep::None) {
             return;
         }
+        // The driver would check the release against what the former environment has left.
+        if self.node.is_changing_environment() {
+            return;
+        }
         let awaits_part = self.awaits_earlier_part();
         let has_part_come = rollout.install.awaited_part && !awaits_part;
         if rollout.is_stopped() || rollout.install.is_waiting(self.now) && !has_part_come {
@@ -146,7 +150,8 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn vote_to_skip(&mut self, reason: SkipReason) {
         // A crash may have lost how an announced trial ended. Once a later release runs here it is over for certain, and
         // its announcement would otherwise take a place in every budget.
-        let is_overtaken = self.runs_later_release();
+        // The same goes for a trial that an eviction has ended.
+        let is_overtaken = self.runs_later_release() || !self.node.is_in(&self.rollout().manifest.select);
         match self.announced_beat() {
             Some(beat) if beat % 2 == 1 || is_overtaken => {
                 let retracted = beat | 1;

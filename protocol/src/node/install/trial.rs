@@ -216,6 +216,13 @@ impl Node {
         outcome: Result<(), DriverError>,
         out: &mut impl Outbox,
     ) {
+        if self.is_evicting(name) {
+            // Any other answer is to a switch that the eviction has overtaken.
+            if tree.is_none() {
+                self.handle_evicted(name, outcome.is_ok(), now, out);
+            }
+            return;
+        }
         if tree.is_none() && self.handle_replica_ended(now, name, outcome.is_ok(), out) {
             return;
         }
