@@ -48,6 +48,10 @@ pub struct Served {
     /// Where the machine can be reached. Empty if `components` is.
     pub addresses: Vec<IpAddr>,
     pub components: Vec<ServedComponent>,
+    /// The environment whose programs these are. It lags behind the member list while the machine moves. Agents before
+    /// 0.5.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

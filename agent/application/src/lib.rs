@@ -14,8 +14,12 @@
 mod application;
 mod fleet;
 pub mod keys;
+pub mod lookup;
+pub mod moving;
+pub mod origins;
 pub mod plan;
 mod release;
+pub mod routes;
 #[cfg(test)]
 mod testing;
 pub mod variables;

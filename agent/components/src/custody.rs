@@ -41,6 +41,13 @@ pub trait Fleet: Send + Sync {
     /// answer until the receiver is dropped. With `with_holders` it also looks for copies of this machine's data.
     fn ask(self: Arc<Self>, component: &ComponentName, with_holders: bool) -> mpsc::UnboundedReceiver<Heard>;
 
+    /// Whether the data that this machine has written in the environment `from` is that of its present one.
+    fn carries_over<'a>(
+        &'a self,
+        component: &'a ComponentName,
+        from: &'a str,
+    ) -> BoxFuture<'a, io::Result<bool>>;
+
     /// Signs a claim of this machine, and sends it to the witnesses in the background.
     fn announce(&self, claim: Claim) -> BoxFuture<'_, ()>;
 
@@ -136,6 +143,16 @@ struct Evidence {
     record: DatasetRecord,
     files: Files,
     had_data: bool,
+    is_carried_over: bool,
+}
+
+impl Evidence {
+    /// Returns the environment in which the data was written, unless that is this machine's.
+    fn other_environment(&self) -> Option<&str> {
+        let written_in = &self.record.holding.claim.as_ref().filter(|claim| !claim.is_purged)?.environment;
+        let own = &self.view.environment;
+        (!own.is_empty() && !written_in.is_empty() && written_in != own).then_some(written_in.as_str())
+    }
 }
 
 /// The answers since a machine began to ask.
@@ -357,6 +374,19 @@ impl Custody {
         Ok(successor.map(|successor| (record, successor.clone())))
     }
 
+    /// Says so if this machine has data that belongs to its former environment, and that no machine there has taken over.
+    pub(crate) async fn describe_stranded(&self) -> io::Result<Option<String>> {
+        let record = self.read().await?;
+        if !record.is_in_force() || record.is_settled || record.holding.consent.is_some() {
+            return Ok(None);
+        }
+        let evidence = self.gather(false).await?;
+        let is_stranded = evidence.other_environment().is_some()
+            && !evidence.is_carried_over
+            && evidence.files != Files::Empty;
+        Ok(is_stranded.then(|| self.describe(Obstacle::OtherEnvironment, &evidence.view)))
+    }
+
     pub(crate) async fn note_settled(&self) -> io::Result<()> {
         let Self { data, component, .. } = self.clone();
         blocking(move || {
@@ -434,7 +464,7 @@ impl Custody {
             view.placed = Some(Vec::new());
         }
         let Self { data, component, directories, snapshots, .. } = self.clone();
-        blocking(move || {
+        let mut evidence = blocking(move || {
             let record = DatasetRecord::read(&data, &component)?;
             let files = record.inspect(&directories);
             let had_files = || {
@@ -444,9 +474,13 @@ impl Custody {
                 newest.is_some_and(|snapshot| snapshot.files > 0)
             };
             let had_data = !record.is_in_force() && (has_copy || had_files());
-            Ok(Evidence { view, record, files, had_data })
+            Ok(Evidence { view, record, files, had_data, is_carried_over: false })
         })
-        .await
+        .await?;
+        if let Some(from) = evidence.other_environment() {
+            evidence.is_carried_over = self.fleet.carries_over(&self.component, from).await?;
+        }
+        Ok(evidence)
     }
 
     fn judge<T>(
@@ -456,10 +490,11 @@ impl Custody {
         is_running: bool,
         rule: impl FnOnce(&Situation<'_>) -> T,
     ) -> T {
-        let Evidence { view, record, files, had_data } = evidence;
+        let Evidence { view, record, files, had_data, is_carried_over } = evidence;
         rule(&Situation {
             component: &self.component,
             environment: &view.environment,
+            is_carried_over: *is_carried_over,
             placed: view.placed.as_deref(),
             is_single: view.is_single,
             is_member: &|node| view.census.as_ref().is_some_and(|census| census.member(node).is_some()),
@@ -543,6 +578,10 @@ impl Fleet for Alone {
 
     fn ask(self: Arc<Self>, _: &ComponentName, _: bool) -> mpsc::UnboundedReceiver<Heard> {
         mpsc::unbounded_channel().1
+    }
+
+    fn carries_over<'a>(&'a self, _: &'a ComponentName, _: &'a str) -> BoxFuture<'a, io::Result<bool>> {
+        Box::pin(std::future::ready(Ok(false)))
     }
 
     fn announce(&self, _: Claim) -> BoxFuture<'_, ()> {

@@ -24,6 +24,8 @@ pub(crate) struct Offer {
     pub(crate) labels: Labels,
     /// Whether its folder has overlays for labels.
     pub(crate) has_overlays: bool,
+    /// Its secrets were left encrypted, since this machine has no use for them.
+    pub(crate) is_closed: bool,
     /// The name of its folders.
     pub(crate) id: String,
     pub(crate) files: PathBuf,

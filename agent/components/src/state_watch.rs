@@ -22,6 +22,8 @@ pub(crate) struct StateWatch {
     due: Option<Instant>,
     /// What the fleet's revision was at the last look.
     revision: u64,
+    /// The status says that the data is another environment's, although nothing wants to use it.
+    shows_stranded: bool,
 }
 
 impl StateWatch {
@@ -45,8 +47,25 @@ impl StateWatch {
         if !is_running && let Err(error) = set_aside_if_superseded(installed).await {
             installed.outbox().show_activity(format!("its superseded data is not saved yet: {error}"));
         }
-        forget_hold_if_gone(installed).await;
+        self.show_stranded(installed).await;
+        if !self.shows_stranded {
+            forget_hold_if_gone(installed).await;
+        }
         tidy(installed).await;
+    }
+
+    /// Reports the data that a move to another environment has left here. With a version, the state's gate does that.
+    async fn show_stranded(&mut self, installed: &Installation) {
+        if installed.current().is_some() {
+            self.shows_stranded = false;
+            return;
+        }
+        let Ok(custody) = installed.custody(Vec::new()).await else { return };
+        let Ok(stranded) = custody.describe_stranded().await else { return };
+        if stranded.is_some() || self.shows_stranded {
+            self.shows_stranded = stranded.is_some();
+            installed.outbox().set_held(stranded);
+        }
     }
 }
 

@@ -73,6 +73,7 @@
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
 //! | `stopped_processes` | new processes that end when their application goes back |
+//! | `environment` | stops what cannot come along when this machine moves to another environment |
 //! | `homes`, `retirement` | keep files for the successor of a machine with state; find out whether this one was retired |
 //! | `imports` | releases that come from a file |
 //! | [`maintenance`] | routine jobs, and warnings before something runs out |
@@ -98,6 +99,7 @@
 //! # From a host name to a served request
 //! ```text
 //! agent/release  definition/hosts.rs  turns `host` and an audience into sites
+//! application    routes.rs            says who backs and fronts each, and which component has a host
 //! agent/cli      publishing/hosts.rs  refuses a second claim to a host name
 //! fronts/                             finds this machine's role for each site, asks the others what is ready,
 //!                                     and writes the front's table
@@ -169,6 +171,7 @@ mod datasets;
 mod devices;
 mod discovery;
 mod duties;
+mod environment;
 pub mod event_loop;
 mod fronts;
 mod health;

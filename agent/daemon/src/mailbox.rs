@@ -51,6 +51,8 @@ pub(crate) enum Request {
     RingsFor(ComponentName, Responder<Option<Vec<String>>>),
     /// Asks whom a component's releases are for, apart from those that have replicas.
     Audiences(ComponentName, Responder<Vec<Select>>),
+    /// Asks whether a component's data has come along from this machine's former environment.
+    CarriesState(ComponentName, String, Responder<bool>),
     /// Asks whether a rollout of a component is for this machine and others.
     IsOneOfSeveral(ComponentName, NodeId, Responder<bool>),
     Component(ComponentName, Responder<Option<(ComponentConfig, ComponentView)>>),

@@ -4,6 +4,7 @@
 //! A member that joined after the sealing asks others of the audience. They seal the key for it if their newest census
 //! puts it in that audience, and it keeps their answer in `keys/`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use futures::future::select_ok;
 use groundswell_api::calls::{Caller as _, Transport, request};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::DataKey;
@@ -30,6 +32,7 @@ pub struct Keyring {
     /// The labels of this machine if no census names it.
     guest: Option<Labels>,
     folder: PathBuf,
+    closed: watch::Sender<BTreeSet<ComponentName>>,
     /// The way to other members. It is set once the link is up.
     pub transport: OnceLock<Box<dyn Transport>>,
 }
@@ -41,7 +44,14 @@ impl Keyring {
         guest: Option<Labels>,
         data: &Path,
     ) -> Self {
-        Self { identity, documents, guest, folder: data.join("keys"), transport: OnceLock::new() }
+        Self {
+            identity,
+            documents,
+            guest,
+            folder: data.join("keys"),
+            closed: watch::Sender::default(),
+            transport: OnceLock::new(),
+        }
     }
 
     pub fn node(&self) -> NodeId {
@@ -61,6 +71,15 @@ impl Keyring {
         let own = bundle.census().and_then(|census| census.enrolment(census.member(&self.node())?));
         own.map(|own| Labels { zone: own.zone, ring: own.ring, class: own.class })
             .or_else(|| self.guest.clone())
+    }
+
+    /// Names the settings whose secrets this machine leaves encrypted, although they were released to it.
+    pub fn set_closed(&self, settings: BTreeSet<ComponentName>) {
+        self.closed.send_replace(settings);
+    }
+
+    pub fn is_closed(&self, settings: &ComponentName) -> bool {
+        self.closed.borrow().contains(settings)
     }
 
     fn path_of(&self, binding: &Binding) -> PathBuf {

@@ -91,6 +91,8 @@ pub struct Situation<'a> {
     pub component: &'a ComponentName,
     /// This machine's ring.
     pub environment: &'a str,
+    /// The data has come along from the environment in which it was written, as when that has got a new name.
+    pub is_carried_over: bool,
     /// The machines that placement binds the component to, in all audiences. `None` if each has data of its own.
     /// It is empty on a machine that knows only from claims that the component is bound.
     pub placed: Option<&'a [NodeId]>,
@@ -243,10 +245,9 @@ impl Situation<'_> {
         Verdict::Start(self.first_claim())
     }
 
-    /// Data that is in use goes with its machine, so that an environment can be renamed. A machine outside the member
-    /// list has no environment to compare.
+    /// Data stays with its environment, even while it is in use. A machine outside the member list has none to compare.
     fn is_from_other_environment(&self, claim: &Claim) -> bool {
-        if self.is_running || self.environment.is_empty() || claim.environment.is_empty() {
+        if self.is_carried_over || self.environment.is_empty() || claim.environment.is_empty() {
             return false;
         }
         claim.environment != self.environment

@@ -44,6 +44,7 @@ impl World {
         question(Situation {
             component: &self.component,
             environment: "production",
+            is_carried_over: false,
             placed: Some(disk.view.placed.map(node).as_slice()),
             is_single: true,
             is_member: &|member| disk.view.members[usize::from(member.0[0])],

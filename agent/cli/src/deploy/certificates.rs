@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use groundswell_application::routes::Claim;
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -26,10 +27,11 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::when;
 
 use super::UNDEPLOYED;
+use super::hosts::claims_of;
 use super::parts::Parts;
 use super::values::write_file;
+use crate::catalog::is_removal;
 use crate::catalog::predecessors::Predecessors;
-use crate::catalog::{definition_of, is_removal};
 use crate::certificates::root::{RootFiles, id_of};
 use crate::certificates::secret::{CertificateSecret, missing};
 use crate::release::build_args::{BuildArgs, Purpose};
@@ -113,16 +115,9 @@ impl Parts<'_> {
 
     fn wanted_certificates(&self) -> Result<BTreeMap<String, Wanted>, CliError> {
         let mut wanted = BTreeMap::new();
-        for part in &self.built {
-            add_names(&mut wanted, part.release.manifest(), &self.audience)?;
+        for claim in claims_of(self) {
+            add_name(&mut wanted, claim, &self.audience)?;
         }
-        for component in &self.unchanged {
-            for release in self.session.predecessors(component, &self.audience).in_force {
-                add_names(&mut wanted, &release.manifest, &self.audience)?;
-            }
-        }
-        // An environment may have a name before it has machines.
-        wanted.retain(|_, name| audiences::members(&self.session.node, &name.audience).next().is_some());
         Ok(wanted)
     }
 
@@ -292,34 +287,27 @@ impl Parts<'_> {
     }
 }
 
-/// Adds the names that a release has on the machines of `deployed`, unless an ACME authority serves them.
-fn add_names(
-    all: &mut BTreeMap<String, Wanted>,
-    manifest: &Manifest,
-    deployed: &Select,
-) -> Result<(), CliError> {
-    let Some(definition) = definition_of(manifest) else { return Ok(()) };
-    let Some(audience) = manifest.select.intersection(deployed) else { return Ok(()) };
-    for site in definition.sites(&audience) {
-        let secret = &site.https.certificate;
-        if secret.is_none() && site.https.authority != Authority::Own {
-            continue;
-        }
-        let name = site.host.name;
-        let wanted = all.entry(name.clone()).or_insert_with(|| Wanted {
-            name: name.clone(),
-            component: component_of(&name),
-            application: manifest.component.clone(),
-            secret: secret.clone(),
-            audience: site.audience.clone(),
-            fronts: site.fronts.clone(),
-        });
-        wanted.audience = union(&wanted.audience, &site.audience).unwrap_or_else(|| deployed.clone());
-        wanted.fronts = union(&wanted.fronts, &site.fronts).ok_or_else(|| {
-            let why = format!("the services of {name} have different fronts, and share one certificate");
-            CliError::new(Code::BadInput, UNDEPLOYED, why, "give them the same `fronts`")
-        })?;
+/// Adds the claim's name, unless an ACME authority serves it.
+fn add_name(all: &mut BTreeMap<String, Wanted>, claim: Claim, deployed: &Select) -> Result<(), CliError> {
+    let Claim { component, site, .. } = claim;
+    let secret = &site.https.certificate;
+    if secret.is_none() && site.https.authority != Authority::Own {
+        return Ok(());
     }
+    let name = site.host.name;
+    let wanted = all.entry(name.clone()).or_insert_with(|| Wanted {
+        name: name.clone(),
+        component: component_of(&name),
+        application: component,
+        secret: secret.clone(),
+        audience: site.audience.clone(),
+        fronts: site.fronts.clone(),
+    });
+    wanted.audience = union(&wanted.audience, &site.audience).unwrap_or_else(|| deployed.clone());
+    wanted.fronts = union(&wanted.fronts, &site.fronts).ok_or_else(|| {
+        let why = format!("the services of {name} have different fronts, and share one certificate");
+        CliError::new(Code::BadInput, UNDEPLOYED, why, "give them the same `fronts`")
+    })?;
     Ok(())
 }
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::calls::request;
 use groundswell_api::hosts::{HostReport, HostState};
+use groundswell_application::routes::Claim;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences;
 use groundswell_release::definition::Host;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::parts::Parts;
 use crate::agents::describe_members;
-use crate::catalog::claims::{self, Claim};
+use crate::catalog::claims;
 use crate::context::Context;
 use crate::following::MACHINES_SHOWN;
 use crate::publishing::acceptance::machines_to_ask;
@@ -120,7 +120,7 @@ impl Watched {
 
 /// Waits until each front serves the deployment's hosts, or has had its time.
 pub(super) fn wait_until_served(parts: &Parts<'_>) -> Result<Vec<Address>, CliError> {
-    let claims = claims_of(parts)?;
+    let claims = claims_of(parts);
     if claims.is_empty() {
         return Ok(Vec::new());
     }
@@ -160,18 +160,18 @@ fn open_fronts(hosts: &[Watched], waited: Duration) -> Vec<NodeId> {
 }
 
 /// Unchanged components count too, so that deploying again shows whether a remedy has helped.
-fn claims_of(parts: &Parts<'_>) -> Result<Vec<Claim>, CliError> {
+pub(super) fn claims_of(parts: &Parts<'_>) -> Vec<Claim> {
     let session = parts.session;
     let mut found = Vec::new();
     for component in &parts.unchanged {
-        let present = audiences::present(&session.node, component, &parts.audience);
-        found.extend(claims::of_rollouts(&present, session.agent(), &session.fleet)?);
+        for release in session.predecessors(component, &parts.audience).in_force {
+            found.extend(claims::of_release(&release.manifest, &parts.audience, &session.node));
+        }
     }
-    found.retain(|claim| claim.site.audience.overlaps(&parts.audience));
-    for part in &parts.built {
-        found.extend(claims::of_release(part.release.manifest(), &session.node));
+    for manifest in parts.built.iter().map(|part| part.release.manifest()) {
+        found.extend(claims::of_release(manifest, &manifest.select, &session.node));
     }
-    Ok(found)
+    found
 }
 
 pub(super) fn describe(addresses: &[Address], context: &Context) -> String {

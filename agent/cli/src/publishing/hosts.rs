@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_application::routes::Claim;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences::{self, describe};
@@ -11,8 +12,7 @@ use groundswell_settings::certificates::component_of;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::Publisher;
-use crate::catalog::claims::{self, Claim};
-use crate::catalog::{Agent, definition_of};
+use crate::catalog::{Agent, claims, definition_of, model};
 
 struct Objection {
     why: String,
@@ -28,12 +28,13 @@ pub(super) fn check(
 ) -> Result<Vec<String>, CliError> {
     let node = agent.node;
     let mut warnings: Vec<String> = set.manifests().filter_map(|manifest| unnamed(manifest, node)).collect();
-    let new: Vec<Claim> = set.manifests().flat_map(|manifest| claims::of_release(manifest, node)).collect();
+    let new: Vec<Claim> =
+        set.manifests().flat_map(|manifest| claims::of_release(manifest, &manifest.select, node)).collect();
     if new.is_empty() {
         return Ok(warnings);
     }
 
-    let old = claims::in_fleet(agent, publisher.fleet)?;
+    let old = model::read(agent)?.claims();
     let staying: Vec<&Claim> = old.iter().filter(|claim| !is_replaced(claim, set)).collect();
     let served: Vec<&Claim> = staying.iter().copied().chain(&new).collect();
     warnings.extend(old.iter().filter_map(|claim| given_up(claim, &served)));
@@ -46,6 +47,7 @@ pub(super) fn check(
             }
         }
         objections.extend(of_other_environment(claim, &old));
+        objections.extend(fronted_elsewhere(claim, &old, node));
     }
 
     // Nothing may stand in the way back.
@@ -132,6 +134,25 @@ fn of_other_environment(claim: &Claim, old: &[Claim]) -> Option<Objection> {
         ),
         todo: "give each its own, as in host = { staging = \"staging.shop.example\", production = \"shop.example\" }; \
                with --force they share its clients",
+    })
+}
+
+/// Keeps a name's key and clients from the fronts of another environment, unless `fronts` names that or they have it already.
+fn fronted_elsewhere(claim: &Claim, old: &[Claim], node: &Status) -> Option<Objection> {
+    let Site { host, audience, fronts, .. } = &claim.site;
+    if audience.rings.is_empty() || !fronts.rings.is_empty() {
+        return None;
+    }
+    if old.iter().any(|old| old.site.host.name == host.name && old.site.fronts == *fronts) {
+        return None;
+    }
+    let front = audiences::members(node, fronts).next()?;
+    Some(Objection {
+        why: format!(
+            "{} has no front in its own environment, so its key would go to {}",
+            host.name, front.ring
+        ),
+        todo: "give a machine of its environment the labels of `fronts`, or name the other environment there as `ring`",
     })
 }
 

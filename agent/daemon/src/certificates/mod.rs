@@ -38,7 +38,7 @@ use groundswell_protocol::identity::{KeyPair, NodeId};
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::keys::placeholder;
-use self::name::Name;
+use self::name::{Name, Stored};
 use crate::peers::Peers;
 
 /// A name of which this machine is a front, and whose certificate comes by ACME.
@@ -111,6 +111,14 @@ impl Certificates {
             }
             names.len() > count_before
         });
+    }
+
+    /// Deletes the keys of names that only other machines front.
+    pub(crate) fn forget(&self, hosts: &BTreeSet<String>) {
+        for name in self.names.borrow().values().filter(|name| hosts.contains(&name.host)) {
+            name.want(None);
+            name.change(|state| state.stored = Stored::default());
+        }
     }
 
     /// Follows what this machine has. That may include names that are not wanted.

@@ -225,6 +225,19 @@ impl Fleet for Datasets {
         receiver
     }
 
+    fn carries_over<'a>(
+        &'a self,
+        component: &'a ComponentName,
+        from: &'a str,
+    ) -> BoxFuture<'a, io::Result<bool>> {
+        Box::pin(async move {
+            Ok(self
+                .mailbox
+                .ask(|answer| Request::CarriesState(component.clone(), from.to_owned(), answer))
+                .await?)
+        })
+    }
+
     fn announce(&self, claim: Claim) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.merge(vec![Signed::by(&claim, &[&self.membership.identity])]).await;

@@ -29,6 +29,7 @@ pub(super) fn period(served: &Served) -> Duration {
 #[derive(Clone)]
 pub(super) struct Announcer {
     statuses: Statuses,
+    environment: watch::Receiver<Option<String>>,
     peers: Peers,
     started_at: Instant,
     /// The agent ends, and its services with it.
@@ -36,8 +37,12 @@ pub(super) struct Announcer {
 }
 
 impl Announcer {
-    pub(super) fn new(statuses: Statuses, peers: Peers) -> Self {
-        Self { statuses, peers, started_at: Instant::now(), leaving: CancellationToken::new() }
+    pub(super) fn new(
+        statuses: Statuses,
+        environment: watch::Receiver<Option<String>>,
+        peers: Peers,
+    ) -> Self {
+        Self { statuses, environment, peers, started_at: Instant::now(), leaving: CancellationToken::new() }
     }
 
     /// Returns once those who watch have had time to turn elsewhere.
@@ -72,6 +77,7 @@ impl Announcer {
     ) -> io::Result<()> {
         sleep_until(self.started_at + SETTLING_TIME).await;
         let mut added = self.statuses.subscribe();
+        let mut environment = self.environment.clone();
         let mut announced = None;
         let mut due = Instant::now();
         loop {
@@ -89,6 +95,7 @@ impl Announcer {
             tokio::select! {
                 _ = stream.read_u8() => return Ok(()),
                 _ = added.changed() => {}
+                Ok(()) = environment.changed() => {}
                 () = any_change(&mut statuses) => {}
                 () = self.leaving.cancelled(), if !was_leaving => {}
                 () = sleep_until(due) => {}
@@ -98,7 +105,7 @@ impl Announcer {
 
     /// Marks the components as watched. Returns what is served of them, and the statuses that show the next change.
     fn watch(&self, components: &[ComponentName]) -> (Served, Vec<watch::Receiver<ComponentStatus>>) {
-        let mut served = Served::default();
+        let mut served = Served { environment: self.environment.borrow().clone(), ..Served::default() };
         let mut receivers = Vec::new();
         for name in components {
             let Some(mut receiver) = self.statuses.get(name) else { continue };

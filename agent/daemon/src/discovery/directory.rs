@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_api::discovery::{Distance, Instance, Instances, Served};
+use groundswell_application::moving::UNNAMED;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
@@ -39,8 +40,10 @@ const RENEW_EVERY: Duration = Duration::from_secs(60);
 struct Lookup {
     first_at: Instant,
     last_at: Instant,
-    /// The rings whose instances this machine should use, or none for all.
+    /// The rings whose instances this machine should use.
     rings: Vec<String>,
+    /// The version of the member list that `rings` follows from.
+    census: u32,
 }
 
 /// A machine that is watched.
@@ -130,7 +133,8 @@ impl Directory {
                 _ => link_address(&routes, node),
             };
             let ports = reachable(&served.ports, &peer.served.addresses, link_ip, distance);
-            let is_in_ring = rings.is_empty() || has_ring(rings, &member.ring);
+            let is_in_ring = has_ring(rings, &member.ring)
+                && has_ring(rings, serving_ring(&peer.served, &member.ring, census));
             if !is_in_ring || ports.is_empty() {
                 continue;
             }
@@ -152,16 +156,18 @@ impl Directory {
     /// Keeps the component watched, and returns since when it has been. Returns `None` if there is no such component.
     async fn note_lookup(&self, component: &ComponentName) -> Option<Instant> {
         let now = Instant::now();
+        let census = self.peers.census()?.version;
         let known = self.state.borrow().lookups.get(component).cloned();
         if let Some(lookup) = &known
             && now < lookup.last_at + REVIEW_EVERY
+            && lookup.census == census
         {
             return Some(lookup.first_at);
         }
 
         let rings = self.mailbox.ask(|answer| Request::RingsFor(component.clone(), answer)).await.ok()??;
         let first_at = known.as_ref().map_or(now, |lookup| lookup.first_at);
-        let lookup = Lookup { first_at, last_at: now, rings };
+        let lookup = Lookup { first_at, last_at: now, rings, census };
         self.state.send_if_modified(|state| state.lookups.insert(component.clone(), lookup).is_none());
         if known.is_none() {
             self.new_lookup.notify_one();
@@ -295,6 +301,14 @@ impl Directory {
             has_changed
         });
     }
+}
+
+/// Returns the ring whose programs a member runs. While it moves, that differs from the one that it is `labelled` with.
+fn serving_ring<'a>(served: &'a Served, labelled: &'a str, census: &Census) -> &'a str {
+    let Some(announced) = served.environment.as_deref() else { return labelled };
+    // One of the two machines has yet to learn that the unnamed environment has got a name.
+    let is_naming = (announced == UNNAMED || labelled == UNNAMED) && !has_ring(&census.rings, announced);
+    if is_naming { labelled } else { announced }
 }
 
 fn has_ring(rings: &[String], wanted: &str) -> bool {

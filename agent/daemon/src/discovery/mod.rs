@@ -30,13 +30,14 @@ mod tests;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use groundswell_api::discovery::Instances;
+use groundswell_application::lookup::environments_for;
+use groundswell_application::origins::Origins;
 use groundswell_components::status::Statuses;
 use groundswell_config::Dns;
 use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::audience::Select;
-use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -48,8 +49,10 @@ pub(crate) use self::choice::Choice;
 use self::directory::Directory;
 use self::packet_rules::PacketRules;
 use crate::control::server::BindError;
+use crate::environment::model_with_sources;
 use crate::mailbox::Mailbox;
 use crate::membership::Membership;
+use crate::node::LocalNode;
 use crate::peers::Peers;
 use crate::vitals::Vitals;
 
@@ -64,8 +67,16 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    pub(crate) fn new(statuses: Statuses, peers: Peers, mailbox: Mailbox) -> Self {
-        Self { directory: Directory::new(peers.clone(), mailbox), announcer: Announcer::new(statuses, peers) }
+    pub(crate) fn new(
+        statuses: Statuses,
+        environment: watch::Receiver<Option<String>>,
+        peers: Peers,
+        mailbox: Mailbox,
+    ) -> Self {
+        Self {
+            directory: Directory::new(peers.clone(), mailbox),
+            announcer: Announcer::new(statuses, environment, peers),
+        }
     }
 
     /// Spawns the directory's task, and those for DNS if that is configured.
@@ -144,22 +155,24 @@ impl DnsListener {
     }
 }
 
-/// Returns the rings whose instances this machine should use: those of the component's newest release that names its
-/// own ring. An empty list stands for all rings, and `None` for a component that is unknown here.
+/// Returns the rings whose instances this machine should use. `None` stands for a component that is unknown here.
 pub(crate) fn rings_for(
     component: &ComponentName,
-    node: &Node,
+    node: &LocalNode,
     membership: &Membership,
     statuses: &Statuses,
 ) -> Option<Vec<String>> {
-    let manifests: Vec<&Manifest> = node.manifests_of(component).map(|(_, manifest)| manifest).collect();
-    if manifests.is_empty() && statuses.get(component).is_none() {
-        return None;
+    let own = membership.keyring.labels().map(|labels| labels.ring).unwrap_or_default();
+    if node.manifests_of(component).next().is_none() {
+        // Its releases may be yet to arrive, and until then nothing shows that it is shared.
+        return statuses.get(component).map(|_| vec![own]);
     }
-    let Some(own) = membership.enrolment() else { return Some(Vec::new()) };
-    let for_own_ring = manifests.into_iter().filter(|manifest| manifest.select.rings.contains(&own.ring));
-    let newest = for_own_ring.max_by_key(|manifest| manifest.order);
-    Some(newest.map(|manifest| manifest.select.rings.clone()).unwrap_or_default())
+    if membership.bundle()?.census()?.rings == [own.as_str()] {
+        return Some(vec![own]);
+    }
+    let fleet = model_with_sources(node, membership, [component])?;
+    let origins = Origins::of_node(node, component, &node.placement(node.now()).groups);
+    Some(Vec::from_iter(environments_for(&fleet, &origins, component, &own)))
 }
 
 /// Returns whom the component's releases are for, apart from those whose replicas the fleet places.

@@ -10,20 +10,26 @@ use crate::mailbox::{Request, respond};
 use crate::testing::{TestMembers, fake_loop, web};
 
 fn start(members: &TestMembers) -> Discovery {
-    let mailbox = fake_loop(|request| match request {
-        Request::RingsFor(component, answer) => respond(answer, (component == web()).then(Vec::new)),
+    let rings = members.peers(0).census().unwrap().rings.clone();
+    let mailbox = fake_loop(move |request| match request {
+        Request::RingsFor(component, answer) => respond(answer, (component == web()).then(|| rings.clone())),
         Request::Audiences(_, answer) => respond(answer, vec![Select::default()]),
         _ => {}
     });
-    let discovery = Discovery::new(Statuses::default(), members.peers(0), mailbox);
+    let discovery = Discovery::new(Statuses::default(), watch::channel(None).1, members.peers(0), mailbox);
     tokio::spawn(discovery.directory.clone().run());
     discovery
 }
 
 /// The member answers once and hangs up, so the directory keeps asking it.
 fn serve_web(members: &TestMembers, number: u8, is_leaving: bool) {
+    serve_web_of(members, number, is_leaving, None);
+}
+
+fn serve_web_of(members: &TestMembers, number: u8, is_leaving: bool, environment: Option<String>) {
     let ports = vec![NamedPort { name: "http".to_owned(), address: ([0, 0, 0, 0], 80).into() }];
     let served = Served {
+        environment,
         addresses: vec![[192, 0, 2, number].into()],
         components: vec![ServedComponent { component: web(), version: "1".to_owned(), ports, is_leaving }],
     };
@@ -62,4 +68,13 @@ async fn the_few_instances_of_a_large_fleet_are_found_without_any_link() {
     let mut changes = start(&members).follow(web(), None);
     let all_found = async { while changes.next().await.unwrap().instances.len() < 3 {} };
     tokio::time::timeout(std::time::Duration::from_secs(60), all_found).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_still_runs_its_former_environments_instance_is_not_listed() {
+    let members = TestMembers::new(3);
+    serve_web(&members, 1, false);
+    serve_web_of(&members, 2, false, Some("former".to_owned()));
+    let found = start(&members).follow(web(), None).next().await.unwrap().instances;
+    assert_eq!(Vec::from_iter(found.iter().map(|instance| instance.node)), [members.node(1)]);
 }

@@ -50,7 +50,7 @@ impl Agent {
         if changes_status {
             if !self.process.is_drill {
                 self.components.follow_stops(&self.node, self.node.now());
-                self.fronts.update(&self.node);
+                self.fronts.update(&self.node, self.environment.departing(&self.node));
             }
             self.components.update_demands(&self.node);
             self.reporting.take_snapshot_soon(&self.node);
@@ -117,6 +117,7 @@ impl Agent {
             Event::Policy { .. } | Event::Census { .. } | Event::Inventory { .. } => {
                 self.shared.membership.update(self.node.trust_facts());
                 self.links.update_devices(&self.node);
+                self.environment.follow_labels(&self.node);
             }
             Event::Imported { .. } => self.shared.imports.save(&self.node.imported()),
             Event::Done { .. } | Event::Stopped { .. } => self.health.exchange.expect_changes(),

@@ -50,6 +50,17 @@ impl Agent {
         self.update_busy();
     }
 
+    /// Has the core evict what this machine cannot take to its new environment. A drill runs nothing.
+    pub(super) fn follow_move(&mut self) {
+        if self.process.is_drill {
+            return;
+        }
+        while let Some(component) = self.environment.next_eviction() {
+            self.feed(Input::Evict(component));
+        }
+        self.environment.settle(&self.node);
+    }
+
     // The journal and the link
 
     pub(super) fn handle_journal_outcome(&mut self, outcome: WriteOutcome) {

@@ -46,6 +46,7 @@ use crate::copies::Copies;
 use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
+use crate::environment::Environment;
 use crate::fronts::Fronts;
 use crate::health::{self, Health};
 use crate::imports::Imports;
@@ -113,6 +114,7 @@ struct Agent {
     staging: Staging,
     retention: Retention,
     components: Components,
+    environment: Environment,
     fronts: Fronts,
     busy: Busy,
     capacity: MachineCapacity,
@@ -173,6 +175,7 @@ impl Agent {
         let mut withdrawal = None;
 
         loop {
+            self.follow_move();
             let wake_at = self.node.wake_at().unwrap_or_else(|| Instant::now() + IDLE_SLEEP);
             let snapshot_at = self.reporting.deferred_snapshot_at().map(Instant::from_std);
             let is_device_fetching = self.device.is_some() && !self.staging.fetcher.is_idle();
@@ -217,7 +220,7 @@ impl Agent {
                     // A drill's copy of an application must not do the real one's jobs.
                     if !self.process.is_drill {
                         self.shared.schedules.update(&self.node, self.components.statuses());
-                        self.fronts.update(&self.node);
+                        self.fronts.update(&self.node, self.environment.departing(&self.node));
                     }
                     self.health.review(&self.observe_machine());
                 }

@@ -17,6 +17,7 @@ use super::Agent;
 use crate::datasets::is_one_of_several;
 use crate::devices::Device;
 use crate::discovery::{audiences_of, rings_for};
+use crate::environment::carries_state;
 use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
@@ -46,6 +47,9 @@ impl Agent {
             Request::Placement(answer) => respond(answer, self.node.placement(now)),
             Request::RingsFor(component, answer) => {
                 respond(answer, rings_for(&component, &self.node, &self.shared.membership, statuses));
+            }
+            Request::CarriesState(component, from, answer) => {
+                respond(answer, carries_state(&component, &from, &self.node, &self.shared.membership));
             }
             Request::IsOneOfSeveral(component, me, answer) => {
                 respond(answer, is_one_of_several(&component, &self.node, me));

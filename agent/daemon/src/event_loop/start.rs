@@ -36,6 +36,7 @@ use crate::datagrams::{self, Inbox};
 use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
+use crate::environment::Environment;
 use crate::fronts::{self, Fronts};
 use crate::health::{Health, Watcher, notify_of_troubles};
 use crate::imports::Imports;
@@ -93,6 +94,7 @@ pub(super) async fn start(
     let (components, reports) =
         Components::open(&node, &config, &slots, &membership, launcher.clone(), vitals.clone());
     let statuses = components.statuses().clone();
+    let environment = Environment::open(data, &node, Arc::clone(&membership), Arc::clone(&slots));
 
     // The network
     let meter = membership.is_device.then(Meter::default);
@@ -129,7 +131,14 @@ pub(super) async fn start(
         .map_err(system_error("cannot start the history's thread"))?;
     let process = Process::new(launcher, options);
     let certificates = Certificates::new(peers.clone(), membership.identity.clone(), data);
-    let (fronts, front_driver) = Fronts::new(&config, &node, statuses.clone(), peers.clone(), certificates);
+    let (fronts, front_driver) = Fronts::new(
+        &config,
+        &node,
+        statuses.clone(),
+        peers.clone(),
+        certificates,
+        Arc::clone(&membership.keyring),
+    );
 
     // The parts that reach the loop through its mailbox
     let (migrations, migration_runner) =
@@ -149,7 +158,7 @@ pub(super) async fn start(
         ),
         datasets,
         schedules: Schedules::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone()),
-        discovery: Discovery::new(statuses.clone(), peers, mailbox.clone()),
+        discovery: Discovery::new(statuses.clone(), environment.settled(), peers, mailbox.clone()),
         imports: Imports::new(data, mailbox.clone()),
         migrations,
         membership,
@@ -169,6 +178,7 @@ pub(super) async fn start(
         staging,
         retention,
         components,
+        environment,
         fronts,
         maintenance,
         reporting,

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::hosts::{BackendOffer, HostReport};
+use groundswell_application::Fleet;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_config::Config;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_proxy::front::table::{Certificate, Service, Table};
 use groundswell_release::definition::{Authority, Https};
 use groundswell_units::clock::unix_ms;
@@ -23,7 +25,7 @@ use super::memory::Handover;
 use super::process::{Condition, FrontProcess, Setup, describe};
 use super::reports::{self, Credentials};
 use super::routing;
-use super::sites::{self, Release, Site, fronted_names};
+use super::sites::{self, Site, fronted_names};
 use crate::certificates::{Certificates, Wanted, placeholder};
 use crate::discovery::{any_change, direct_ips};
 use crate::process::Shutdown;
@@ -41,7 +43,11 @@ const SETTLING_TIME: Duration = Duration::from_secs(30);
 pub(super) struct Inputs {
     pub(super) config: Arc<Config>,
     pub(super) census: Option<Arc<Census>>,
-    pub(super) releases: Vec<Release>,
+    pub(super) fleet: Arc<Fleet>,
+    /// What runs here of these components is the former environment's, so it gets no requests.
+    pub(super) departing: BTreeSet<ComponentName>,
+    /// This machine must not hold the keys of these names.
+    pub(super) closed_names: BTreeSet<String>,
     /// The agent ends, and with it the services that are no units.
     pub(super) is_leaving: bool,
     pub(super) shutdown: Option<Shutdown>,
@@ -111,11 +117,11 @@ impl Driver {
             }
             let Some(census) = &inputs.census else { continue };
 
-            self.sites =
-                sites::plan(&inputs.releases, census, self.exchange.peers.own_node(), &inputs.config);
+            self.sites = sites::plan(&inputs.fleet, self.exchange.peers.own_node(), &inputs.config);
+            self.certificates.forget(&inputs.closed_names);
             if let Some(setup) = Setup::of(&self.sites, &inputs.config) {
                 self.subscribe(census);
-                self.serve(&setup, inputs.is_leaving).await;
+                self.serve(&setup, &inputs).await;
             } else {
                 self.want_certificates(&Condition::default());
                 self.stop().await;
@@ -152,8 +158,8 @@ impl Driver {
         let Some(key) = self.key() else { return };
         let mut interest = Interest { key, services: BTreeMap::new(), backends: BTreeSet::new() };
         for site in self.sites.iter().filter(|site| site.is_front()) {
-            interest.services.insert(site.service(), site.component.clone());
-            interest.backends.extend(&site.backends);
+            interest.services.insert(site.service(), site.route.component.clone());
+            interest.backends.extend(&site.route.backends);
         }
 
         // A device keeps no links, so it serves only its own instances.
@@ -164,7 +170,7 @@ impl Driver {
     }
 
     /// Keeps the front current until the inputs change.
-    async fn serve(&mut self, setup: &Setup, is_leaving: bool) {
+    async fn serve(&mut self, setup: &Setup, current: &Inputs) {
         let mut inputs = self.inputs.clone();
         let mut heard = self.exchange.heard.subscribe();
         if self.process.is_none() {
@@ -174,7 +180,7 @@ impl Driver {
             let mut certificates = self.certificates.watch();
             certificates.mark_unchanged();
             let mut added = self.statuses.subscribe();
-            let mut statuses = self.review_locals(is_leaving);
+            let mut statuses = self.review_locals(current);
             self.state.heard.clone_from(&heard.borrow_and_update());
             self.review(setup).await;
 
@@ -192,24 +198,27 @@ impl Driver {
     }
 
     /// Returns the statuses that show the next change.
-    fn review_locals(&mut self, is_leaving: bool) -> Vec<watch::Receiver<ComponentStatus>> {
-        let is_leaving = is_leaving && !self.process.as_ref().is_some_and(FrontProcess::is_unit);
+    fn review_locals(&mut self, inputs: &Inputs) -> Vec<watch::Receiver<ComponentStatus>> {
+        let is_leaving = inputs.is_leaving && !self.process.as_ref().is_some_and(FrontProcess::is_unit);
         let is_settling = self.started_at.elapsed() < SETTLING_TIME;
         let mut locals = Locals::new();
         let mut receivers = Vec::new();
         for site in self.sites.iter().filter(|site| site.may_run_here) {
-            let Some(mut receiver) = self.statuses.get(&site.component) else { continue };
+            if inputs.departing.contains(&site.route.component) {
+                continue;
+            }
+            let Some(mut receiver) = self.statuses.get(&site.route.component) else { continue };
             let status = receiver.borrow_and_update();
-            if site.backends.len() > 1 {
+            if site.route.backends.len() > 1 || site.route.is_contested {
                 // The component then waits before it stops, so that fronts can turn to another instance.
                 status.interest.renew();
             }
-            let before = self.state.locals.get(&site.component).copied();
+            let before = self.state.locals.get(&site.route.component).copied();
             if let Some(mut local) = Local::next(before, &status, is_settling) {
                 if is_leaving && local.readiness == Readiness::Ready {
                     local.readiness = Readiness::Leaving;
                 }
-                locals.insert(site.component.clone(), local);
+                locals.insert(site.route.component.clone(), local);
             }
             drop(status);
             receivers.push(receiver);
@@ -270,7 +279,7 @@ impl Driver {
         let ordered = self.certificates.watch();
         let mut all = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
-            let https = &site.https;
+            let https = &site.route.https;
             let mut credentials = Credentials::default();
             if acme_directory(https).is_none() {
                 credentials.renewal_advice = Some(supplied_certificates::renewal_advice(https));
@@ -291,7 +300,7 @@ impl Driver {
     fn want_certificates(&self, condition: &Condition) {
         let mut names = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
-            let https = &site.https;
+            let https = &site.route.https;
             let Some(directory) = acme_directory(https) else { continue };
             let wanted = Wanted {
                 directory: directory.to_owned(),
@@ -315,7 +324,7 @@ impl Driver {
         let mut all = Vec::new();
         for site in &self.sites {
             let mut report = reports::of_site(site, condition);
-            if let Some(held) = credentials.get(&site.host.name) {
+            if let Some(held) = credentials.get(&site.route.host.name) {
                 reports::add_certificate(&mut report, held, &front, unix_ms());
             }
             if let Some(service) = services.get(&site.service()) {

@@ -6,7 +6,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `sites` | from releases to sites, and this machine's part in each |
+//! | `sites` | this machine's part in each of `groundswell_application::routes` |
 //! | `locals` | the ports of the instances on this machine |
 //! | `exchange` | both ends of a subscription |
 //! | `routing` | the table for the front |
@@ -33,10 +33,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::hosts::HostReport;
+use groundswell_application::Fleet;
 use groundswell_components::status::Statuses;
 use groundswell_config::Config;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::{Event, Node};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_secrets::keyring::Keyring;
+use groundswell_settings::certificates::component_of;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -52,6 +56,15 @@ use crate::process::Shutdown;
 /// A step that takes longer must not hold up an update. The next agent finishes it, as after a crash.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(2);
 
+/// How far a rollout has come. The model is built again only when that changes.
+#[derive(PartialEq, Eq)]
+struct Progress {
+    rollout: RolloutId,
+    has_begun: bool,
+    is_under_way: bool,
+    is_done: bool,
+}
+
 /// The event loop's end of the driver.
 pub(crate) struct Fronts {
     pub(crate) exchange: Exchange,
@@ -59,6 +72,8 @@ pub(crate) struct Fronts {
     peers: Peers,
     /// The components of which some release has had a host since the agent's start.
     named: BTreeSet<ComponentName>,
+    progress: Vec<Progress>,
+    keyring: Arc<Keyring>,
     inputs: watch::Sender<Inputs>,
     reports: watch::Receiver<Vec<HostReport>>,
 }
@@ -70,6 +85,7 @@ impl Fronts {
         statuses: Statuses,
         peers: Peers,
         certificates: Certificates,
+        keyring: Arc<Keyring>,
     ) -> (Self, Driver) {
         let rollouts = node.current_status().rollouts;
         let mut named: BTreeSet<_> = rollouts.into_iter().map(|rollout| rollout.component).collect();
@@ -78,13 +94,25 @@ impl Fronts {
         let inputs = watch::Sender::new(Inputs {
             config: Arc::new(config.clone()),
             census: None,
-            releases: Vec::new(),
+            fleet: Arc::default(),
+            departing: BTreeSet::new(),
+            closed_names: BTreeSet::new(),
             is_leaving: false,
             shutdown: None,
         });
         let exchange = Exchange::new(peers.clone());
         let driver = Driver::new(inputs.subscribe(), statuses, exchange.clone(), certificates.clone());
-        (Self { exchange, certificates, peers, named, inputs, reports: driver.reports() }, driver)
+        let fronts = Self {
+            exchange,
+            certificates,
+            peers,
+            named,
+            progress: Vec::new(),
+            keyring,
+            inputs,
+            reports: driver.reports(),
+        };
+        (fronts, driver)
     }
 
     pub(crate) fn observe(&mut self, node: &Node, event: &Event) {
@@ -96,19 +124,55 @@ impl Fronts {
     }
 
     /// Passes on the documents that decide about sites. The driver touches nothing before the first call.
-    pub(crate) fn update(&self, node: &Node) {
-        let census = self.peers.census();
-        let releases: Vec<_> = self.named.iter().flat_map(|name| sites::in_force(node, name)).collect();
+    /// `departing` are the components that may still run as those of this machine's former environment.
+    pub(crate) fn update(&mut self, node: &Node, departing: BTreeSet<ComponentName>) {
+        let Some(census) = self.peers.census() else { return };
+        let progress = self.progress_in(node);
         self.inputs.send_if_modified(|inputs| {
-            let has_changed = inputs.census != census || inputs.releases != releases;
-            inputs.census = census;
-            inputs.releases = releases;
-            has_changed
+            if inputs.census.as_ref() == Some(&census)
+                && inputs.departing == departing
+                && self.progress == progress
+            {
+                return false;
+            }
+            if !self.named.is_empty() {
+                inputs.fleet = Arc::new(Fleet::of_node(node, &census, &self.named));
+            }
+            inputs.census = Some(census);
+            inputs.departing = departing;
+            self.close_keys(inputs);
+            true
         });
+        self.progress = progress;
+    }
+
+    fn progress_in(&self, node: &Node) -> Vec<Progress> {
+        let progress = |rollout| Progress {
+            rollout,
+            has_begun: node.standing(rollout).is_some_and(|standing| standing.open > 0),
+            is_under_way: node.is_under_way(rollout),
+            is_done: node.is_done(rollout),
+        };
+        self.named
+            .iter()
+            .flat_map(|name| node.manifests_of(name))
+            .map(|(rollout, _)| progress(rollout))
+            .collect()
+    }
+
+    /// Keeps the keys of other machines' names encrypted. That cannot wait for the driver, since they may just be arriving.
+    fn close_keys(&self, inputs: &mut Inputs) {
+        let own = self.peers.own_node();
+        inputs.closed_names =
+            inputs.fleet.names_closed_to(own, |route| sites::consents(route, own, &inputs.config));
+        self.keyring.set_closed(inputs.closed_names.iter().map(|name| component_of(name)).collect());
     }
 
     pub(crate) fn configure(&self, config: &Config) {
-        self.inputs.send_modify(|inputs| inputs.config = Arc::new(config.clone()));
+        self.inputs.send_modify(|inputs| {
+            inputs.config = Arc::new(config.clone());
+            self.close_keys(inputs);
+        });
     }
 
     pub(crate) fn reports(&self) -> Vec<HostReport> {

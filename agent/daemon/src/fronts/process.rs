@@ -54,7 +54,7 @@ impl Setup {
             ports.extend(ports_at(HTTP_SOCKET, &config.front.http));
         }
 
-        let mut components = sites.iter().filter_map(|site| config.component(&site.component));
+        let mut components = sites.iter().filter_map(|site| config.component(&site.route.component));
         let avoids_systemd = components.any(|component| component.runner == Some(RunnerKind::Agent));
         let has_systemd = systemd::is_available().is_ok() && systemd::check_version(false).is_ok();
         let runner = if has_systemd && !avoids_systemd { RunnerKind::Systemd } else { RunnerKind::Agent };

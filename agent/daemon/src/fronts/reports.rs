@@ -23,9 +23,9 @@ pub(super) struct Credentials {
 /// `Serving`, until [`add_certificate`] finds otherwise.
 pub(super) fn of_site(site: &Site, condition: &Condition) -> HostReport {
     let mut report = HostReport {
-        name: site.host.name.clone(),
-        path: site.host.path.clone(),
-        component: site.component.clone(),
+        name: site.route.host.name.clone(),
+        path: site.route.host.path.clone(),
+        component: site.route.component.clone(),
         state: HostState::Serving,
         https_port: condition.https.first().map(std::net::SocketAddr::port),
         instances: 0,
@@ -33,11 +33,12 @@ pub(super) fn of_site(site: &Site, condition: &Condition) -> HostReport {
         expires_unix_ms: None,
         last_error: condition.problem.clone(),
     };
-    match &site.role {
-        Role::LostTo(holder) => {
-            report.state = HostState::Conflict;
-            report.last_error = Some(format!("{holder} has this host too: change `host` in one of the two"));
-        }
+    if let Some(holder) = site.route.standing.rival() {
+        report.state = HostState::Conflict;
+        report.last_error = Some(format!("{holder} has this host too: change `host` in one of the two"));
+        return report;
+    }
+    match site.role {
         Role::Unwilling => {
             let todo = "write for_others = true under [front] in its agent.toml, and run `swell reload`";
             report.state = HostState::NotAllowed;
@@ -93,7 +94,7 @@ pub(super) fn add_instances(
     let name = site.service();
     let mut failure = None;
     for (node, backend) in &heard.backends {
-        if !site.backends.contains(node) || !backend.has_ready(&name) {
+        if !site.route.backends.contains(node) || !backend.has_ready(&name) {
             continue;
         }
         match front.unreachable.iter().find(|(key, _)| *key == backend.key.0) {

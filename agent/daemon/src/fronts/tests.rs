@@ -2,24 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use groundswell_api::hosts::{BackendOffer, HostPort};
+use groundswell_application::{Fleet, Release, Stage};
 use groundswell_components::listing::Listing;
 use groundswell_components::status::ComponentStatus;
-use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::trust::audience::Select;
-use groundswell_protocol::trust::census::{Census, Enrolment};
-use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::testing::enrolment;
+use groundswell_release::rollback::PastRelease;
+use groundswell_release::testing::{enrolment, released, small_fleet};
 use groundswell_running::service::Overview;
 use tokio::sync::watch;
 
 use super::exchange::{Backend, Heard, reachable};
 use super::locals::{Local, Locals, Readiness};
 use super::routing;
-use super::sites::{Release, Role, Site, plan};
+use super::sites::{Role, Site, plan};
 use crate::testing::{TestMembers, web};
 
 const TAKES_ALL: &str = "allow.root = true";
@@ -31,22 +33,24 @@ fn node(number: u8) -> NodeId {
 }
 
 fn release(component: &str, sequence: u64, machines: &[u8], lines: &str) -> Release {
-    Release {
+    let (keys, bundle) = small_fleet();
+    let sample = PastRelease::of(released(&bundle, "web", &keys.release).1, &bundle).unwrap();
+    let manifest = Manifest {
         component: ComponentName::new(component).unwrap(),
         order: ReleaseOrder { epoch: 0, sequence },
-        audience: Select { classes: machines.iter().map(u8::to_string).collect(), ..Select::default() },
+        select: Select { classes: machines.iter().map(u8::to_string).collect(), ..Select::default() },
         definition: Some(format!(
             "run = ['./web']\nports.http = {{ address = 8080, opened_by = 'proxy' }}\n{lines}"
         )),
-        is_done: true,
-    }
+        ..Manifest::clone(&sample.manifest)
+    };
+    Release::new(sample.rollout, Arc::new(manifest), Stage::Done)
 }
 
 /// Returns the sites of machine 0.
 fn sites(releases: &[Release], config: &str) -> Vec<Site> {
     let members = [0_u8, 1, 2].map(|number| Enrolment { class: number.to_string(), ..enrolment(number) });
-    let census = Census::new(1, 1, Digest([0; 32]), &members);
-    plan(releases, &census, node(0), &TestMembers::new(1).config(0, config))
+    plan(&Fleet::new(members.to_vec(), releases.to_vec()), node(0), &TestMembers::new(1).config(0, config))
 }
 
 fn roles(releases: &[Release], config: &str) -> Vec<Role> {
@@ -85,7 +89,7 @@ fn a_machine_fronts_what_it_may_run_and_the_rest_only_with_consent() {
 #[test]
 fn a_name_ends_only_where_a_release_without_it_is_done() {
     let after = |next| roles(&[release("web", 1, &[], SHOP), next], TAKES_ALL);
-    assert_eq!(after(Release { is_done: false, ..release("web", 2, &[], "") }), [Role::Front]);
+    assert_eq!(after(Release { stage: Stage::UnderWay, ..release("web", 2, &[], "") }), [Role::Front]);
     assert_eq!(after(release("web", 2, &[1], "")), [Role::Front]);
     assert!(after(release("web", 2, &[0], "")).is_empty());
 }
@@ -98,8 +102,30 @@ fn a_front_has_all_paths_of_its_name_and_one_component_for_each() {
     let sites = sites(&releases, TAKES_ALL);
     let table = routing::table(&sites, &Locals::new(), &Heard::default());
     assert_eq!(Vec::from_iter(table.names["shop.test"].paths.keys()), ["", "/api"]);
-    assert_eq!(table.services.len(), 2);
-    assert!(sites.iter().any(|site| matches!(site.role, Role::LostTo(_))));
+    assert_eq!(table.names["shop.test"].paths[""], SERVICE);
+    assert!(sites.iter().any(|site| !site.holds_host()));
+}
+
+#[test]
+fn a_route_moves_only_to_a_target_that_is_ready() {
+    let targets = |releases: &[Release], ready: &[&str]| {
+        let locals =
+            ready.iter().map(|name| (ComponentName::new(name).unwrap(), local(Readiness::Ready))).collect();
+        let table = routing::table(&sites(releases, TAKES_ALL), &locals, &Heard::default());
+        Vec::from_iter(table.names["shop.test"].paths.values().cloned())
+    };
+    let under_way = |release: Release| Release { stage: Stage::UnderWay, ..release };
+
+    let mut renamed = vec![release("web", 1, &[], SHOP), release("www", 1, &[], SHOP)];
+    assert_eq!(targets(&renamed, &["www"]), [SERVICE], "a failure gives no host away");
+    renamed.push(under_way(release("web", 2, &[], "")));
+    assert_eq!(targets(&renamed, &["web", "www"]), [SERVICE]);
+    assert_eq!(targets(&renamed, &["www"]), ["www shop.test"]);
+
+    let api = SHOP.replace("shop.test", "shop.test/api");
+    let split = [release("web", 1, &[], SHOP), under_way(release("api", 1, &[], &api))];
+    assert_eq!(targets(&split, &["web"]), [SERVICE]);
+    assert_eq!(targets(&split, &["web", "api"]), [SERVICE, "api shop.test/api"]);
 }
 
 #[test]

@@ -101,6 +101,7 @@ fn a_wildcard_is_checked_and_reaches_only_the_fronts_and_those_that_come_later()
     fleet.ok(&format!("fleet enrol {backend} --labels role=edge"));
     until_trusted(&fleet, 0, &fleet.path("chain.pem"));
     fleet.ok(&format!("fleet enrol {edge} --labels role="));
+    until("the former front drops the key", || held_by(&fleet, 1).is_empty());
     fleet.says(&format!("{deploy} --dry-run"), 0, &["a former front has had the key"]);
 }
 

@@ -19,6 +19,7 @@ mod on_call_at_scale;
 mod one_process;
 mod proxies;
 mod recovery;
+mod relabelled;
 mod relays;
 mod remembered_agent;
 mod remote;

@@ -36,6 +36,7 @@ struct Case {
     waited: Span,
     is_retired: bool,
     is_running: bool,
+    is_carried_over: bool,
 }
 
 impl Case {
@@ -49,6 +50,7 @@ impl Case {
             waited: Span(0),
             is_retired: false,
             is_running: false,
+            is_carried_over: false,
         }
     }
 
@@ -66,6 +68,7 @@ impl Case {
             files: self.files,
             had_data: false,
             is_running: self.is_running,
+            is_carried_over: self.is_carried_over,
             unused_id: UNUSED,
         })
     }
@@ -208,7 +211,7 @@ fn a_machine_that_knows_no_placement_takes_over_only_where_the_choice_is_clear()
 }
 
 #[test]
-fn data_from_another_environment_needs_consent_unless_it_is_in_use() {
+fn data_from_another_environment_needs_consent_unless_it_is_carried_over() {
     let bound = (ME, Some(vec![ME]));
     let further_replica = (ME, Some(vec![ME, OTHER]));
     let unbound = (ME, None);
@@ -220,9 +223,12 @@ fn data_from_another_environment_needs_consent_unless_it_is_in_use() {
         assert_eq!(case.decide(), Verdict::Hold(Obstacle::OtherEnvironment));
 
         case.is_running = true;
+        assert_eq!(case.decide(), Verdict::Hold(Obstacle::OtherEnvironment));
+
+        case.is_carried_over = true;
         assert!(matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production"));
 
-        case.is_running = false;
+        case.is_carried_over = false;
         case.consent_to(Origin::Here);
         assert!(matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production"));
     }

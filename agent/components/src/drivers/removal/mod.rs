@@ -43,6 +43,10 @@ impl Driver for Removal {
 
 /// Deletes the component's state, cache, logs and snapshots.
 async fn purge(installed: &Installation) -> io::Result<()> {
+    // A machine that has moved also takes the removals of its new environment.
+    if let Some(why) = installed.custody(Vec::new()).await?.describe_stranded().await? {
+        return Err(io::Error::other(why));
+    }
     let folders = Folders::of(installed.data(), installed.name());
     let snapshots = installed.snapshots();
     let delete = move || {

@@ -188,6 +188,9 @@ impl Observer for Settings {
                 requests.push(Request::Start);
             }
             kept::follow(site, &offer);
+            if offer.is_closed != site.installed().keyring().is_closed(&offer.component) {
+                requests.push(Request::Start);
+            }
         }
         if self.watch.is_over(site) {
             remove_rendered(site.installed(), &offers_in_use(site.installed()));

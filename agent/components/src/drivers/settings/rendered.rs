@@ -36,6 +36,7 @@ const WITHHELD: &str = "withheld";
 struct Secrets {
     values: BTreeMap<String, Vec<u8>>,
     metadata: BTreeMap<String, About>,
+    are_closed: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +58,10 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
     let withheld_for = withheld_for(installed, &folder);
     let (id, secrets) = match withheld_for {
         Some(_) => (Digest::of_parts(WITHHELD, &[&id.0]), Secrets::default()),
+        None if installed.keyring().is_closed(&installed.config().name) => {
+            remove_rendered(installed, &[]);
+            (id, Secrets { are_closed: true, ..Secrets::default() })
+        }
         None => (id, open_secrets(installed, &folder, &machine).await?),
     };
 
@@ -137,6 +142,7 @@ impl Renderer {
             version: self.version.name,
             labels: self.machine.labels,
             has_overlays: self.folder.overlays.keys().any(is_for_labels),
+            is_closed: self.secrets.are_closed,
             id: self.id,
             files: paths.files,
             files_digest: digest_except(&files, flags_name.as_deref()),

@@ -1,0 +1,54 @@
+//! A machine that moves to another environment takes neither variables nor data along.
+
+use crate::support::{Fleet, read, until};
+
+const PLAN: &str =
+    "ladder = [{ permille = 1000 }]\nwhole_waves = true\nbeacon_ms = 500\nbake_s = 0\ntrial_s = 1";
+const RUN: &str = "run = ['sh', '-c', 'echo \"[$MARK$(cat $STATE_DIRECTORY/mark)]\" >> $CACHE_DIRECTORY/starts; exec sleep 600']";
+
+fn move_to(fleet: &Fleet, machine: &str, environment: &str) {
+    fleet.ok(&format!("fleet enrol {machine} --labels ring={environment} @a"));
+}
+
+fn begin(lines: &str) -> Fleet {
+    let fleet = Fleet::joined(&["a", "b"]);
+    move_to(&fleet, "a", "production");
+    move_to(&fleet, "b", "staging");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", format!("name = 'web'\n{RUN}\n{lines}"));
+    fleet
+}
+
+#[track_caller]
+fn until_started_with(fleet: &Fleet, marks: &[&str]) {
+    until("the start", || read(fleet.path("b/data/cache/web/starts")).lines().eq(marks.iter().copied()));
+}
+
+#[test]
+fn a_release_for_all_starts_again_only_with_the_new_environments_variables() {
+    let fleet = begin("");
+    for ring in ["production", "staging"] {
+        fleet.ok(&format!("env set web MARK={ring} --ring {ring} --plan plan.toml @a"));
+    }
+    fleet.ok("deploy web --yes --plan plan.toml --everywhere @a");
+    move_to(&fleet, "b", "production");
+    until_started_with(&fleet, &["[staging]", "[production]"]);
+}
+
+#[test]
+fn data_outlasts_the_other_environments_purge_and_is_used_again_after_moving_back() {
+    let fleet = begin("[state]");
+    fleet.ok("deploy web --yes --plan plan.toml --ring production @a");
+    fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    fleet.write("b/data/state/web/mark", "staging");
+
+    move_to(&fleet, "b", "production");
+    fleet.until_prints("status @b", "its data is from another environment");
+    fleet.ok("component remove web --purge --yes --plan plan.toml --ring production @a");
+    until("the refusal", || {
+        fleet.read("b/data/services/web/component.json").contains("its state was not deleted")
+    });
+
+    move_to(&fleet, "b", "staging");
+    until_started_with(&fleet, &["[]", "[staging]"]);
+}
