@@ -20,6 +20,7 @@ pub mod origins;
 pub mod plan;
 mod release;
 pub mod routes;
+pub mod schedules;
 #[cfg(test)]
 mod testing;
 pub mod variables;

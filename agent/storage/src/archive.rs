@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
 
 use groundswell_protocol::bounds::{AUDIENCES_MAX, MANIFEST_MAX};
@@ -16,6 +16,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
@@ -116,6 +117,29 @@ pub fn read(
         })
     };
     Ok(manifests(&folder(data, component))?.into_iter().filter_map(release).collect())
+}
+
+/// A release, and when this machine heard of it and of its completion.
+#[derive(Debug)]
+pub struct DatedRelease {
+    pub manifest: Arc<Manifest>,
+    pub arrived: UnixSeconds,
+    pub completed: Option<UnixSeconds>,
+}
+
+/// Returns a component's releases, the oldest first. Their files are written once, and so tell the times.
+pub fn read_dated(data: &Path, component: &ComponentName) -> io::Result<Vec<DatedRelease>> {
+    let release = |path: PathBuf| {
+        let (_, manifest) = read_manifest(&path)?;
+        let completed = written_at(&path.with_extension(COMPLETED));
+        Some(DatedRelease { manifest, arrived: written_at(&path)?, completed })
+    };
+    Ok(manifests(&folder(data, component))?.into_iter().filter_map(release).collect())
+}
+
+fn written_at(path: &Path) -> Option<UnixSeconds> {
+    let modified = fs::metadata(path).ok()?.modified().ok()?;
+    Some(modified.duration_since(UNIX_EPOCH).ok()?.as_secs())
 }
 
 /// Returns an archived file's bytes, and the manifest in them.

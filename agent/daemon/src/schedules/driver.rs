@@ -5,18 +5,21 @@ use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_api::schedules::ScheduleReport;
+use groundswell_application::schedules::{TaskRelease, resumption};
 use groundswell_components::jobs::{OneOff, OneOffError, ScheduledRun};
 use groundswell_explain::schedules::TaskWords;
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::lease::duty::JobEnd;
 use groundswell_protocol::lease::scheduled::{
-    Effect, Grantors, Input, Readiness, RunState, Scheduler, Situation, TaskId, Trouble,
+    Effect, Grantors, Input, Readiness, Resumption, RunState, Scheduler, Situation, TaskId, Trouble,
 };
 use groundswell_protocol::time::{Time, UnixSeconds};
+use groundswell_release::definition::Definition;
 use groundswell_release::disk::{read_json, write_json};
 use groundswell_release::schedule::Schedule;
 use groundswell_running::service::watcher::Deadline;
 use groundswell_storage::access::create_private;
+use groundswell_storage::archive::{self, DatedRelease};
 use groundswell_units::clock::unix_seconds;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
@@ -34,6 +37,7 @@ const TICK: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct Surroundings {
+    pub(super) data: PathBuf,
     pub(super) folder: PathBuf,
     pub(super) peers: Peers,
     pub(super) mailbox: Mailbox,
@@ -149,6 +153,9 @@ impl Driver {
         let Ok(seed) = getrandom::u64() else { return };
         let Ok(arrival) = self.recall_arrival().await else { return };
         let mut scheduler = Scheduler::new(self.around.peers.own_node(), seed);
+        if let Ok(Some(resumption)) = self.recall_resumption(arrival).await {
+            scheduler.resume(resumption);
+        }
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -167,7 +174,7 @@ impl Driver {
             self.show(&scheduler);
         }
         let path = self.arrival_path();
-        // If the file stays and the schedule comes back, one run is made up.
+        // A file that stays does no harm, since the releases tell when the schedule comes back.
         let _ = spawn_blocking(move || std::fs::remove_file(path)).await;
     }
 
@@ -193,6 +200,19 @@ impl Driver {
             let _ = create_private(&folder);
             let _ = write_json(&path, &fresh, 0o600);
             fresh
+        })
+    }
+
+    fn recall_resumption(&self, arrival: Arrival) -> JoinHandle<Option<Resumption>> {
+        let Surroundings { data, peers, .. } = self.around.clone();
+        let task = self.task.clone();
+        spawn_blocking(move || {
+            let census = peers.census()?;
+            let member = census.member(&peers.own_node())?;
+            let archived = archive::read_dated(&data, &task.component).ok()?;
+            let own = archived.iter().filter(|release| release.manifest.select.includes(&census, member));
+            let releases: Vec<_> = own.filter_map(|release| task_release(release, &task.name)).collect();
+            resumption(&releases, arrival.schedule, arrival.since)
         })
     }
 
@@ -310,4 +330,16 @@ impl Driver {
     fn words(&self) -> TaskWords<'_> {
         TaskWords { task: &self.task, times: &self.schedule.times, census: self.around.peers.census() }
     }
+}
+
+/// Returns `None` if this agent cannot read the release's definition.
+fn task_release(release: &DatedRelease, task: &str) -> Option<TaskRelease> {
+    let definition = release.manifest.definition.as_deref().map(Definition::parse).transpose().ok()?;
+    let schedules = definition.unwrap_or_default().schedules;
+    Some(TaskRelease {
+        order: release.manifest.order,
+        schedule: schedules.get(task).map(|schedule| schedule.times.fingerprint()),
+        arrived: release.arrived,
+        completed: release.completed,
+    })
 }

@@ -45,7 +45,7 @@ impl Schedules {
             grantor: Arc::new(RunGrantor::open(folder.clone(), peers.clone())),
             drivers: BTreeMap::new(),
             membership,
-            surroundings: Surroundings { folder, peers, mailbox },
+            surroundings: Surroundings { data: data.to_owned(), folder, peers, mailbox },
         }
     }
 

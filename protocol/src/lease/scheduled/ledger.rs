@@ -87,7 +87,8 @@ impl Ledger {
         }
 
         let answer = match question {
-            Question::Look { offers_report } => {
+            Question::Look { offers_report, resumed } => {
+                entry.past.note_resumption(resumed);
                 let is_reporter = self.choose_reporter(now, task, asker, offers_report);
                 Answer::View(Box::new(entry.view(clock, grantors, is_reporter)))
             }

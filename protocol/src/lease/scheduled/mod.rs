@@ -21,7 +21,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use self::ledger::{Ledger, Stored};
-pub use self::past::{Past, Run, RunState};
+pub use self::past::{Past, Resumption, Run, RunState};
 pub use self::scheduler::{Effect, Input, Readiness, Request, Scheduler, Situation};
 use super::duty::{Standing, Step};
 use crate::committee::Committee;
@@ -68,6 +68,9 @@ pub enum Question {
     /// Asks for its [`View`]. A machine that knows of a trouble offers to report that.
     Look {
         offers_report: bool,
+        /// The grantor passes it on to machines that have missed the releases in between.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        resumed: Option<Resumption>,
     },
     Lease(Box<Claim>, Step),
 }

@@ -1,10 +1,13 @@
 //! What is known of a task's runs that are over. It has a bounded size, and forgets no start.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
 
 use super::Gap;
 use crate::lease::duty::{Holder, Outcome};
 use crate::time::UnixSeconds;
+use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::to_note;
 
 /// A single mark would do, if clocks never jumped ahead and back: after that it would bar all runs in between.
@@ -57,6 +60,15 @@ impl Run {
     }
 }
 
+/// When the fleet took a schedule up, after a done release without it. No run is owed for the time before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumption {
+    /// The last done release that lacked the schedule.
+    pub after: ReleaseOrder,
+    pub schedule: u64,
+    pub at: UnixSeconds,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past {
     /// All runs that were granted under earlier censuses than this are over, and are in `spent`.
@@ -64,6 +76,8 @@ pub struct Past {
     pub(super) last: Option<Run>,
     /// Stretches of time with both their ends, in order. No run that is due within one may start.
     spent: Vec<(UnixSeconds, UnixSeconds)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) resumed: Option<Resumption>,
 }
 
 impl Past {
@@ -77,7 +91,14 @@ impl Past {
         }
     }
 
+    /// Keeps the latest resumption. Of two accounts of it the earlier counts, since a machine may have heard of it late.
+    pub(super) fn note_resumption(&mut self, other: Option<Resumption>) {
+        let known = self.resumed.into_iter().chain(other);
+        self.resumed = known.max_by_key(|resumed| (resumed.after, Reverse(resumed.at), resumed.schedule));
+    }
+
     pub(super) fn merge(&mut self, other: Self) {
+        self.note_resumption(other.resumed);
         self.census = self.census.max(other.census);
         for (from, to) in other.spent.into_iter().take(STRETCHES_MAX) {
             self.spend(from, to);

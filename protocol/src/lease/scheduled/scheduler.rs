@@ -2,7 +2,8 @@
 
 use super::survey::{Reach, Survey};
 use super::{
-    Answer, CLOCKS_AGREE_WITHIN_S, Claim, Gap, Grantors, Obstacle, Past, Question, Run, RunState, Trouble,
+    Answer, CLOCKS_AGREE_WITHIN_S, Claim, Gap, Grantors, Obstacle, Past, Question, Resumption, Run, RunState,
+    Trouble,
 };
 use crate::digest::{Digest, prefix_u64};
 use crate::identity::NodeId;
@@ -116,6 +117,7 @@ pub struct Scheduler {
     was_able: bool,
     trouble: Option<Trouble>,
     is_reporter: bool,
+    must_tell_resumption: bool,
 }
 
 impl Scheduler {
@@ -134,7 +136,14 @@ impl Scheduler {
             was_able: false,
             trouble: None,
             is_reporter: false,
+            must_tell_resumption: false,
         }
+    }
+
+    /// Takes what this machine has seen of the schedule's releases. Call it before the first input.
+    pub fn resume(&mut self, resumption: Resumption) {
+        self.past.note_resumption(Some(resumption));
+        self.must_tell_resumption = true;
     }
 
     pub fn last_run(&self) -> Option<&Run> {
@@ -237,7 +246,8 @@ impl Scheduler {
     fn advance_survey(&mut self, at: &Situation<'_>, out: &mut Vec<Effect>) -> Option<Box<Survey>> {
         let Phase::Surveying(survey) = &mut self.phase else { return None };
         for grantor in survey.take_unasked(at.is_member) {
-            let question = Question::Look { offers_report: self.trouble.is_some() };
+            let question =
+                Question::Look { offers_report: self.trouble.is_some(), resumed: self.past.resumed };
             out.push(Effect::Ask(Request { grantor, question, origin: Origin::Survey(survey.id) }));
         }
         let has_enough = survey.reach == Reach::All && survey.obstacle(at.is_member).is_none();
@@ -259,8 +269,10 @@ impl Scheduler {
             let is_in_doubt = self.first_waiting(at).is_some() || self.interrupted().is_some();
             self.is_reporter = survey.is_reporter();
             let must_verify = self.is_reporter && is_in_doubt && self.running.is_none();
+            // A machine that knows of no resumption may ask any majority, so all hear of it before the next run.
+            let must_tell = std::mem::take(&mut self.must_tell_resumption) && self.is_newly_resumed(at);
             match wanted {
-                Err(obstacle) if !must_verify => self.rest(at, obstacle, out),
+                Err(obstacle) if !must_verify && !must_tell => self.rest(at, obstacle, out),
                 _ => self.begin_survey(at, Reach::All),
             }
             return;
@@ -277,6 +289,17 @@ impl Scheduler {
         }
     }
 
+    /// Returns when the fleet took this schedule up again. A time in the future is from a clock that was wrong.
+    fn resumed_at(&self, at: &Situation<'_>) -> Option<UnixSeconds> {
+        let resumed = self.past.resumed?;
+        let has_come = resumed.at <= at.clock.saturating_add(CLOCKS_AGREE_WITHIN_S);
+        (resumed.schedule == at.schedule && has_come).then_some(resumed.at)
+    }
+
+    fn is_newly_resumed(&self, at: &Situation<'_>) -> bool {
+        self.resumed_at(at) > self.last_run().map(|run| run.due)
+    }
+
     /// Returns the first run that is due and is not known to have started.
     fn first_waiting(&self, at: &Situation<'_>) -> Option<UnixSeconds> {
         // Another machine's clock may be a little ahead.
@@ -286,6 +309,7 @@ impl Scheduler {
         if self.last_run().is_none_or(|last| last.schedule != at.schedule) {
             after = after.max(at.since);
         }
+        after = after.max(self.resumed_at(at).unwrap_or_default());
         (at.next_after)(after).filter(|due| *due <= at.clock)
     }
 

@@ -6,6 +6,7 @@ use super::*;
 use crate::identity::PublicKey;
 use crate::lease::duty::{JobEnd, Outcome};
 use crate::time::Time;
+use crate::trust::manifest::ReleaseOrder;
 
 const HOUR: u64 = 3_600;
 /// When the first run of an hourly task is due.
@@ -211,4 +212,31 @@ fn a_lost_ledger_grants_no_run_that_was_due_before() {
     fleet.play(FIRST + 5, 120);
     fleet.play(FIRST + HOUR, 5);
     assert_eq!(fleet.starts, [FIRST + HOUR]);
+}
+
+#[test]
+fn a_schedule_that_comes_back_owes_only_the_runs_since_then() {
+    let resumed = |at| Resumption { after: ReleaseOrder::default(), schedule: 1, at };
+    let mut fleet = Fleet::new(5);
+    fleet.play(FIRST, 30);
+
+    // One machine sees the schedule return. The others have missed that it was ever gone.
+    let back = FIRST + 2 * HOUR + 600;
+    fleet.schedulers[0].resume(resumed(back));
+    fleet.off = vec![3, 4];
+    fleet.clock = back;
+    for _ in 0..30 {
+        fleet.now.0 += 1000;
+        fleet.feed(0, Input::Tick);
+    }
+    fleet.off = vec![0];
+    fleet.play(back + 30, 120);
+    assert_eq!((&fleet.starts[..], fleet.troubles()), (&[FIRST][..], Vec::new()));
+
+    // Machines that hear of it late still make up a run that was due since.
+    for scheduler in &mut fleet.schedulers {
+        scheduler.resume(resumed(back + HOUR));
+    }
+    fleet.play(back + HOUR, 120);
+    assert_eq!(fleet.starts, [FIRST, FIRST + 3 * HOUR]);
 }
