@@ -50,7 +50,7 @@ impl Gates<'_> {
             Hold::Approval => self.approval(),
             Hold::Soak => self.soak(),
             Hold::Check | Hold::CheckFailed => self.check(),
-            Hold::NoGoodMachine => self.unproven_ring(),
+            Hold::NoGoodMachine => Some(self.unproven_ring()),
             Hold::Pinned => self.pinned(),
             Hold::Bundle => Some(self.bundle()),
             Hold::Devices | Hold::DevicesMissing | Hold::DevicesFailed => self.devices(),
@@ -196,9 +196,17 @@ impl Gates<'_> {
         self.rollout.hold_left_ms.map(stop).unwrap_or_default()
     }
 
-    fn unproven_ring(&self) -> Option<Reason> {
-        let ring = current_ring(self.rollout)?;
-        Some(Reason {
+    fn unproven_ring(&self) -> Reason {
+        let Some(ring) = current_ring(self.rollout) else {
+            return Reason {
+                sentence: "It is held because no machine has taken it. It continues when one does."
+                    .to_owned(),
+                advice: "remove what keeps the machines from taking it, or release another version"
+                    .to_owned(),
+                ends_at: None,
+            };
+        };
+        Reason {
             sentence: format!(
                 "It is held because no machine of environment {} is healthy on it and heard from ({}), so the \
                  environment proves nothing. It continues when one is; otherwise nothing more opens{}.",
@@ -212,7 +220,7 @@ impl Gates<'_> {
                 self.promote()
             ),
             ends_at: None,
-        })
+        }
     }
 
     fn pinned(&self) -> Option<Reason> {

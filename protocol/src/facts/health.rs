@@ -38,6 +38,13 @@ pub struct HealthNumbers {
     pub after_ms: u32,
 }
 
+impl HealthNumbers {
+    /// Says that the version is in place, and that an operator wants nothing to run. No probe gives these numbers, so
+    /// votes can say this in a form that all agents read.
+    pub const UNSTARTED: Self =
+        Self { passed: 0, failed: 0, failed_in_a_row: 0, restarts: 0, slowest_micros: 1, after_ms: 0 };
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct HealthReport {
     pub health: Health,

@@ -1,9 +1,10 @@
 //! The parts of a [bundle](crate::trust::bundle): their order, and the stop that they share.
 //!
 //! All parts finish a ring, one after the other, before any enters the next. None is done before all are complete.
+//! A [rollback](super::rollbacks) keeps the order, but does not wait for a part that cannot follow.
 
 use super::Node;
-use super::event::{Event, Stage};
+use super::event::{Event, Hold, Stage};
 use super::outbox::Outbox;
 use super::record::Ending;
 use super::rollout::Rollout;
@@ -55,6 +56,12 @@ impl BundleProgress {
 }
 
 impl Rollout {
+    /// Whether it waits for more than its turn and its trials.
+    fn is_held_up(&self) -> bool {
+        let advances = matches!(self.allowed.hold, Hold::None | Hold::WaitingForHealth | Hold::Bundle);
+        !advances || self.tally.overdue + self.tally.blocked > 0
+    }
+
     /// The parts before this one, and those after it.
     pub(super) fn other_parts(&self) -> (&[Part], &[Part]) {
         let Some(bundle) = &self.manifest.bundle else { return (&[], &[]) };
@@ -96,6 +103,17 @@ impl Node {
         retired.max_by_key(|one| one.ending == Ending::Stopped)
     }
 
+    /// Whether the part of a rollback is one that `rollout` need not wait for.
+    fn goes_on_without(&self, rollout: &Rollout, part: &Part, is_earlier: bool) -> bool {
+        let Some(other) = self.part_of(rollout, part) else { return false };
+        if is_earlier {
+            // A part that has begun has overtaken it already.
+            self.may_overtake(rollout, other) && (other.is_held_up() || rollout.derived.open > 0)
+        } else {
+            self.follows_rollback(other)
+        }
+    }
+
     pub(super) fn bundle_progress(&self, rollout: &Rollout) -> Option<BundleProgress> {
         let bundle = rollout.manifest.bundle.as_ref()?;
         let own = bundle.position(&rollout.manifest)?;
@@ -107,7 +125,8 @@ impl Node {
             OtherPart {
                 index,
                 is_earlier: index < own,
-                rings: if self.is_part_done(rollout, part) {
+                rings: if self.is_part_done(rollout, part) || self.goes_on_without(rollout, part, index < own)
+                {
                     Some((usize::MAX, usize::MAX))
                 } else {
                     tracked
@@ -161,7 +180,11 @@ impl Node {
             };
             let is_stuck = matches!(other.install.stage, Stage::Failed | Stage::Skipped | Stage::Stuck)
                 || self.own_pin(other, now).is_some()
-                || self.has_refused_part(other);
+                || self.has_refused_part(other)
+                || other.manifest.rolls_back && other.install.cannot_revert();
+            if (is_stuck || !self.is_open_for_me(other)) && self.may_overtake(rollout, other) {
+                return None;
+            }
             self.is_for_me(other).then_some((part, is_stuck))
         })
     }

@@ -6,6 +6,7 @@ use super::deferring::Deferrals;
 use super::event::{Event, Hold};
 use super::outbox::Outbox;
 use super::record::Record;
+use super::rollbacks::RollbackRole;
 use super::rollout::Rollout;
 use super::rollouts::Position;
 use super::writes::AfterWrite;
@@ -27,6 +28,7 @@ struct Surroundings {
     blockers: GateBlockers,
     deferrals: Option<Deferrals>,
     bundle: Option<BundleProgress>,
+    rollback: Option<RollbackRole>,
     /// A component that its definition needs is being rolled out.
     used_in_progress: bool,
 }
@@ -59,6 +61,7 @@ impl Node {
             blockers: self.gate_blockers(rollout, now),
             deferrals: self.deferrals(rollout, now),
             bundle: self.bundle_progress(rollout),
+            rollback: self.rollback_role(rollout),
             used_in_progress: self
                 .rollouts
                 .unfinished()
@@ -73,7 +76,7 @@ impl Node {
             self.ask_for_check(&mut rollout, now, out);
         }
         if rollout.is_juror && self.may_sign() && self.has_recovered_for(&rollout) {
-            self.stop_if_needed(&rollout, out);
+            self.stop_if_needed(&rollout, around.rollback, out);
             self.vote_on_term(&rollout, now, out);
             self.propose_if_leading(&mut rollout, now, out);
             self.open_if_proposed(&rollout, &around.blockers, out);
@@ -88,15 +91,20 @@ impl Node {
         let newer_census = self.trust.newest_census().is_some_and(|(newest, _)| newest != manifest.census);
         let hold = manifest.plan.hold_time();
         let requirement_not_done = self.unmet_requirements(tracked).next().is_some();
+        let rollback = self.rollback_role(tracked);
+        // What has begun to go back must be able to finish, however long its obstacle lasts.
+        let must_finish = rollback.is_some_and(|role| tracked.has_anything_gone_back(role));
         GateBlockers {
             bound: self.is_bound_to_another(tracked, opened),
             superseded: self.superseded(tracked),
             signers_revoked: tracked.policy_check.as_ref().is_some_and(|review| !review.accepts_signers),
             outside_limits: tracked.is_limited_at(tracked.roster.count().saturating_sub(1)),
+            is_rollback: rollback.is_some(),
             census_outdated: newer_census
+                && !must_finish
                 && !opened
                 && now >= self.census_since.max(tracked.timers.waited_at) + hold,
-            expired: self.clocks.corrected(now).is_some_and(|wall| wall > manifest.expires),
+            expired: !must_finish && self.clocks.corrected(now).is_some_and(|wall| wall > manifest.expires),
             sequence_too_far: self.is_too_far_ahead(&manifest.component, manifest.order),
             requirement_not_done,
             requirements_in_progress: requirement_not_done && self.requirements_in_progress(tracked),
@@ -138,7 +146,10 @@ impl Node {
         self.sign_if_new(Statement::Ballot(Ballot { rollout: rollout.id, juror: self.me, say: value }), out)
     }
 
-    fn stop_if_needed(&mut self, rollout: &Rollout, out: &mut impl Outbox) {
+    fn stop_if_needed(&mut self, rollout: &Rollout, rollback: Option<RollbackRole>, out: &mut impl Outbox) {
+        if rollback.is_some_and(|role| !rollout.is_rollback_refuted(role)) {
+            return;
+        }
         let hold = rollout.manifest.plan.hold_time();
         let reason = if rollout.tally.failures_stop() || rollout.devices.failures_stop() {
             StopReason::Evidence
@@ -270,6 +281,9 @@ impl Rollout {
         let deferrals = around.deferrals.as_ref();
         let deferred_by = self.count_members(me, deferrals, now);
         let devices = self.add_devices_to_tally();
+        let ring = self.roster.ring_ranks(self.roster.current_ring(open));
+        self.tally.unstarted = self.unstarted.iter().map(|rank| u32::from(ring.contains(rank))).sum();
+        self.tally.accepts_failures = around.rollback.is_some_and(|role| self.accepts_failures(role));
         let ceiling = self.review_rings(around.bundle.as_ref()).or_else(|| self.deferred_ceiling(deferrals?));
         let blockers = &GateBlockers {
             numbers: self.weigh_numbers(now, out),
@@ -313,6 +327,7 @@ impl Rollout {
         }
         // Only retries begin while failures hold the rollout, so there is nothing else to wait for.
         let waits = match self.allowed.hold {
+            _ if blockers.is_rollback => true,
             Hold::Failures if awaits_retry => true,
             Hold::Failures | Hold::Comparison | Hold::DevicesFailed => false,
             Hold::BudgetUsedUp | Hold::Window | Hold::Pinned | Hold::Devices | Hold::DevicesMissing => true,

@@ -58,6 +58,9 @@ impl Rollout {
         if self.view.is_deferred(rank) {
             return false;
         }
+        if self.roster.goes_back_at_once {
+            return true;
+        }
         let open = self.derived.open;
         let wave = wave_capacity(&self.roster, &self.tally);
         // If the others open more, or do not stop it in time, they do not see these failures.

@@ -67,6 +67,7 @@ mod restore;
 mod retention;
 mod rings;
 mod roll_call;
+mod rollbacks;
 mod rollout;
 mod rollouts;
 mod schedule;

@@ -145,7 +145,16 @@ impl Node {
         }
     }
 
+    /// Whether an operator wants no replica of the release to run, not even for its trial.
+    pub(super) fn is_scaled_to_zero(&self, rollout: &Rollout) -> bool {
+        rollout.replicas().is_some_and(|replicas| !replicas.has_state)
+            && self.own_group(&rollout.manifest.component).is_some_and(|group| group.scaled_to == Some(0))
+    }
+
     fn is_added(&self, rollout: &Rollout) -> bool {
+        if self.is_scaled_to_zero(rollout) {
+            return false;
+        }
         let index = self.trust.census(rollout.manifest.census).and_then(|census| census.index_of(&self.me));
         let added = rollout.manifest.placement.as_ref().zip(index);
         !rollout.ended() && added.is_some_and(|(placement, index)| placement.added.contains(index))

@@ -40,9 +40,7 @@ impl Rollout {
         self.rings.cleared = current;
         self.rings.awaited = None;
         let until = |hold, is_stall| Some(Ceiling { open, hold, is_stall });
-        if self.tally.good == self.tally.earlier_good
-            || self.tally.bad + self.tally.doubt >= self.tally.hold_at
-        {
+        if !self.tally.has_ring_taken_it() || self.tally.bad + self.tally.doubt >= self.tally.hold_at {
             self.rings.soaking = None;
         }
         if open > 0 && !is_complete {
@@ -90,6 +88,10 @@ impl Rollout {
         let timeout_s = self.manifest.plan.rings.get(ring)?.check.as_ref().map(|check| check.timeout_s);
         let checker = self.view.first_good(self.roster.ring_ranks(ring));
         let before = self.rings.checker.take();
+        if timeout_s.is_some() && checker.is_none() && self.tally.unstarted > 0 {
+            // Nothing runs that could be checked.
+            return Some((Hold::NoGoodMachine, true));
+        }
         if let Some((timeout_s, rank)) = timeout_s.zip(checker) {
             match self.check_result(ring) {
                 Some((_, true)) => {}

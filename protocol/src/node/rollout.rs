@@ -1,6 +1,7 @@
 //! This node's state for one rollout, and how facts update it. `juror` and `install` act on that state.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::circle::VoteComparison;
@@ -16,6 +17,7 @@ use super::rings::RingProgress;
 use super::schedule::Schedule;
 use super::signers::SignedBy;
 use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, LIVE_LINGER};
+use crate::facts::health::HealthNumbers;
 use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, StopReason, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -62,6 +64,8 @@ pub(super) struct Rollout {
     /// Under `judge = 2`.
     pub(super) panel: Option<Box<Panel>>,
     pub(super) tally: Tally,
+    /// The ranks that have taken it without running it.
+    pub(super) unstarted: BTreeSet<u32>,
     pub(super) rings: RingProgress,
     pub(super) allowed: Allowed,
     /// When to recount the votes.
@@ -145,6 +149,7 @@ impl Rollout {
             stale: true,
             view: View::default(),
             tally: Tally::default(),
+            unstarted: BTreeSet::new(),
             rings: RingProgress::default(),
             allowed: Allowed { open: 0, hold: Hold::WaitingForHealth },
             review_at: now,
@@ -282,7 +287,7 @@ impl Rollout {
             Statement::Vote(vote) if self.counts_votes() => {
                 if let Some(rank) = self.roster.rank(&vote.node).filter(|rank| !self.roster.is_device(*rank))
                 {
-                    self.view.record_vote(rank, vote.attempt, vote.effective_state(), vote.is_baked());
+                    self.count_vote(rank, vote);
                     if let Some(check) = &vote.check {
                         self.rings.results.insert(rank, check.passed);
                     }
@@ -297,6 +302,19 @@ impl Rollout {
             Statement::Command(command) => self.ballots.record_command(command.instruction),
             _ => {}
         }
+    }
+
+    /// A member that runs nothing is no evidence for the release, so another takes its place in the wave.
+    fn count_vote(&mut self, rank: u32, vote: &Vote) {
+        let mut state = vote.effective_state();
+        let has_taken_it = matches!(state, VoteState::Healthy | VoteState::Skip(SkipReason::NoComponent));
+        if has_taken_it && vote.numbers == HealthNumbers::UNSTARTED {
+            state = VoteState::Skip(SkipReason::NoComponent);
+            self.unstarted.insert(rank);
+        } else {
+            self.unstarted.remove(&rank);
+        }
+        self.view.record_vote(rank, vote.attempt, state, vote.is_baked());
     }
 
     /// Adds the numbers of a vote that has just arrived.

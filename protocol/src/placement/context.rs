@@ -66,6 +66,7 @@ impl Group {
         let Replicas { min, max, autoscaling, .. } = *self.replicas();
         match &self.fixed {
             Some(machines) => u16::try_from(machines.len()).unwrap_or(max).min(max),
+            None if self.scaled_to == Some(0) => 0,
             None => self.scaled_to.or(autoscaling.map(|_| by_load)).unwrap_or(min).max(min).min(max),
         }
     }

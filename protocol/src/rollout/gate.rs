@@ -129,6 +129,8 @@ pub struct GateBlockers {
     pub deferred_by: Option<Hold>,
     /// Why devices keep their ring from ending.
     pub devices: Option<Hold>,
+    /// No stall ends it, so an operator must hear if no machine takes it.
+    pub is_rollback: bool,
 }
 
 impl GateBlockers {
@@ -181,10 +183,24 @@ fn ring_is_settled(roster: &Roster, derived: &Derived, tally: &Tally) -> bool {
 /// Whether the current ring is settled, and gives evidence for the release.
 pub fn ring_is_complete(roster: &Roster, derived: &Derived, tally: &Tally) -> bool {
     swappable!(ring_is_complete(ring_is_settled(roster, derived, tally)));
-    ring_is_settled(roster, derived, tally) && tally.good > tally.earlier_good && !tally.failures_hold()
+    ring_is_settled(roster, derived, tally) && tally.has_ring_taken_it() && !tally.failures_hold()
 }
 
 impl Tally {
+    /// Counts the members that have taken the release without being good. They complete no wave, but can end a ring.
+    fn taken_without_proof(&self) -> u32 {
+        let failures = self.bad + self.doubt;
+        if self.accepts_failures {
+            return self.unstarted + failures;
+        }
+        // Members that run nothing must not outvote one that tried to.
+        if failures + self.blocked > 0 { 0 } else { self.unstarted }
+    }
+
+    pub(crate) fn has_ring_taken_it(&self) -> bool {
+        self.good > self.earlier_good || self.taken_without_proof() > 0
+    }
+
     fn wave_is_complete(&self, target: u32) -> bool {
         swappable!(wave_is_complete(self.good, target));
         target <= self.good
@@ -192,7 +208,7 @@ impl Tally {
 
     fn failures_hold(&self) -> bool {
         swappable!(failures_hold());
-        self.bad + self.doubt >= self.hold_at
+        !self.accepts_failures && self.bad + self.doubt >= self.hold_at
     }
 
     pub(crate) fn failures_stop(&self) -> bool {
@@ -204,7 +220,8 @@ impl Tally {
 /// Whether the release certainly runs somewhere. If others cannot get it, claims by up to f nodes are not enough.
 pub fn runs_somewhere(roster: &Roster, tally: &Tally) -> bool {
     let others_fail_to_get_it = tally.overdue + tally.blocked > 0;
-    tally.good > if others_fail_to_get_it { roster.quorum.faulty } else { 0 }
+    let taken = tally.good + tally.taken_without_proof();
+    taken > if others_fail_to_get_it { roster.quorum.faulty } else { 0 }
 }
 
 /// How many jurors may be on trial. When all electors are jurors, a quorum must stay off it; `None` if that does not apply.
@@ -277,13 +294,13 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
 }
 
 fn reason_to_wait(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &GateBlockers) -> Hold {
-    let lacks_evidence = ring_is_settled(roster, derived, tally) && tally.good == tally.earlier_good;
+    let lacks_evidence = ring_is_settled(roster, derived, tally) && !tally.has_ring_taken_it();
     let has_rings = roster.ring_ranks(0).end < roster.count();
     match blockers.deferred_by {
         Some(hold) if tally.deferred > 0 && tally.good + tally.lost >= derived.open => hold,
         _ if blockers.devices.is_some() => Hold::Devices,
         _ if lacks_evidence && tally.pinned > tally.earlier_pinned => Hold::Pinned,
-        _ if lacks_evidence && has_rings => Hold::NoGoodMachine,
+        _ if lacks_evidence && (has_rings || blockers.is_rollback) => Hold::NoGoodMachine,
         _ => Hold::WaitingForHealth,
     }
 }

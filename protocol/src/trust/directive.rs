@@ -36,7 +36,7 @@ pub struct Directive {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Demand {
-    /// It counts within the bounds of whichever release is done.
+    /// It counts within the bounds of whichever release is done. From 0.5.0 on, 0 is always allowed.
     Scale {
         group: GroupId,
         component: ComponentName,

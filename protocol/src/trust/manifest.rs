@@ -239,6 +239,11 @@ impl Manifest {
         self.rolls_back && !self.reboots() && self.plan.bake_s == 0
     }
 
+    /// A rollback also removes the processes that were added since, and may bring settings or a certificate.
+    pub fn fits_in_rollback(&self) -> bool {
+        self.rolls_back || self.removes || self.kind == ComponentKind::Config
+    }
+
     /// The members of its rollout. `census` is the one that it pins.
     pub fn members<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = &'a Member> {
         let is_member = move |(index, one): &(usize, &Member)| {

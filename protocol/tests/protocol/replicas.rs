@@ -81,7 +81,10 @@ impl Fleet {
     }
 
     fn drain(&mut self, node: usize) {
-        let demand = Demand::Drain { node: self.machines[node].id };
+        self.direct(Demand::Drain { node: self.machines[node].id });
+    }
+
+    fn direct(&mut self, demand: Demand) {
         let wanted =
             Directive { register: 0, policy: 1, counter: 0, demand, is_lifted: false, reason: String::new() };
         let directive = wanted.place(&self.status(0).placement.directives).unwrap();
@@ -306,5 +309,22 @@ fn a_retired_machine_ends_its_exclusive_replica_at_once_and_keeps_the_others() {
         assert_eq!(fleet.submit(2, census.signed), InputVerdict::Accepted);
         fleet.advance(Span::seconds(1));
         assert_eq!(fleet.holders("web-1").contains(&2), !is_exclusive);
+    }
+}
+
+#[test]
+fn a_component_that_is_scaled_to_zero_takes_a_release_without_running_it() {
+    for is_exclusive in [false, true] {
+        let replicas = Replicas { is_exclusive, ..exactly(1) };
+        let mut fleet = fleet(3);
+        fleet.place("web", 1, replicas.clone(), &[], &[0]);
+        let group = fleet.group("web").unwrap().id;
+        fleet.direct(Demand::Scale { group, component: web(), replicas: 0 });
+        assert!(fleet.run_until(MINUTE, |fleet| fleet.holders("web-1").is_empty()));
+
+        fleet.place("web", 2, replicas, &[], &[1]);
+        assert_eq!(fleet.count_events(|_, event| matches!(event, Event::Switched { .. })), 1);
+        fleet.direct(Demand::Scale { group, component: web(), replicas: 1 });
+        assert!(fleet.run_until(MINUTE, |fleet| fleet.holders("web-2").len() == 1));
     }
 }

@@ -3,6 +3,7 @@
 use groundswell_api::promotion::are_devices_held;
 use groundswell_explain::devices;
 use groundswell_protocol::bounds::ATTEMPTS_MAX;
+use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{Failure, VoteState};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
@@ -60,7 +61,10 @@ pub(crate) fn is_failing(part: &RolloutStatus) -> bool {
         return false;
     }
     let opened: Vec<_> = part.votes.iter().filter(|vote| vote.rank < part.open).collect();
+    // A component that is scaled to 0 takes its release without a trial.
+    let is_unstarted = opened.iter().any(|vote| vote.numbers == HealthNumbers::UNSTARTED);
     !opened.is_empty()
+        && !is_unstarted
         && opened.iter().all(|vote| matches!(vote.state, Some(VoteState::Failed(_) | VoteState::Skip(_))))
 }
 

@@ -3,9 +3,11 @@
 use groundswell_explain::Wording;
 use groundswell_explain::health::effects::of_replicas;
 use groundswell_explain::replicas::{describe_machines, name};
+use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::placement::Replicas;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
@@ -43,8 +45,10 @@ pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOut
     let what = format!("{} was not scaled", request.group.component);
     let before = daemon.status()?.node;
     let group = request.group.find(&before, &what)?;
-    if let Some(number) = number {
-        check_bounds(number, &group.rules, &what)?;
+    match number {
+        Some(0) => check_zero(group, &before, &what, context)?,
+        Some(number) => check_bounds(number, &group.rules, &what)?,
+        None => {}
     }
 
     announce(&of_replicas(group, number), context);
@@ -65,6 +69,23 @@ pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOut
     Ok(CommandOutput::new(render(request, group, &context.wording(&after)), group))
 }
 
+/// Fails if the fleet would keep a replica all the same.
+fn check_zero(group: &GroupStatus, status: &Status, what: &str, context: &Context) -> Result<(), CliError> {
+    let stop = format!("run `swell component stop {} --machine all`", group.component);
+    if group.fixed.is_some() {
+        return Err(CliError::new(Code::Refused, what, "its replicas stay with their state", stop));
+    }
+    let always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
+    let old = always_on.filter(|member| member.agent.is_some_and(|agent| agent < AgentVersion::UNRELEASED));
+    let old: Vec<_> = old.map(|member| member.enrolment.node).collect();
+    if old.is_empty() {
+        return Ok(());
+    }
+    let machines = context.wording(status).machines(&old);
+    let why = format!("0 replicas need agent {} on {machines}", AgentVersion::UNRELEASED);
+    Err(CliError::new(Code::Refused, what, why, format!("update the agents, or {stop}")))
+}
+
 /// Fails if the release does not allow this number of replicas.
 fn check_bounds(number: u16, rules: &Replicas, what: &str) -> Result<(), CliError> {
     let Replicas { min, max, has_state, .. } = *rules;
@@ -73,9 +94,7 @@ fn check_bounds(number: u16, rules: &Replicas, what: &str) -> Result<(), CliErro
     }
 
     let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
-    let todo = if number == 0 {
-        "use `swell component remove`".to_owned()
-    } else if has_state {
+    let todo = if has_state {
         format!("write replicas = {number} in its definition, and deploy that")
     } else {
         format!(
@@ -92,6 +111,8 @@ fn render(request: &Request<'_>, group: &GroupStatus, wording: &Wording) -> Stri
     let replicas = count(number.unwrap_or(group.wanted), "replica");
     let mut text = if request.detach {
         format!("{} is to have {replicas}\n", name(group))
+    } else if number == Some(0) {
+        format!("{} has no replicas, and takes releases without running them\n", name(group))
     } else {
         format!("{} has {replicas}, on {}\n", name(group), describe_machines(group, wording))
     };

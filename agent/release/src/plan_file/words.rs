@@ -30,7 +30,11 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
     if manifest.migrates {
         lines.push("one node of each environment runs its migration before any switches".to_owned());
     }
-    lines.extend(describe_limits(plan));
+    if manifest.rolls_back {
+        lines.push("once a node has gone back, neither failures nor a stall stop it".to_owned());
+    } else {
+        lines.extend(describe_limits(plan));
+    }
     if !plan.traffic.is_empty() {
         let shares = &plan.traffic;
         let kept = plan.keep_old_time().0 / 1_000;

@@ -19,6 +19,7 @@ use crate::directory::ReleaseDirectory;
 use crate::disk::NewDirectory;
 use crate::keys;
 use crate::problem::Problem;
+use crate::rollback;
 
 /// A new bundle, with notes for its builder.
 #[derive(Debug)]
@@ -47,6 +48,9 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
             left_out: left_out.clone(),
             ..release.manifest().as_ref().clone()
         };
+        if goes_back(given) {
+            manifest.plan.hold_s = rollback::HOLD_S;
+        }
         notes.extend(drop_requirements_on(&bundle.parts[..index], &mut manifest));
         write_part(release, manifest, pending.path())?;
     }
@@ -58,14 +62,19 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
     Ok(Combined { bundle: ReleaseSet::open(out)?, notes })
 }
 
+/// Whether the releases are a rollback.
+fn goes_back(given: &[ReleaseDirectory]) -> bool {
+    let manifests = || given.iter().map(ReleaseDirectory::manifest);
+    manifests().any(|manifest| manifest.rolls_back) && manifests().all(|manifest| manifest.fits_in_rollback())
+}
+
 /// Returns the releases in the order in which they roll out.
 fn order_parts<'a>(
     given: &'a [ReleaseDirectory],
     notes: &mut Vec<String>,
 ) -> Result<Vec<&'a ReleaseDirectory>, Problem> {
     // A rollback carries the needs of the old release, which do not say in what order to go back.
-    let goes_back = given.iter().all(ReleaseDirectory::is_rollback);
-    let order = if goes_back { settings_first(given) } else { order_by_needs(given, notes)? };
+    let order = if goes_back(given) { settings_first(given) } else { order_by_needs(given, notes)? };
     Ok(order.into_iter().map(|index| &given[index]).collect())
 }
 

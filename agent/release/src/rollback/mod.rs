@@ -11,7 +11,7 @@ mod tests;
 use std::path::Path;
 use std::sync::Arc;
 
-use groundswell_protocol::bounds::MANIFEST_MAX;
+use groundswell_protocol::bounds::{MANIFEST_MAX, PLAN_SECONDS_MAX};
 use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Metric;
@@ -44,6 +44,8 @@ use note::RollbackNote;
 pub use note::without_sequence;
 pub use past::{ArchivedRelease, Past, PastRelease};
 
+/// Jurors before 0.5.0 stop a rollback that stalls for this long, which brings the bad version back.
+pub(crate) const HOLD_S: u32 = PLAN_SECONDS_MAX;
 const SHORT_TRIAL_S: u32 = 10;
 /// How far an agent's sequence may be ahead of the signed ones. Signing the highest would leave none for later.
 const SEQUENCE_GAP_MAX: u64 = 1_000_000;
@@ -246,9 +248,7 @@ fn measures_no_more(new: &Plan, old: &Plan) -> bool {
 fn slowed_to_limits(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
     plan.lengthen_trial(limits.trial_s);
     plan.bake_s = plan.bake_s.max(limits.bake_s);
-    // The time that the old plan left for fetching and switching stays.
-    let wave_s = |plan: &Plan| plan.trial_s.saturating_add(plan.bake_s);
-    plan.hold_s = plan.hold_s.saturating_add(wave_s(&plan).saturating_sub(wave_s(&old.plan)));
+    plan.hold_s = HOLD_S;
     if limits.check(old.kind, &plan, members).is_err() {
         plan.ladder.clone_from(&limits.ladder);
     }

@@ -64,6 +64,21 @@ impl<O: Outbox> Installer<'_, O> {
         true
     }
 
+    /// A release of a component that is scaled to 0 needs only its files here, and its migration.
+    fn take_without_replica(&mut self) {
+        let rollout = self.rollout();
+        let is_due = self.node.is_open_for_me(rollout)
+            && !rollout.pause_blocks_switch()
+            && !rollout.install.is_waiting(self.now)
+            && self.node.missing_part(rollout, self.now).is_none();
+        if !is_due || self.awaits_migration() {
+            return;
+        }
+        self.state_mut().numbers = HealthNumbers::UNSTARTED;
+        "it is scaled to 0".clone_into(&mut self.state_mut().note);
+        self.vote_to_skip(SkipReason::NoComponent);
+    }
+
     /// Without numbers of the old version, the first machine could not tell that a metric has gone with the new one.
     fn old_version_measured_at(&self) -> Option<Time> {
         let rollout = self.rollout();
@@ -85,7 +100,13 @@ impl<O: Outbox> Installer<'_, O> {
         if self.runs_later_release() {
             return self.skip(SkipReason::Newer, "a later release runs here");
         }
-        if self.stand_aside() || self.skip_without_place() {
+        if self.stand_aside() {
+            return;
+        }
+        if !self.rollout().ended() && self.node.is_scaled_to_zero(self.rollout()) {
+            return self.take_without_replica();
+        }
+        if self.skip_without_place() {
             return;
         }
         if self.is_put_off() {

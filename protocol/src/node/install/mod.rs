@@ -15,6 +15,7 @@
 //! | `sharing`, `pairing` | decides which trials may run at once; ties a service to its settings |
 //! | `busy`, `retry` | puts a switch off; times further trials |
 //! | `eviction` | stops what does not belong in this machine's new environment |
+//! | `keeping` | leaves a failing part of a rollback in place |
 //! | `device` | what differs on one |
 
 mod announce;
@@ -24,6 +25,7 @@ mod check;
 mod device;
 mod eviction;
 mod judging;
+mod keeping;
 mod migration;
 mod pairing;
 mod readings;

@@ -103,7 +103,9 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     fn resume_active(&mut self, name: &ComponentName, tree: Digest) {
-        if self.voted_failed() {
+        if self.voted_failed() && self.may_keep() {
+            self.out.activate(name, tree);
+        } else if self.voted_failed() {
             self.revert(true, "it had failed before the agent ended");
         } else if self.node.was_stopped(self.rollout().id) {
             // It is down anyway, so it need not wait for its turn. With nothing older, running it beats an outage.

@@ -73,7 +73,9 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.may_have_changed_data() {
             return None;
         }
-        if !rollout.is_done() {
+        let is_soon_done =
+            rollout.roster.goes_back_at_once && *failure == Failure::Doubt && self.has_trials_left();
+        if !rollout.is_done() && !is_soon_done {
             let is_last = self.has_complaint() && *attempt + 1 == ATTEMPTS_MAX;
             let pause = if is_last { LAST_TRIAL_BACKOFF } else { DOUBT_BACKOFF };
             return (*failure == Failure::Doubt && self.has_trials_left()).then_some(pause);
@@ -81,6 +83,8 @@ impl<O: Outbox> Installer<'_, O> {
         let (first, longest) = match failure {
             _ if self.node.replaces_own_software(&rollout.manifest) => RETRY_PAUSES_OF_RESTARTS,
             Failure::Recovered => (DOUBT_BACKOFF, RETRY_PAUSE_MAX),
+            // Once the outage is over, the bad version serves until the next trial.
+            _ if rollout.manifest.rolls_back => (JUDGE_AGAIN, DOUBT_BACKOFF),
             Failure::Doubt | Failure::Unknown => (DOUBT_BACKOFF, RETRY_PAUSE_DOWN_MAX),
         };
         Some(first.times(1 << attempt.saturating_sub(1).min(16)).min(longest))
@@ -142,6 +146,9 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn consider_another_trial(&mut self) {
         // Repeated until the vote is durable.
         self.ensure_vote(VoteState::Failed(self.state().failure));
+        if self.rollout().manifest.rolls_back && self.is_active() {
+            return self.watch_kept();
+        }
         let now = self.now;
         let is_done = self.rollout().is_done();
         if is_done && self.state().deadline.is_none() {

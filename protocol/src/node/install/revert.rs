@@ -31,6 +31,9 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let note = report.map(|report| report.note).filter(|note| !note.is_empty());
         let note = note.unwrap_or_else(|| reason.to_owned());
+        if self.must_keep() {
+            return self.keep_in_spite_of(note);
+        }
         self.fail_partners(&note);
         self.revert(true, &note);
         self.state_mut().note = note;

@@ -59,6 +59,7 @@ impl Node {
     pub(super) fn must_make_way(&self, rollout: &Rollout, now: Time) -> bool {
         let manifest = &rollout.manifest;
         manifest.kind != ComponentKind::Kernel
+            && !manifest.rolls_back
             && !self.is_agent(&manifest.component)
             && self.ready_above(rollout, now).any(|other| {
                 other.manifest.plan.lane == Lane::Critical

@@ -3,7 +3,7 @@
 use super::{Installer, Node};
 use crate::bounds::{ANNOUNCE_EVERY, START_RETRY, SWITCH_TIMEOUT, VERDICT_EXTENSION_MIN};
 use crate::digest::Digest;
-use crate::facts::health::{Health, HealthReport};
+use crate::facts::health::{Health, HealthNumbers, HealthReport};
 use crate::facts::{Vote, VoteState};
 use crate::marks::mark;
 use crate::mutations::swappable;
@@ -75,6 +75,10 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(StopInTrial);
             return self.revert_after_stop();
         }
+        if let Some(report) = self.health_report().filter(|report| report.numbers == HealthNumbers::UNSTARTED)
+        {
+            return self.pass(report);
+        }
         if self.fail_by_rule() {
             return;
         }
@@ -107,16 +111,20 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    fn pass(&mut self, report: HealthReport) {
-        if !self.has_checked_in_on_trial() {
-            return;
-        }
+    pub(super) fn make_trial_active(&mut self) {
         self.save_slots(|slots| {
             if let Some(passed) = slots.trial.take() {
                 slots.previous = slots.active.replace(passed);
             }
             slots.trial_boots = 0;
         });
+    }
+
+    fn pass(&mut self, report: HealthReport) {
+        if !self.has_checked_in_on_trial() {
+            return;
+        }
+        self.make_trial_active();
         let state = self.state_mut();
         state.numbers = report.numbers;
         state.note = report.note;
@@ -152,6 +160,10 @@ impl<O: Outbox> Installer<'_, O> {
         }
         if done && !self.bakes_on_device() {
             return self.confirm();
+        }
+        // A rollback may wait long for other machines, and a later outage is no reason to undo it.
+        if self.rollout().roster.goes_back_at_once || self.must_keep() {
+            return self.vote_when_baked();
         }
         if let Some(report) = self.health_report().filter(|report| report.health == Health::Unhealthy) {
             mark!(FailsInBake);

@@ -45,6 +45,22 @@ impl View {
         votes.any(|(_, state)| matches!(state, VoteState::Trying | VoteState::Healthy | VoteState::Failed(_)))
     }
 
+    /// Whether any member says that it has passed its trial, even one that is silent by now.
+    pub fn has_any_passed(&self) -> bool {
+        self.votes.iter().flatten().any(|(_, state)| *state == VoteState::Healthy)
+    }
+
+    /// Whether a member is on trial, and is still expected to say how that ends.
+    pub fn has_open_trial(&self) -> bool {
+        let mut trying = self.trying().filter_map(|rank| self.members.get(rank)?.as_ref());
+        trying.any(|seen| seen.counted == MemberClass::Open)
+    }
+
+    /// Whether a member has failed, and has yet to say how the old version fares.
+    pub fn has_unexplained_failure(&self) -> bool {
+        self.votes.iter().flatten().any(|(_, state)| *state == VoteState::Failed(Failure::Unknown))
+    }
+
     /// Members that are retrying after a doubtful failure, which is still undecided.
     pub fn retrying(&self) -> u32 {
         let members = self.members.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));

@@ -51,6 +51,12 @@ pub struct Tally {
     /// The same of the pinned.
     #[serde(skip)]
     pub earlier_pinned: u32,
+    /// Of the lost in the current ring, those that have the release while an operator wants nothing to run there.
+    #[serde(skip)]
+    pub unstarted: u32,
+    /// It is a rollback that failures do not hold.
+    #[serde(skip)]
+    pub accepts_failures: bool,
     /// Of the jurors that are members: how many are good, and how many are good or lost.
     #[serde(skip)]
     pub jurors: (u32, u32),

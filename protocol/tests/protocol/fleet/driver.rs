@@ -155,7 +155,8 @@ impl Fleet {
     }
 
     pub(super) fn finish_probe(&mut self, node: usize, component: ComponentName, tree: Digest) {
-        let health = if self.health_unknown.contains(&(node, tree)) {
+        let is_stopped = self.stopped.contains(&node);
+        let health = if is_stopped || self.health_unknown.contains(&(node, tree)) {
             Health::Unknown
         } else if self.unhealthy.contains(&(node, tree)) {
             Health::Unhealthy
@@ -163,7 +164,8 @@ impl Fleet {
             Health::Healthy
         };
         let note = if health == Health::Unhealthy { "the probe failed" } else { "" }.to_owned();
-        let report = HealthReport { health, numbers: HealthNumbers::default(), note };
+        let numbers = if is_stopped { HealthNumbers::UNSTARTED } else { HealthNumbers::default() };
+        let report = HealthReport { health, numbers, note };
         self.input(node, Input::Probed { component, tree, report });
     }
 

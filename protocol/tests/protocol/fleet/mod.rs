@@ -77,6 +77,8 @@ pub(crate) struct Fleet {
     pub(crate) network: Network,
     /// (node, tree) pairs whose probes fail.
     pub(crate) unhealthy: BTreeSet<(usize, Digest)>,
+    /// The nodes on which an operator has stopped all components.
+    pub(crate) stopped: BTreeSet<usize>,
     /// (node, tree) pairs whose probes return no result.
     pub(crate) health_unknown: BTreeSet<(usize, Digest)>,
     /// (node, tree) pairs whose activation fails.
@@ -193,6 +195,7 @@ impl Fleet {
                 drops: |_| false,
             },
             unhealthy: BTreeSet::new(),
+            stopped: BTreeSet::new(),
             health_unknown: BTreeSet::new(),
             unstartable: BTreeSet::new(),
             crashing: BTreeSet::new(),
