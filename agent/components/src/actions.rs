@@ -41,6 +41,7 @@ pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<Act
         Action::Start | Action::StartAsIs => start(component, tree).await,
         Action::Stop => stop(component).await,
         Action::Restart => restart(component, tree, "restarted").await,
+        Action::Scale { instances: 0 } => scale_to_zero(component).await,
         Action::Scale { instances } => scale(component, tree, instances).await,
         Action::ScaleAuto => resume_autoscaling(component, tree).await,
         Action::Snapshot => snapshot(component, tree, None).await,
@@ -98,6 +99,9 @@ async fn stop(component: &mut Lifecycle) -> Result<ActionOutcome, ActionError> {
 
 async fn restart(component: &mut Lifecycle, tree: Digest, done: &str) -> Result<ActionOutcome, ActionError> {
     let version = component.installed().load(tree).await?;
+    if component.installed().record().instances == Some(0) {
+        component.installed_mut().set_instances(None);
+    }
     let restarted = component.restart_for_operator(&version).await;
     // Whatever runs now is probed, even after a failure.
     component.start_probes().await;
@@ -112,16 +116,26 @@ async fn restart(component: &mut Lifecycle, tree: Digest, done: &str) -> Result<
     Ok(note_success(component, done).await)
 }
 
+/// Stops the service until it is started, or scaled up.
+async fn scale_to_zero(component: &mut Lifecycle) -> Result<ActionOutcome, ActionError> {
+    component.installed_mut().set_instances(Some(0));
+    stop(component).await
+}
+
 async fn scale(
     component: &mut Lifecycle,
     tree: Digest,
     instances: u16,
 ) -> Result<ActionOutcome, ActionError> {
     let version = component.installed().load(tree).await?;
+    let was_at_zero = component.installed().record().instances == Some(0);
     let scaled = set_instances(component, &version, instances).await;
     // Whatever runs now is probed, even after a failure.
     component.start_probes().await;
     scaled?;
+    if was_at_zero {
+        start(component, tree).await?;
+    }
 
     let mut outcome = note_success(component, &format!("scaled to {instances}")).await;
     if component.processes().running().is_some_and(|version| version.definition.scaling.is_some()) {
@@ -156,11 +170,7 @@ fn check_range(component: &str, version: &Version, instances: u16) -> Result<(),
         return Ok(());
     }
     let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
-    let hint = if instances == 0 {
-        "use `swell component stop`"
-    } else {
-        "change `instances` there or in agent.toml"
-    };
+    let hint = "change `instances` there or in agent.toml";
     Err(format!("the definition of {component} allows {range}, not {instances}: {hint}"))
 }
 

@@ -16,6 +16,7 @@ use groundswell_state::snapshots::Snapshots;
 use crate::record::{ComponentRecord, StoppedBy, parse_definition};
 use crate::status::Statuses;
 use crate::version::choose_runner;
+use crate::workers::is_taken_while_stopped;
 use crate::{bare_system, dependencies, drivers, memory, permission};
 
 /// Checks that this machine may and can take the release. The error says why not, for operators.
@@ -29,7 +30,7 @@ pub fn admit(
     let limits = node.release_limits().cloned().unwrap_or_default();
     permission::check_release(manifest, config, &limits)?;
     let definition = check_fits(manifest, config)?;
-    if !definition.is_removal() {
+    if !definition.is_removal() && !is_taken_while_stopped(&definition, manifest.rolls_back) {
         check_not_stopped(&manifest.component, statuses)?;
     }
     memory::check_total(&definition, manifest.bytes, definition.instances.min)?;

@@ -99,7 +99,8 @@ impl Healer {
     pub(crate) async fn heal(&mut self, component: &mut Lifecycle) {
         self.reset_after_fresh_start(component);
         let status = component.processes().supervisor().status().borrow().clone();
-        let state = status.state;
+        let state =
+            if component.processes().is_between_batches() { ServiceState::Running } else { status.state };
         let has_exited = component.follow_service(&status).await;
         if self.observe(state, has_exited, Instant::now()) {
             component.forget_crashes();

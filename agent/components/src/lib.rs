@@ -79,6 +79,7 @@
 //! | | `state_gate` | holds a service whose data is missing, outdated or another machine's |
 //! | what runs | `processes`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
+//! | | `workers` | releases for a stopped worker; exits after a batch of jobs |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
 //! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
 //! | | [`takeover`] | moves the data of a Compose project in |
@@ -199,5 +200,6 @@ pub mod task;
 mod version;
 pub mod versions;
 mod warning;
+mod workers;
 
 pub use links::secret_path;

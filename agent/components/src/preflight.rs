@@ -12,6 +12,7 @@ use crate::processes::Processes;
 use crate::record::StoppedBy;
 use crate::takeover;
 use crate::version::Version;
+use crate::workers::{is_taken_while_stopped, replaces_at_any_rate};
 
 /// Records the release, loads its version, and checks that it can start here.
 pub(crate) async fn check<'a>(
@@ -34,21 +35,30 @@ pub(crate) async fn check<'a>(
     }
     installed.outbox().update(|status| status.rollout_stopped = Some(release.stopped.clone()));
     takeover::before_trial(installed, release.tree).await?;
-    if installed.record().stopped != Some(StoppedBy::Operator) {
+    let manifest = release.manifest.as_deref();
+    let is_stopped = installed.record().stopped == Some(StoppedBy::Operator);
+    let must_start = !is_stopped && !replaces_at_any_rate(&version.definition, manifest);
+    if !is_stopped {
         processes.check_state(installed, &version).await?;
     }
 
     let is_current = installed.current() == Some(release.tree);
     if is_current && processes.running().is_none() {
         // An earlier agent began this trial, and has made the checks.
-        processes.wait_for_needs(installed, &version).await?;
+        if must_start {
+            processes.wait_for_needs(installed, &version).await?;
+        }
         return Ok((version, permitted));
     }
 
-    if installed.record().stopped == Some(StoppedBy::Operator) && !version.definition.is_removal() {
+    let rolls_back = manifest.is_some_and(|manifest| manifest.rolls_back);
+    if is_stopped
+        && !version.definition.is_removal()
+        && !can_switch_while_stopped(installed, &version, rolls_back)
+    {
         return Err(WorkError::Blocked("an operator stopped it here".to_owned()));
     }
-    if let Some(manifest) = &release.manifest {
+    if let Some(manifest) = manifest {
         check_fits(manifest, installed.config()).map_err(WorkError::Blocked)?;
     }
     if !installed.slots().has_pending_repair(&version.tree) {
@@ -57,14 +67,25 @@ pub(crate) async fn check<'a>(
     if let Some(service) = drivers.service(&version).await? {
         processes.check_ports(&service).await?;
     }
-    processes.wait_for_needs(installed, &version).await?;
+    if must_start {
+        processes.wait_for_needs(installed, &version).await?;
+    }
     for driver in drivers.handling(&version.definition) {
         driver.check(&mut processes.site(installed), &version, permitted).await?;
     }
-    if !is_current {
+    if !is_current && !is_stopped {
         check_memory(installed, drivers, processes, &version).await?;
     }
     Ok((version, permitted))
+}
+
+/// A rollback runs the hooks of the version that it leaves, and restores data if that version says so.
+fn can_switch_while_stopped(installed: &Installation, version: &Version, rolls_back: bool) -> bool {
+    let leaving = installed.current().filter(|_| rolls_back).map(|tree| installed.definition_of(tree));
+    leaving
+        .iter()
+        .chain([&version.definition])
+        .all(|definition| is_taken_while_stopped(definition, rolls_back))
 }
 
 async fn check_memory(

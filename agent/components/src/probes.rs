@@ -18,8 +18,9 @@ use crate::listing::Listing;
 use crate::measuring_task::MeasuringTask;
 use crate::outbox::Outbox;
 use crate::own_health::{OwnHealth, ReportContext, update, worsen};
-use crate::record::StoppedBy;
+use crate::record::{Direction, StoppedBy};
 use crate::version::Version;
+use crate::workers::is_taken_while_stopped;
 
 /// How many probe reports may be queued.
 const REPORTS_MAX: usize = 8;
@@ -403,7 +404,7 @@ impl Probes {
 fn report_without_probing(site: &Site<'_>, drivers: &Drivers, tree: Digest) -> Option<HealthReport> {
     let (health, note) = match &site.installed().record().stopped {
         Some(StoppedBy::Operator) if site.installed().definition_of(tree).is_removal() => return None,
-        Some(StoppedBy::Operator) => (Health::Unknown, "an operator stopped it".to_owned()),
+        Some(StoppedBy::Operator) => return Some(report_of_stopped(site, tree)),
         Some(StoppedBy::Healing { why }) => (Health::Unhealthy, why.clone()),
         // Its failed probes would count against the next takeover, which may have the same files.
         None if site.installed().outbox().status().is_with_compose => {
@@ -412,6 +413,15 @@ fn report_without_probing(site: &Site<'_>, drivers: &Drivers, tree: Digest) -> O
         None => (Health::Unhealthy, known_failure(site, drivers, tree)?),
     };
     Some(HealthReport { health, numbers: HealthNumbers::default(), note })
+}
+
+fn report_of_stopped(site: &Site<'_>, tree: Digest) -> HealthReport {
+    let installed = site.installed();
+    let rolls_back =
+        installed.record().switch.is_some_and(|switch| switch.direction == Some(Direction::Back));
+    let needs_no_trial = is_taken_while_stopped(&installed.definition_of(tree), rolls_back);
+    let numbers = if needs_no_trial { HealthNumbers::UNSTARTED } else { HealthNumbers::default() };
+    HealthReport { health: Health::Unknown, numbers, note: "an operator stopped it".to_owned() }
 }
 
 fn known_failure(site: &Site<'_>, drivers: &Drivers, tree: Digest) -> Option<String> {

@@ -25,6 +25,7 @@ use crate::offer::{Handover, HandoverStep, Offer};
 use crate::probes::ProbeRun;
 use crate::record::{Purpose, StoppedBy};
 use crate::version::Version;
+use crate::workers::is_worker;
 
 const WATCH_PERIOD_MS: u32 = 100;
 /// How long to wait beyond the definition's `watch` for a probe that has given no verdict yet.
@@ -242,8 +243,10 @@ async fn watch(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
     let mut service = site.supervisor().status();
     let end = Instant::now() + version.definition.reload.watch;
     let restarts = service.borrow().restarts;
-    let has_ended =
-        |status: &ServiceStatus| status.restarts > restarts || status.state != ServiceState::Running;
+    let has_ended = |status: &ServiceStatus| {
+        let is_between_batches = is_worker(&version.definition) && status.starts_in_order();
+        status.restarts > restarts || status.state != ServiceState::Running && !is_between_batches
+    };
     loop {
         let deadline = if verdict.is_some() { end } else { end + VERDICT_TIMEOUT };
         let ended = async { service.wait_for(has_ended).await.map(|status| status.last_exit.clone()) };

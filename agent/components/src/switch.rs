@@ -23,6 +23,7 @@ use crate::record::{Direction, Purpose, SwitchRecord, SwitchStep};
 use crate::shares::Shares;
 use crate::state::State;
 use crate::version::Version;
+use crate::workers::replaces_at_any_rate;
 
 /// One switch while it is made. What must outlast it is in the [`SwitchRecord`].
 pub(crate) struct Switch<'a> {
@@ -68,7 +69,25 @@ impl<'a> Switch<'a> {
 
         let rolls_back = manifest.is_some_and(|manifest| manifest.rolls_back);
         let direction = if rolls_back { Direction::Back } else { Direction::Forward };
+        if replaces_at_any_rate(&version.definition, manifest) {
+            return self.switch_and_keep_starting(version).await;
+        }
         self.switch_or_go_back(version, direction).await
+    }
+
+    /// Rolls back to the version. If only its start fails, it stays and is started again, and its probes tell the core.
+    async fn switch_and_keep_starting(&mut self, version: &Version) -> Result<(), WorkError> {
+        let before = self.installed.current();
+        match self.switch_to(version, Direction::Back).await {
+            Err(WorkError::Service(ServiceError::EndedEarly { .. } | ServiceError::NotReady { .. })) => {
+                if self.processes.supervisor().previous().is_some() {
+                    self.processes.pause().await;
+                }
+                self.processes.set_must_start(true);
+                Ok(())
+            }
+            outcome => self.go_back_if_failed(version, before, outcome).await,
+        }
     }
 
     /// Starts the old version again if both have ended with the agent or the machine, since the trial's steps need
@@ -101,6 +120,15 @@ impl<'a> Switch<'a> {
     ) -> Result<(), WorkError> {
         let before = self.installed.current();
         let outcome = self.switch_to(version, direction).await;
+        self.go_back_if_failed(version, before, outcome).await
+    }
+
+    async fn go_back_if_failed(
+        &mut self,
+        version: &Version,
+        before: Option<Digest>,
+        outcome: Result<(), WorkError>,
+    ) -> Result<(), WorkError> {
         if let Err(error) = &outcome
             && !error.is_shutdown()
         {
@@ -292,12 +320,17 @@ impl<'a> Switch<'a> {
         }
         self.start_processes(version).await?;
 
-        if switch.next != SwitchStep::Done {
+        // The `after_switch` hook may call the service, so it waits until it is started.
+        if switch.next != SwitchStep::Done && !self.must_put_off_hooks(version) {
             self.run_steps_after_start(version, switch).await?;
         }
         self.processes.set_must_start(false);
         self.processes.begin_shares(self.installed, self.drivers).await;
         Ok(())
+    }
+
+    fn must_put_off_hooks(&self, version: &Version) -> bool {
+        self.installed.record().stopped.is_some() && version.has_hook(Hook::AfterSwitch)
     }
 
     /// Does what is left of the rollback hook, the restore, the installation and the `before_switch` hook. Returns
@@ -393,6 +426,7 @@ impl<'a> Switch<'a> {
         switch: SwitchRecord,
     ) -> Result<(), WorkError> {
         if switch.direction == Some(Direction::Forward)
+            && self.installed.record().stopped.is_none()
             && let Some(stopped) = &self.trial
         {
             for driver in self.drivers.handling(&version.definition) {

@@ -241,7 +241,11 @@ impl Components {
         let trial = node.installed(component).and_then(|installed| installed.trial.as_ref());
         let is_stuck = trial
             .is_some_and(|trial| node.standing(trial.rollout).is_none_or(|own| own.stage == Stage::Stuck));
-        let demand = Demand { wanted, required, is_on_trial: trial.is_some(), is_stuck };
+        let is_proven = trial.is_some_and(|trial| {
+            node.is_done(trial.rollout)
+                || find_manifest(node, component, trial.rollout).is_some_and(|manifest| manifest.rolls_back)
+        });
+        let demand = Demand { wanted, required, is_on_trial: trial.is_some(), is_stuck, is_proven };
         send_if_changed(&handle.demand, demand);
     }
 

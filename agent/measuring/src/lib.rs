@@ -54,9 +54,16 @@ pub struct Demand {
     pub is_on_trial: bool,
     /// The trial has failed and cannot be undone, so only another release ends it.
     pub is_stuck: bool,
+    /// The release on trial is done in the fleet, or is a rollback.
+    pub is_proven: bool,
 }
 
 impl Demand {
+    /// Whether a trial runs that decides on a new release.
+    pub fn is_unproven(&self) -> bool {
+        self.is_being_judged() && !self.is_proven
+    }
+
     /// Whether maintenance could be mistaken for a fault of a release.
     pub fn is_being_judged(&self) -> bool {
         self.is_on_trial && !self.is_stuck

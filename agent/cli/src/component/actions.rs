@@ -71,7 +71,9 @@ fn effects_of(
     let wording = context.wording(&agent.node);
     match (action, machines) {
         (Action::Start, _) => effects::of_start(component, machines, &wording),
-        (Action::Stop, _) => effects::of_stop(agent, component, machines, &wording),
+        (Action::Stop | Action::Scale { instances: 0 }, _) => {
+            effects::of_stop(agent, component, machines, &wording)
+        }
         (Action::Restart, _) => effects::of_restart(agent, component, machines, &wording),
         (Action::Scale { instances }, [node]) => {
             effects::of_instances(agent, component, node, Some(*instances), &wording)

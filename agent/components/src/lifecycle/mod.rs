@@ -478,6 +478,7 @@ impl Lifecycle {
 
     /// Has traffic, health and probes follow the service's status. Returns whether it has exited since the last call.
     pub(crate) async fn follow_service(&mut self, status: &ServiceStatus) -> bool {
+        self.processes.apply_batch_rule(&self.installed);
         let has_exited = self.processes.exits().observe(status.restarts);
         if !has_exited {
             self.probes.follow_service(&self.processes.site(&mut self.installed));

@@ -34,6 +34,7 @@ use crate::probes::Probes;
 use crate::record::SwitchStep;
 use crate::shares::Shares;
 use crate::version::Version;
+use crate::workers::{BatchRule, is_worker};
 use crate::{state_gate, takeover};
 
 /// How long shutdown waits for a version to become ready.
@@ -58,6 +59,7 @@ pub(crate) struct Processes {
     /// The schedule of the new version's traffic, while there is one.
     shares: Option<Shares>,
     exits: Exits,
+    batch_rule: BatchRule,
     settings: DeliveredSettings,
     outbox: Outbox,
     /// This is cancelled when the current version is left.
@@ -74,6 +76,7 @@ impl Processes {
             is_drained: false,
             shares: None,
             exits: Exits::default(),
+            batch_rule: BatchRule::default(),
             settings: DeliveredSettings::default(),
             outbox,
             leaving: CancellationToken::new(),
@@ -110,6 +113,19 @@ impl Processes {
 
     pub(crate) fn exits(&mut self) -> &mut Exits {
         &mut self.exits
+    }
+
+    pub(crate) fn apply_batch_rule(&mut self, installed: &Installation) {
+        if let Some(version) = &self.running {
+            self.batch_rule.apply(installed, &version.definition, &self.supervisor);
+        }
+    }
+
+    /// Returns whether a worker has ended a batch, and is about to run again.
+    pub(crate) fn is_between_batches(&self) -> bool {
+        self.running.as_ref().is_some_and(|version| is_worker(&version.definition))
+            && self.supervisor.is_ready()
+            && self.supervisor.status().borrow().starts_in_order()
     }
 
     /// Returns a number that changes with each switch and each deliberate restart.
@@ -290,6 +306,7 @@ impl Processes {
         }
         self.supervisor.mark_ready();
         self.exits.forget_restarts();
+        self.apply_batch_rule(installed);
         Ok(())
     }
 

@@ -28,8 +28,8 @@ impl ProcessWatch {
         let exit = status.last_exit.as_deref().unwrap_or("without a trace");
         match status.state {
             ServiceState::Running if !ended_since => Ok(()),
-            // Its first exit is being looked into. The next check fails, with the reason.
-            ServiceState::Starting if status.last_exit.is_none() => Ok(()),
+            // It has ended a batch, or an exit is being looked into. The check after that fails, with the reason.
+            _ if status.starts_in_order() && !ended_since => Ok(()),
             ServiceState::Stopped => Err("the process is stopped".to_owned()),
             // What it printed is in its output files.
             _ => Err(format!("the process exited ({exit}), restart {}", status.restarts)),

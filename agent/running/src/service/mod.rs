@@ -8,7 +8,7 @@
 //! |---|---|
 //! | versions side by side | `supervisor`, `deployment`, `retirement`, `status` |
 //! | ports | `binding`, `traffic`, `port_owner` |
-//! | runners | [`runner`], [`systemd`], [`process`], `backoff` |
+//! | runners | [`runner`], [`systemd`], [`process`], `backoff`, `batches` |
 //! | inside a keeper | `keeper`, `shim`, [`sandbox`], `readiness`, `output`, [`stamps`] |
 //! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
 //! | what a program is given | `account`, [`own_user`], `user_files`, `folders`, `ownership`, `environment`, `variables` |
@@ -20,6 +20,7 @@
 mod account;
 pub mod attached;
 mod backoff;
+mod batches;
 mod binding;
 mod deployment;
 mod environment;
@@ -59,6 +60,7 @@ mod variables;
 pub mod watcher;
 
 pub use account::{Account, RunAs};
+pub use batches::Batches;
 pub use deployment::Service;
 pub use environment::base_environment;
 pub use error::ServiceError;

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::image::Setup;
-use super::{Account, ServiceError};
+use super::{Account, Batches, ServiceError};
 pub use groundswell_api::components::{InstanceState, RunnerKind};
 
 /// Everything that is fixed when a process starts.
@@ -115,6 +115,7 @@ pub struct Instance {
     pub status: watch::Receiver<InstanceStatus>,
     /// The runner's task for this instance ends when this is dropped.
     pub commands: mpsc::UnboundedSender<InstanceCommand>,
+    pub batches: Batches,
 }
 
 #[derive(Debug)]

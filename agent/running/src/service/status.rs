@@ -37,6 +37,11 @@ pub struct ServiceStatus {
 }
 
 impl ServiceStatus {
+    /// Whether it starts without having failed, as a worker does after each batch.
+    pub fn starts_in_order(&self) -> bool {
+        self.state == ServiceState::Starting && self.last_exit.is_none()
+    }
+
     /// Resident memory of the serving process in bytes, asked from the kernel now.
     #[must_use]
     pub fn resident_bytes(&self) -> Option<u64> {

@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::support::{Fleet, block_on, component, set_mode, until, write};
 
-const DEFINITION: &str = "kind = 'application'\nrun = ['./server']\ninstances = { min = 1, max = 3 }";
+const DEFINITION: &str =
+    "kind = 'application'\nrun = ['./server']\ninstances = { min = 1, max = 3 }\nports.http = '127.0.0.1:0'";
 
 fn begin() -> Fleet {
     let mut fleet = Fleet::running(1, &(component("web") + "keep.versions = 2"));

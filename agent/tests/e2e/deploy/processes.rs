@@ -52,6 +52,50 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
 }
 
 #[test]
+fn a_stopped_worker_takes_releases_and_a_failing_one_stays_rolled_back() {
+    let fleet = begin(1);
+    let all = || ["shop", "shop-mail"].map(|component| runs(&fleet, 0, component));
+    let worker = "test ! -e $LOG.outage && echo -n $COLOUR > $LOG.colour && exec sh work.sh";
+    write_shop(&fleet, &format!("{RUN}\nprocesses.mail.run = ['sh', '-c', '{worker}']"));
+    fleet.exits(&format!("{DEPLOY} --release-version 1"), 0);
+
+    fleet.exits("component scale shop-mail 0", 0);
+    fleet.write("shop/change", "");
+    fleet.exits(&format!("{DEPLOY} --release-version 2"), 0);
+    fleet.exits("env set shop COLOUR=red --plan quick.toml", 0);
+    assert_eq!(all(), ["2", "ended"]);
+    fleet.exits("component scale shop-mail 1", 0);
+    until("the new worker", || all() == ["2", "2"]);
+    assert_eq!(fleet.read("log.colour"), "red");
+
+    fleet.write("log.outage", "");
+    fleet.exits("rollback shop --yes", 0);
+    fleet.until_prints("status", "shop-mail is unhealthy");
+    std::fs::remove_file(fleet.path("log.outage")).unwrap();
+    until("the earlier worker", || all() == ["1", "1"]);
+    assert_eq!(fleet.read("log").matches("start shop-mail 2").count(), 1);
+}
+
+#[test]
+fn a_worker_may_exit_after_each_batch_only_if_the_old_one_did() {
+    let fleet = begin(1);
+    let deploy = |work: &str, code| {
+        let log = fleet.path("log");
+        let definition = format!("name = 'shop'\nenvironment.LOG = '{}'\n{RUN}", log.display());
+        fleet.write("shop/component.toml", &definition);
+        fleet.write("shop/work.sh", work);
+        fleet.exits("deploy shop --yes --plan longer.toml", code);
+    };
+    fleet.write("longer.toml", "trial_s = 3\nbake_s = 0");
+    deploy("until test -e $LOG; do sleep 0.1; done; sleep 1; echo >> $LOG", 0);
+    deploy("sleep 1", 1);
+
+    fleet.write("log", "");
+    until("some batches", || fleet.read("log").lines().count() >= 4);
+    deploy("sleep 1.1", 0);
+}
+
+#[test]
 fn a_worker_that_fails_takes_the_application_back() {
     let fleet = begin(1);
     let all = || ["shop", "shop-mail"].map(|component| runs(&fleet, 0, component));

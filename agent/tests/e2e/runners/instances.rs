@@ -38,6 +38,18 @@ async fn pauses_grow_until_the_restarts_are_used_up() {
 }
 
 #[tokio::test]
+async fn batches_use_up_no_restarts() {
+    let fixture = Fixture::new();
+    let script = "echo x >>runs; sleep 0.5; test $(wc -l <runs) -le 3";
+    let instance = fixture.start(Program { restarts_max: Some(1), ..fixture.script(script) }).await;
+    instance.batches.allow(Duration::ZERO);
+    let status = until_status(&instance, |status| status.exits > 0).await;
+    assert_eq!(status.last_exit.as_deref(), Some("exit status: 1"));
+    assert!(instance.batches.shortest().is_some());
+    stop(instance).await;
+}
+
+#[tokio::test]
 async fn pauses_grow_without_a_limit_too() {
     let fixture = Fixture::new();
     let began = Instant::now();

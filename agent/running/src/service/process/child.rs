@@ -59,6 +59,8 @@ struct ReportedState {
 /// How a process has ended.
 #[derive(Clone, Debug)]
 pub(super) struct ProcessExit {
+    /// It has exited with 0 by itself, and has left nothing in the background.
+    pub(super) is_clean: bool,
     /// The reason in words, such as "exit status: 1" or "signal: 9 (SIGKILL)".
     pub(super) exit: String,
     pub(super) code: Option<i32>,
@@ -144,6 +146,10 @@ impl Process {
         }
     }
 
+    pub(super) fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     /// The service's pid, once it has been executed.
     pub(super) fn pid(&self) -> Option<u32> {
         self.reported.borrow().pid
@@ -201,6 +207,13 @@ impl Process {
             (_, None, None) => "exit status unknown: an earlier agent started it".to_owned(),
         };
         let code = ended.and_then(|(status, _)| ExitStatus::from_raw(status).code());
-        ProcessExit { exit, code, last_lines: self.output.last_lines(), uptime: self.started.elapsed() }
+        let is_clean = killed.is_none() && ended == Some((0, 0));
+        ProcessExit {
+            is_clean,
+            exit,
+            code,
+            last_lines: self.output.last_lines(),
+            uptime: self.started.elapsed(),
+        }
     }
 }

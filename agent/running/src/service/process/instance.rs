@@ -9,7 +9,8 @@ use tokio::time::sleep;
 
 use super::child::{Launcher, Process, ProcessExit};
 use super::record::InstanceRecord;
-use crate::service::backoff::Backoff;
+use crate::service::backoff::{Backoff, PAUSE_MIN};
+use crate::service::batches::Batches;
 use crate::service::output::Origin;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program, Socket};
 
@@ -23,6 +24,7 @@ struct InstanceTask {
     sockets: Vec<Arc<Socket>>,
     status: watch::Sender<InstanceStatus>,
     commands: mpsc::UnboundedReceiver<InstanceCommand>,
+    batches: Batches,
 }
 
 /// Spawns the task for a process that was just started or adopted, and returns the handle to it.
@@ -37,10 +39,19 @@ pub(super) fn spawn(
     let (status, watched) =
         watch::channel(InstanceStatus { state, pid: process.pid(), ..InstanceStatus::default() });
     let (sender, commands) = mpsc::unbounded_channel();
-    let task = InstanceTask { id: id.clone(), launcher, program, sockets, status, commands };
+    let batches = Batches::default();
+    let task = InstanceTask {
+        id: id.clone(),
+        launcher,
+        program,
+        sockets,
+        status,
+        commands,
+        batches: batches.clone(),
+    };
     task.record(&process);
     tokio::spawn(task.run(process));
-    Instance { id, status: watched, commands: sender }
+    Instance { id, status: watched, commands: sender, batches }
 }
 
 impl InstanceTask {
@@ -49,18 +60,14 @@ impl InstanceTask {
         let mut backoff = Backoff::new();
         let mut exit = self.watch(first).await?;
         loop {
-            let pause = backoff.next_pause(exit.uptime);
-            let gives_up = self.program.restart_limit().is_some_and(|limit| backoff.exits_in_a_row > limit);
-            self.status.send_modify(|status| {
-                *status = InstanceStatus {
-                    state: if gives_up { InstanceState::GaveUp } else { InstanceState::Waiting },
-                    pid: None,
-                    exits: status.exits.saturating_add(1),
-                    last_exit: Some(exit.exit),
-                    last_lines: exit.last_lines,
-                }
-            });
-            self.pause(if gives_up { Duration::MAX } else { pause }).await?;
+            let pause = if exit.is_clean && self.batches.is_long_enough(exit.uptime) {
+                self.batches.record(exit.uptime);
+                backoff = Backoff::new();
+                PAUSE_MIN
+            } else {
+                self.count_exit(exit, &mut backoff)
+            };
+            self.pause(pause).await?;
             exit = match self.launcher.start(&self.program, &self.sockets, Origin::Restart) {
                 Ok(process) => {
                     self.record(&process);
@@ -70,11 +77,28 @@ impl InstanceTask {
                 Err(error) => ProcessExit {
                     exit: error.to_string(),
                     code: None,
+                    is_clean: false,
                     last_lines: Vec::new(),
                     uptime: Duration::ZERO,
                 },
             };
         }
+    }
+
+    /// Publishes an unexpected exit, and returns the pause before the restart.
+    fn count_exit(&self, exit: ProcessExit, backoff: &mut Backoff) -> Duration {
+        let pause = backoff.next_pause(exit.uptime);
+        let gives_up = self.program.restart_limit().is_some_and(|limit| backoff.exits_in_a_row > limit);
+        self.status.send_modify(|status| {
+            *status = InstanceStatus {
+                state: if gives_up { InstanceState::GaveUp } else { InstanceState::Waiting },
+                pid: None,
+                exits: status.exits.saturating_add(1),
+                last_exit: Some(exit.exit),
+                last_lines: exit.last_lines,
+            }
+        });
+        if gives_up { Duration::MAX } else { pause }
     }
 
     /// Waits until the process exits. Terminates it on command, or if it is not ready in time.
@@ -94,8 +118,13 @@ impl InstanceTask {
                     InstanceCommand::Fail(why) => break why,
                 },
                 () = process.exited() => {
+                    if self.batches.is_long_enough(process.uptime()) {
+                        // An earlier failure must not be taken for the reason.
+                        self.status.send_modify(|status| status.last_exit = None);
+                    }
                     self.mark_not_running();
-                    return Ok(process.reap().await);
+                    let exit = process.reap().await;
+                    return Ok(ProcessExit { is_clean: exit.is_clean && !is_starting, ..exit });
                 }
                 () = process.running(notify_within.is_some()), if is_starting => {
                     is_starting = false;
@@ -110,7 +139,7 @@ impl InstanceTask {
             }
         };
         self.mark_not_running();
-        Ok(ProcessExit { exit: why, ..process.terminate(grace).await })
+        Ok(ProcessExit { exit: why, is_clean: false, ..process.terminate(grace).await })
     }
 
     /// Stops counting the instance as running. The exit is published later, once all its processes are gone.

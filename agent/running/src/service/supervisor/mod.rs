@@ -20,6 +20,7 @@ use tokio::time::Instant;
 pub(super) use self::adoption::recorded_grace;
 use self::ports::OpenedPorts;
 use super::ServiceError;
+use super::batches::Batches;
 use super::deployment::{Deployment, OpenPort, Service, sockets_of, stop_instances, wait_until_running};
 use super::process::ProcessRunner;
 use super::retirement::{HANDSHAKE_TIME, Retirement};
@@ -270,6 +271,11 @@ impl Supervisor {
             current.was_ready = true;
         }
         self.publish();
+    }
+
+    /// Returns the batches of each instance of the current version.
+    pub fn batches(&self) -> impl Iterator<Item = &Batches> {
+        self.current.iter().flat_map(|current| &current.instances).map(|instance| &instance.batches)
     }
 
     /// Ends the current version's processes for this reason. They are restarted as after a crash.

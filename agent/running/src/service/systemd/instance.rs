@@ -16,6 +16,7 @@ use super::units::Units;
 use super::watch::{UnitState, UnitWatch};
 use super::{existing, exit, journal, restarts};
 use crate::service::backoff::STABLE_UPTIME;
+use crate::service::batches::Batches;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -54,6 +55,11 @@ struct Task {
     is_at_rest: bool,
     /// Counted only for an existing unit.
     exits_in_a_row: u32,
+    batches: Batches,
+    /// When the latest run became ready, unless it has ended.
+    running_since: Option<Instant>,
+    /// The last run that ended was a batch.
+    has_ended_batch: bool,
 }
 
 /// Spawns the task for a unit, and returns the handle to it.
@@ -62,6 +68,7 @@ pub(super) fn spawn(units: Arc<Units>, program: Program, unit: WatchedUnit) -> I
     let (status, status_receiver) = watch::channel(InstanceStatus::default());
     let (commands, received) = mpsc::unbounded_channel();
     let is_at_rest = unit.runs.phase != Phase::Requested && unit.runs.last.is_at_rest();
+    let batches = Batches::default();
     let mut task = Task {
         units,
         program,
@@ -71,11 +78,14 @@ pub(super) fn spawn(units: Arc<Units>, program: Program, unit: WatchedUnit) -> I
         failure: None,
         is_at_rest,
         exits_in_a_row: 0,
+        batches: batches.clone(),
+        running_since: None,
+        has_ended_batch: false,
     };
     task.enter_phase();
     task.publish();
     tokio::spawn(task.run(received));
-    Instance { id, status: status_receiver, commands }
+    Instance { id, status: status_receiver, commands, batches }
 }
 
 impl Task {
@@ -137,18 +147,46 @@ impl Task {
         if was_down && matches!(runs.phase, Phase::Starting | Phase::Running) {
             self.watched.output_since_unix_us = self.watched.output_since_unix_us.max(last_change_unix_us);
         }
-        if exit.is_some() || runs.phase != phase_before {
+        let phase = runs.phase;
+        let batch = self.batch_time();
+        if exit.is_some() || phase != phase_before {
             self.enter_phase();
         }
-        if let Some(exit) = exit {
-            self.report_exit(exit).await?;
+        if batch.is_some() && matches!(phase, Phase::Failing | Phase::Exited) {
+            // An earlier failure must not be taken for the reason.
+            self.status.send_modify(|status| status.last_exit = None);
+        }
+        match (exit, batch) {
+            (Some(Exit::Seen), Some(uptime)) if self.has_exited_cleanly() => {
+                self.has_ended_batch = true;
+                self.batches.record(uptime);
+                restarts::forget_exits(&self.units, &self.watched.name).await;
+            }
+            (Some(exit), _) => self.report_exit(exit).await?,
+            (None, _) => {}
         }
         self.publish();
         Ok(())
     }
 
+    /// Returns how long the run has lasted, if that is enough for a batch.
+    fn batch_time(&self) -> Option<Duration> {
+        let uptime = self.running_since?.elapsed();
+        self.batches.is_long_enough(uptime).then_some(uptime)
+    }
+
+    fn has_exited_cleanly(&self) -> bool {
+        let state = &self.watched.runs.last;
+        self.failure.is_none() && !state.has_failed() && exit::code(state) == Some(0)
+    }
+
     /// Sets the alarm for the phase that has just begun, and counts an existing unit's exit.
     fn enter_phase(&mut self) {
+        match self.watched.runs.phase {
+            Phase::Running => self.running_since = Some(Instant::now()),
+            Phase::Failing => {}
+            _ => self.running_since = None,
+        }
         match self.watched.runs.phase {
             Phase::Exited if self.is_existing() => {
                 self.exits_in_a_row = self.exits_in_a_row.saturating_add(1);
@@ -166,6 +204,7 @@ impl Task {
 
     /// Publishes an exit with its reason and last output. Stops an existing unit that has used up its restarts.
     async fn report_exit(&mut self, exit: Exit) -> Result<(), CallError> {
+        self.has_ended_batch = false;
         // The journal takes a moment, during which the instance must not count as running.
         self.status.send_modify(|status| {
             status.state = InstanceState::Starting;
@@ -205,7 +244,7 @@ impl Task {
             Phase::Exited | Phase::Stopped if self.is_at_rest && self.alarm.is_none() => {
                 InstanceState::Stopped
             }
-            Phase::Exited => InstanceState::Waiting,
+            Phase::Exited if !self.has_ended_batch => InstanceState::Waiting,
             _ => InstanceState::Starting,
         };
         let pid = Some(runs.last.pid).filter(|pid| *pid != 0 && runs.phase != Phase::Requested);

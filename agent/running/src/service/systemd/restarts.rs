@@ -58,6 +58,13 @@ pub(super) fn gave_up(unit: &str) -> bool {
     private_folder(unit).join("gave-up").exists()
 }
 
+/// Forgets the exits so far, since the last one has only ended a batch.
+pub(super) async fn forget_exits(units: &Units, unit: &str) {
+    // The file is there only if `pause.sh` is used.
+    let _ = std::fs::remove_file(private_folder(unit).join("pause.state"));
+    reset_backoff(units, unit).await;
+}
+
 /// Returns to the shortest pause after a stable run. `RestartSteps=` never does that by itself.
 pub(super) async fn reset_backoff(units: &Units, unit: &str) {
     if !private_folder(unit).join(SCRIPT).exists() {
