@@ -309,6 +309,7 @@ impl Fleet {
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,
+            confines_to: Vec::new(),
             labelled: None,
             placement: self.placement(spec, earlier).map(Arc::new),
             builds: None,

@@ -128,6 +128,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         removes: false,
         devices: Default::default(),
         large_fleet: false,
+        confines_to: Vec::new(),
         labelled: None,
         placement: None,
         builds: None,

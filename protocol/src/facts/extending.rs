@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY,
-    ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, NAMED_KEYS,
-    OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC,
-    UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
+    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, CONFINES, DEFINITION, DEVICES,
+    EMERGENCY, ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES,
+    NAMED_KEYS, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN, SCHEDULE,
+    TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
@@ -49,6 +49,7 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (REMOVES, manifest.removes.then(Vec::new)),
         (DEVICES, (!manifest.devices.is_empty()).then(|| codec::encode(&manifest.devices))),
         (BUSY, plan.busy_s.as_ref().map(codec::encode)),
+        (CONFINES, manifest.confines().then(|| codec::encode(&manifest.confines_to))),
     ]
 }
 
@@ -118,6 +119,7 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         REMOVES if value.is_empty() => manifest.removes = true,
         DEVICES => manifest.devices = codec::decode(value)?,
         BUSY => plan.busy_s = Some(codec::decode(value)?),
+        CONFINES => manifest.confines_to = codec::decode(value)?,
         BUILDS => manifest.builds = Some(codec::decode(value)?),
         PLACEMENT => manifest.placement = Some(Arc::new(codec::decode(value)?)),
         OWN_LABELS => {

@@ -36,6 +36,7 @@
 //! | 27 | vote | [`BUILD`]: which of the release's builds its numbers are of | 0.3.0 |
 //! | 28 | policy | [`RUN`]: whether machines may allow `swell run` | 0.4.0 |
 //! | 29 | policy | [`NAMED_KEYS`]: the names and limits of keys | 0.5.0 |
+//! | 30 | manifest | [`CONFINES`]: the rings beyond which earlier releases end | 0.5.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //! | 41 | beacon | [`RESTS`]: the next one comes late | may be ignored |
 //! | 42 | manifest | [`BY_OLD`]: the plan has `judge = 3`, which its fixed form states as 2 | may be ignored |
@@ -81,6 +82,7 @@ pub const BUSY: u16 = 26;
 pub const BUILD: u16 = 27;
 pub const RUN: u16 = 28;
 pub const NAMED_KEYS: u16 = 29;
+pub const CONFINES: u16 = 30;
 pub const BEHIND: u16 = 40;
 pub const RESTS: u16 = 41;
 pub const BY_OLD: u16 = 42;

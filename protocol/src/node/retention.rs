@@ -29,7 +29,7 @@ impl Node {
     /// Only rollouts that agent version `needs` understands count, so that all such agents agree and their syncs
     /// converge.
     pub(super) fn is_obsolete(&self, manifest: &Manifest, id: RolloutId, needs: AgentVersion) -> bool {
-        let is_replaced = self.is_replaced(manifest, needs);
+        let is_replaced = self.is_dispensable(manifest, needs);
         mark!(TombstoneKeepsOut if self.tombstones.contains(id) && !is_replaced);
         mark!(OlderThanDone if is_replaced && self.rollouts.get(id).is_none());
         self.tombstones.contains(id) || is_replaced || self.is_beyond_bounds(manifest, id, needs)

@@ -82,9 +82,37 @@ impl Node {
         Some(active.order)
     }
 
-    /// Whether a higher done release is for every machine that could ever be in its audience.
+    /// Whether a higher done release is for every machine that could ever be in its audience, or confines the component
+    /// to fewer rings.
     pub(super) fn is_replaced(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
         manifest.select.is_covered_by(self.done_after(manifest, needs))
+            || self.confinements_after(manifest, needs).any(|rings| !manifest.select.stays_within(rings))
+    }
+
+    /// The rings to which each higher done release confines the component.
+    fn confinements_after<'a>(
+        &'a self,
+        manifest: &'a Manifest,
+        needs: AgentVersion,
+    ) -> impl Iterator<Item = &'a [String]> {
+        let confining = self.rollouts.of_component(&manifest.component).filter(move |other| {
+            other.manifest.confines()
+                && other.manifest.order.supersedes(manifest.order)
+                && other.is_done()
+                && other.is_for(needs)
+        });
+        confining.map(|other| other.manifest.confines_to.as_slice())
+    }
+
+    /// Whether it is replaced, and has no other job. A release that confines its component outlasts its successors:
+    /// a machine that was off could otherwise bring back what it has ended.
+    pub(super) fn is_dispensable(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
+        if !self.is_replaced(manifest, needs) {
+            return false;
+        }
+        !manifest.confines()
+            || self.confinements_after(manifest, needs).next().is_some()
+            || self.done_after(manifest, needs).any(Select::is_everybody)
     }
 
     /// Whether higher done releases are for all members of an unfinished rollout, though not for its whole audience.
@@ -92,7 +120,7 @@ impl Node {
     pub(super) fn has_lost_its_members(&self, rollout: &Rollout) -> bool {
         rollout.ending_by_facts().is_none()
             && self.are_members_in(rollout, self.done_after(&rollout.manifest, rollout.needs))
-            && !self.is_replaced(&rollout.manifest, rollout.needs)
+            && !self.is_dispensable(&rollout.manifest, rollout.needs)
     }
 
     /// Whether each of the rollout's members is in one of the audiences.

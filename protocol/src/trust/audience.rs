@@ -56,6 +56,11 @@ impl Select {
         self.lists().iter().all(|list| list.is_empty()) && self.labels.is_empty()
     }
 
+    /// Whether no machine outside these rings can ever be in it.
+    pub fn stays_within(&self, rings: &[String]) -> bool {
+        !self.rings.is_empty() && self.rings.iter().all(|ring| rings.contains(ring))
+    }
+
     pub(crate) fn is_valid(&self) -> bool {
         let are_labels =
             |list: &[String]| list.len() <= MANIFEST_LIST_MAX && list.iter().all(|one| is_label(one));

@@ -173,6 +173,11 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub large_fleet: bool,
+    /// Once it is done, it replaces every earlier release of its component that could reach a ring beyond these, so that
+    /// a later ring starts empty. An empty list says nothing.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub confines_to: Vec<String>,
     /// Exactly if its audience has own labels.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,6 +239,10 @@ impl Manifest {
         self.kind == ComponentKind::Kernel && self.definition.is_some()
     }
 
+    pub fn confines(&self) -> bool {
+        !self.confines_to.is_empty()
+    }
+
     /// If such a rollback has a single wave, its probes alone judge it.
     pub fn is_urgent_rollback(&self) -> bool {
         self.rolls_back && !self.reboots() && self.plan.bake_s == 0
@@ -279,6 +288,8 @@ impl Manifest {
             || !self.select.is_valid()
             || self.select.labels.is_empty() != self.labelled.is_none()
             || self.labelled.as_ref().is_some_and(|labelled| !labelled.members.is_valid())
+            || self.confines_to.len() > MANIFEST_LIST_MAX
+            || !self.confines_to.iter().all(|ring| is_label(ring))
             || !requires_ok
             || self.uses.len() > MANIFEST_LIST_MAX
             || !self.uses.iter().all(ComponentName::is_valid)

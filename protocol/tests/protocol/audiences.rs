@@ -326,3 +326,22 @@ fn a_release_for_one_machine_is_stopped_when_that_one_fails() {
     // Long before it would be stopped for stalling.
     assert!(fleet.run_until(MINUTE, |fleet| fleet.seen(rollout).ending == Some(Ending::Stopped)));
 }
+
+#[test]
+fn a_confined_release_ends_even_on_a_machine_that_was_off_until_after_the_next() {
+    let mut fleet = fleet();
+    let open_ended = complete(&mut fleet, "", 1);
+    fleet.crash(2);
+    let staging = complete(&mut fleet, "staging", 2);
+    let confines_to = vec!["production".to_owned(), "staging".to_owned()];
+    let confining = fleet.publish_manifest(Manifest { confines_to, ..manifest(&fleet, "production", 3) });
+    await_ending(&mut fleet, confining, Ending::Done);
+    complete(&mut fleet, "production", 4);
+
+    restart_all(&mut fleet);
+    await_versions(&mut fleet, "staging2", "production4");
+    for node in 0..6 {
+        let kept: Vec<_> = fleet.status(node).rollouts.iter().map(|rollout| rollout.rollout).collect();
+        assert!(kept.contains(&staging) && !kept.contains(&open_ended), "{node}: {kept:?}");
+    }
+}

@@ -251,6 +251,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         placement: request.placement.clone().map(Into::into),
         devices: Default::default(),
         large_fleet: false,
+        confines_to: Vec::new(),
     };
     let manifest = manifest.for_fleet(census);
     devices::check(&manifest, census)?;

@@ -112,6 +112,7 @@ mod tests {
             removes: false,
             devices: crate::trust::left_out::MemberSet::default(),
             large_fleet: false,
+            confines_to: Vec::new(),
             labelled: None,
             placement: None,
             builds: None,

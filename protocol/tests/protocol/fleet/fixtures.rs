@@ -171,6 +171,7 @@ impl Fixtures {
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,
+            confines_to: Vec::new(),
             labelled: None,
             placement: None,
             builds: None,
