@@ -12,12 +12,15 @@
 //! - A component is a process of an application only if its signed definition says so: `shop-db` may be one of its own.
 
 mod application;
+mod audience;
 mod fleet;
 pub mod keys;
 pub mod lookup;
 pub mod moving;
 pub mod origins;
 pub mod plan;
+mod reissuing;
+mod relabelling;
 mod release;
 pub mod routes;
 pub mod schedules;
@@ -27,7 +30,10 @@ pub mod variables;
 pub mod volumes;
 
 pub use application::{Application, single_process};
+pub use audience::{AudienceChoice, UnclearAudience};
 pub use fleet::{Fleet, environment};
 /// Returns the component that holds an operator's certificate for a host name.
 pub use groundswell_settings::certificates::component_of as certificate_of;
+pub use reissuing::{CannotReissue, ReissueStep};
+pub use relabelling::{Inheritance, Relabelling};
 pub use release::{Release, Role, SEALED_VALUES_MARK, Stage};

@@ -13,6 +13,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::version::AgentVersion;
 
+/// The ring of machines that were given none.
+pub const UNNAMED: &str = "default";
+
 /// Returns the oldest agent version that understands the audience.
 pub fn min_agent(audience: &Select) -> AgentVersion {
     if audience.labels.is_empty() { AgentVersion::FIRST } else { AgentVersion::DEPLOY }
@@ -59,9 +62,31 @@ pub fn describe(audience: &Select) -> String {
     if parts.is_empty() { "all machines".to_owned() } else { parts.join(" and ") }
 }
 
-/// Returns a text like ` (for environment staging)`, or an empty one for all machines.
+/// Describes what sets an audience apart. Returns `None` for all machines, and for the whole unnamed environment.
+pub fn distinction(audience: &Select) -> Option<String> {
+    let audience = without_unnamed(audience);
+    (!audience.is_everybody()).then(|| describe(&audience))
+}
+
+/// Returns a text like ` (for environment staging)`, or an empty one if nothing sets the audience apart.
 pub fn suffix(audience: &Select) -> String {
-    if audience.is_everybody() { String::new() } else { format!(" (for {})", describe(audience)) }
+    distinction(audience).map(|text| format!(" (for {text})")).unwrap_or_default()
+}
+
+/// Returns the audience as people would name it: a fleet that has only the unnamed environment never mentions it.
+pub fn as_named(status: &Status, audience: &Select) -> Select {
+    if status.members.iter().all(|member| member.enrolment.ring == UNNAMED) {
+        return without_unnamed(audience);
+    }
+    audience.clone()
+}
+
+fn without_unnamed(audience: &Select) -> Select {
+    let mut audience = audience.clone();
+    if audience.rings == [UNNAMED] {
+        audience.rings.clear();
+    }
+    audience
 }
 
 /// Returns the command-line options that name the audience, like ` --ring staging`.

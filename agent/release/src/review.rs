@@ -125,6 +125,10 @@ pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds
     let mut warnings = Vec::new();
     warn_of_policy(manifest, bundle, now, &mut warnings);
     warnings.extend(crate::rollback::check_original(release, bundle)?);
+    if manifest.confines() {
+        let rings = manifest.confines_to.join(", ");
+        warnings.push(format!("it ends all earlier releases that reach other environments than {rings}"));
+    }
     warnings.extend(warn_of_time_zones(manifest, now));
     warnings.extend(crate::definition::schedule_warnings(manifest));
     warn_of_census(pinned.as_deref(), bundle, &mut warnings);

@@ -5,6 +5,7 @@
 
 mod note;
 mod past;
+mod reissue;
 #[cfg(test)]
 mod tests;
 
@@ -43,6 +44,7 @@ use crate::restores::next_sequence;
 use note::RollbackNote;
 pub use note::without_sequence;
 pub use past::{ArchivedRelease, Past, PastRelease};
+pub use reissue::{Reissue, ReissueNote, Renaming};
 
 /// Jurors before 0.5.0 stop a rollback that stalls for this long, which brings the bad version back.
 pub(crate) const HOLD_S: u32 = PLAN_SECONDS_MAX;
@@ -102,7 +104,11 @@ impl Rollback<'_> {
 
     /// Writes the unsigned release into the empty folder `out`.
     pub fn write(&self, left_out: &[NodeId], out: &Path) -> Result<ReleaseDirectory, Problem> {
-        let body = Statement::Manifest(Arc::new(self.manifest(left_out)?)).body(self.bundle.fleet());
+        self.write_manifest(self.manifest(left_out)?, out)
+    }
+
+    fn write_manifest(&self, manifest: Manifest, out: &Path) -> Result<ReleaseDirectory, Problem> {
+        let body = Statement::Manifest(Arc::new(manifest)).body(self.bundle.fleet());
         let unsigned = SignedFact { body, signatures: Vec::new().into() };
         let paths = ReleasePaths(out);
         let write = |path: &Path, fact: &SignedFact| write_new(path, &codec::encode(fact), 0o644);
@@ -150,6 +156,7 @@ impl Rollback<'_> {
             rolls_back: self.rolls_back(),
             bundle: None,
             migrates: false,
+            confines_to: Vec::new(),
             select: self.audience.clone(),
             labelled: Labelled::of(self.audience, census),
             placement: self.placement.clone().map(Into::into),
@@ -255,22 +262,34 @@ fn slowed_to_limits(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, memb
     plan
 }
 
-/// Checks that a rollback repeats the signed release in its directory. Returns a warning for its signers.
+/// Checks that a rollback repeats the signed release in its directory. Returns warnings for its signers.
 pub(crate) fn check_original(
     release: &ReleaseDirectory,
     bundle: &FleetBundle,
-) -> Result<Option<String>, Problem> {
+) -> Result<Vec<String>, Problem> {
     if !release.is_rollback() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let signed = read_bounded(&ReleasePaths(release.path()).original(), 2 * MANIFEST_MAX)?;
     let new = release.manifest();
     let original = PastRelease::verify(&ArchivedRelease { signed, ..ArchivedRelease::default() }, bundle)
-        .filter(|old| old.is_repeated_by(new) && old.manifest.plan.probes == new.plan.probes)
+        .filter(|old| old.is_repeated_in_any_ring_by(new) && old.manifest.plan.probes == new.plan.probes)
         .filter(|old| measures_no_more(&new.plan, &old.manifest.plan))
         .ok_or_else(|| {
             let what = format!("cannot verify the rollback {}", release.path().display());
             Problem::bad_input(what, "it does not repeat a signed release", "do not sign it; ask who made it")
         })?;
-    Ok(original.withdrawn.then(|| "it repeats a release whose keys may no longer sign".to_owned()))
+
+    let mut warnings = Vec::new();
+    if original.withdrawn {
+        warnings.push("it repeats a release whose keys may no longer sign".to_owned());
+    }
+    if !original.is_repeated_by(new) {
+        warnings.push(format!(
+            "it was first released for {}, and now goes to {}",
+            audiences::describe(&original.manifest.select),
+            audiences::describe(&new.select)
+        ));
+    }
+    Ok(warnings)
 }

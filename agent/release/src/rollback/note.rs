@@ -29,6 +29,10 @@ impl<'a> RollbackNote<'a> {
         Some(Self { sequence, rest })
     }
 
+    pub(super) fn sequence(&self) -> Option<u64> {
+        self.sequence.parse().ok()
+    }
+
     pub(super) fn goes_back_to(&self, sequence: u64) -> bool {
         let is_well_formed = self.rest.is_empty() || self.rest.starts_with(':');
         is_well_formed && self.sequence == sequence.to_string()

@@ -11,6 +11,7 @@ use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
 use super::note::RollbackNote;
+use super::reissue::{ReissueNote, audience_after};
 use crate::audiences;
 use crate::bundle::FleetBundle;
 use crate::nearest::nearest;
@@ -99,15 +100,26 @@ impl PastRelease {
         self.is_same_as(other) && self.manifest.select.covers(&other.select)
     }
 
-    /// Whether it is the same as `other`, or is the rollback to `other` with newer secrets.
+    /// The same as [`Self::is_repeated_by`], but its environment may have got another name since.
+    pub(super) fn is_repeated_in_any_ring_by(&self, other: &Manifest) -> bool {
+        let anywhere = Select { rings: Vec::new(), ..self.manifest.select.clone() };
+        self.is_same_as(other) && anywhere.covers(&other.select)
+    }
+
+    /// Whether it is the same as `other`, or repeats `other` with secrets that are newer or sealed anew.
     pub fn stands_for(&self, other: &Manifest) -> bool {
         if self.is_same_as(other) {
             return true;
         }
         let own = &self.manifest;
-        let names_other =
-            RollbackNote::decode(&own.note).is_some_and(|note| note.goes_back_to(other.order.sequence));
-        own.rolls_back && names_other && own.version == other.version && own.definition == other.definition
+        if own.version != other.version || own.definition != other.definition {
+            return false;
+        }
+        if let Some(note) = ReissueNote::of(own) {
+            return note.sequence == other.order.sequence;
+        }
+        own.rolls_back
+            && RollbackNote::decode(&own.note).is_some_and(|note| note.goes_back_to(other.order.sequence))
     }
 
     /// Whether leaving it brings back earlier state. Reads only that field, as others may be newer than this program.
@@ -126,11 +138,7 @@ impl PastRelease {
     fn describe(&self) -> String {
         let ending = if self.completed { "completed" } else { "not completed" };
         let Manifest { order, select, .. } = self.manifest.as_ref();
-        let audience = if select.is_everybody() {
-            String::new()
-        } else {
-            format!(", for {}", audiences::describe(select))
-        };
+        let audience = audiences::distinction(select).map(|text| format!(", for {text}")).unwrap_or_default();
         format!("{} (sequence {}, {ending}{audience})", self.rollout.0.short(), order.sequence)
     }
 }
@@ -139,10 +147,27 @@ impl PastRelease {
 #[derive(Clone, Debug)]
 pub struct Past {
     component: ComponentName,
-    /// The releases, the newest first.
+    /// The releases, the newest first. Each `manifest` has the audience that it stands for today, which differs from the
+    /// signed one if an environment was renamed or the component confined since.
     pub releases: Vec<PastRelease>,
     /// How many of the agent's releases did not verify.
     pub rejected: usize,
+}
+
+/// Applies each completed renaming and confinement to the releases before it. `releases` has the newest first.
+fn update_audiences(releases: &mut [PastRelease]) {
+    for index in (0..releases.len()).rev() {
+        let (newer, earlier) = releases.split_at_mut(index + 1);
+        let later = &newer[index];
+        if !later.completed || later.withdrawn {
+            continue;
+        }
+        for release in earlier {
+            if let Some(audience) = audience_after(&release.manifest.select, &later.manifest) {
+                Arc::make_mut(&mut release.manifest).select = audience;
+            }
+        }
+    }
 }
 
 impl Past {
@@ -152,6 +177,7 @@ impl Past {
         let mut releases: Vec<_> =
             verified.filter(|release| release.manifest.component == *component).collect();
         releases.sort_by_key(|release| std::cmp::Reverse(release.manifest.order));
+        update_audiences(&mut releases);
         Self { component: component.clone(), rejected: archived.len() - releases.len(), releases }
     }
 
@@ -238,6 +264,7 @@ impl Past {
         earlier
             .find(|candidate| {
                 !candidate.is_rollback()
+                    && ReissueNote::of(&candidate.manifest).is_none()
                     && release.stands_for(&candidate.manifest)
                     && candidate.manifest.select.covers(&release.manifest.select)
             })
@@ -247,6 +274,10 @@ impl Past {
     /// Returns the original of `release`. It counts as completed if the same release ever completed on its machines.
     fn target(&self, release: &PastRelease) -> PastRelease {
         let original = self.original(release);
+        // The original's secrets are sealed for the environment's former name.
+        if ReissueNote::of(&release.manifest).is_some() && !release.is_same_as(&original.manifest) {
+            return release.clone();
+        }
         let completed =
             self.releases.iter().any(|other| other.completed && other.is_repeated_by(&original.manifest));
         PastRelease { completed: completed || release.completed, ..original.clone() }
