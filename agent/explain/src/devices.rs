@@ -112,7 +112,7 @@ impl Gates<'_> {
             Some(_) => format!(
                 "`swell rollback {}{}`",
                 self.rollout.component,
-                audiences::options(&self.rollout.select)
+                audiences::options(&audiences::as_named(self.status, &self.rollout.select))
             ),
         };
 

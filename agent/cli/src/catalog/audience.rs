@@ -41,7 +41,7 @@ fn may_share_machines(node: &Status, other: RolloutId, manifest: &Manifest) -> b
     match tracked_rollout(node, other) {
         Some(rollout) => rollout.select.overlaps(&manifest.select),
         // Only the agent knows the audience of a retired release. It refuses what it must.
-        None => manifest.select.is_everybody(),
+        None => audiences::as_named(node, &manifest.select).is_everybody(),
     }
 }
 
@@ -97,7 +97,8 @@ pub(super) fn describe_missing_delta(
     manifest_of: impl Fn(RolloutId) -> Option<Manifest>,
 ) -> Option<String> {
     // With a single audience, the fleet finds chains of deltas by itself.
-    let has_audiences = rollouts_of(node, &manifest.component).any(|rollout| !rollout.select.is_everybody());
+    let has_audiences =
+        rollouts_of(node, &manifest.component).any(|rollout| rollout.select != manifest.select);
     if manifest.deltas.is_empty() || !has_audiences {
         return None;
     }

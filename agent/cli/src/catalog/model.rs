@@ -6,6 +6,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::PastRelease;
+use groundswell_state::copies::RESTORING_RING;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::Agent;
@@ -51,7 +52,9 @@ fn read_some(agent: Agent<'_>, is_wanted: impl Fn(&ComponentName) -> bool) -> Re
             releases.push(Release::new(release.rollout, release.manifest, stage_of(rollout)));
         }
     }
-    let machines = agent.node.members.iter().map(|member| member.enrolment.clone()).collect();
+    let members = agent.node.members.iter().map(|member| &member.enrolment);
+    // A machine that is being restored is in no environment yet.
+    let machines = members.filter(|machine| machine.ring != RESTORING_RING).cloned().collect();
     Ok(Fleet::new(machines, releases))
 }
 

@@ -145,7 +145,11 @@ fn project_audience(
         return session.audience(args, &project.services[0].component);
     }
     let mut current: Vec<Select> = Vec::new();
-    for audience in deployed.iter().map(Deployed::project_audience) {
+    // A service that names its own environment does not show which ones the project has.
+    let names_ring = |service: &Deployed| service.mark.placed_by.iter().any(|key| key == "ring");
+    let all_do = deployed.iter().all(names_ring);
+    let telling = deployed.iter().filter(|service| all_do || !names_ring(service));
+    for audience in telling.map(Deployed::project_audience) {
         if !current.contains(&audience) {
             current.push(audience);
         }
@@ -519,7 +523,7 @@ impl<'a> Deployment<'a> {
                  component remove {}{}` removes it{}",
                 mark.service,
                 manifest.component,
-                audiences::options(&manifest.select),
+                audiences::options(&audiences::as_named(&self.session.node, &manifest.select)),
                 values.unwrap_or_default()
             ));
         };

@@ -158,7 +158,7 @@ impl Parts<'_> {
         let why = format!(
             "{component} has its state on {}, and would start a second time in {}, without it",
             session.context.wording(&session.node).machine(&node),
-            audiences::describe(&self.audience)
+            audiences::describe(&audiences::as_named(&session.node, &self.audience))
         );
         let todo = "to move it, deploy it to labels that both machines have, and use `swell component move`; \
                     if a second one is meant, give it `replicas`";

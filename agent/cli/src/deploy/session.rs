@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Platform, request};
-use groundswell_application::Fleet;
+use groundswell_application::{AudienceChoice, Fleet, UnclearAudience};
 use groundswell_project::Targets;
 use groundswell_project::image::{WantedPlatforms, cache};
 use groundswell_protocol::node::Status;
@@ -166,29 +166,18 @@ impl Session {
         Predecessors::at(self.agent(), component, audience, &self.fleet)
     }
 
-    /// Returns the audience that the options name, or else the one that the component has. In doubt it fails, since a
-    /// forgotten option must not reach production.
+    /// Returns the audience that the options name, or else the one that the component has.
     pub(super) fn audience(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, CliError> {
-        if args.names_audience() {
-            return self.require_members(args.audience.select());
-        }
-        let everybody = Select::default();
-        // A release that was stopped shows as well whom the component is meant for.
-        let newest = audiences::newest_for_members(&self.node, component, &everybody, |_| true);
-        let rings = self.label_values(|member| Some(&member.ring));
-        match &newest[..] {
-            [] if rings.len() > 1 => {
-                let rings = truncated_list(&rings, LABELS_SHOWN);
-                Err(unclear_audience(format!(
-                    "{component} is new, and the fleet has the environments {rings}"
-                )))
-            }
-            [] => self.require_members(everybody),
-            [only] => self.require_members(only.select.clone()),
-            several => {
-                Err(several_audiences(component.as_str(), several.iter().map(|rollout| &rollout.select)))
-            }
-        }
+        let choice = if args.everywhere {
+            AudienceChoice::Everywhere
+        } else if args.names_audience() {
+            AudienceChoice::Labels(args.audience.select())
+        } else {
+            AudienceChoice::AsBefore
+        };
+        let audience =
+            self.model.audience_for(component, &choice).map_err(|error| unclear_audience(&error))?;
+        self.require_members(audience)
     }
 
     /// Refuses an audience that no machine is in, and says which labels the machines have.
@@ -197,6 +186,7 @@ impl Session {
             return Ok(audience);
         }
 
+        let audience = audiences::as_named(&self.node, &audience);
         let mut labels = Vec::new();
         if !audience.rings.is_empty() {
             labels.push(self.describe_label("environment", |member| Some(&member.ring)));
@@ -312,11 +302,20 @@ fn with_project_directory(context: &Context, project: &Path) -> Context {
 
 /// Returns the error for a component or project with several audiences, of which the options name none.
 pub(super) fn several_audiences<'a>(name: &str, audiences: impl Iterator<Item = &'a Select>) -> CliError {
-    let described: Vec<String> = audiences.map(describe).collect();
-    unclear_audience(format!("{name} has releases for {}", described.join(", and for ")))
+    unclear_audience(&UnclearAudience::Several {
+        name: name.to_owned(),
+        audiences: audiences.cloned().collect(),
+    })
 }
 
-fn unclear_audience(why: String) -> CliError {
-    let todo = "choose with --ring, --zone, --class or --label, or add --everywhere";
-    CliError::new(Code::Usage, UNDEPLOYED, why, todo)
+fn unclear_audience(error: &UnclearAudience) -> CliError {
+    let todo = match error {
+        UnclearAudience::New { .. } | UnclearAudience::Several { .. } => {
+            "choose with --ring, --zone, --class or --label, or add --everywhere"
+        }
+        UnclearAudience::Spreads { .. } | UnclearAudience::TooManyEnvironments => {
+            "name each environment that is meant with --ring"
+        }
+    };
+    CliError::new(Code::Usage, UNDEPLOYED, error.to_string(), todo)
 }

@@ -18,6 +18,7 @@ use serde_json::json;
 
 use super::editor::{Applicant, Editor};
 use super::enrol::describe_own_labels;
+use super::environments::Survey;
 use super::second_state::SecondStateArgs;
 use super::{agent, namesakes};
 use crate::context::Context;
@@ -74,14 +75,16 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
         let _spinner = spinner("looking for waiting machines", screen);
         editor.applicants()?
     };
-    let (mut chosen, left) = args.choose(waiting, screen)?;
+    let (mut chosen, left) = args.choose(waiting, &editor, screen)?;
 
     let mut coming = Vec::new();
     for applicant in &mut chosen {
         editor.use_token(applicant)?;
         coming.push(args.apply_to(&mut applicant.request.machine));
     }
-    let notes = namesakes::check(&coming, &editor.members(), &editor.admitted, Some(&editor.daemon))?;
+    let mut notes = namesakes::check(&coming, &editor.members(), &editor.admitted, Some(&editor.daemon))?;
+    // Whoever only lists the machines learns what admitting them would mean.
+    notes.extend(args.describe_inheritance(if chosen.is_empty() { &left } else { &chosen }, &editor)?);
     if !chosen.is_empty() {
         args.second_state.check(&coming, &editor.daemon)?;
         editor.change(&coming, &BTreeSet::new(), &context.keys(RoleName::Enrol)?)?;
@@ -132,10 +135,25 @@ impl AdmitArgs {
         enrolment
     }
 
+    fn describe_inheritance(
+        &self,
+        applicants: &[Applicant],
+        editor: &Editor,
+    ) -> Result<Vec<String>, CliError> {
+        let admissible = applicants.iter().filter(|applicant| applicant.problem.is_none());
+        let coming: Vec<_> =
+            admissible.map(|applicant| self.apply_to(&mut applicant.request.machine.clone())).collect();
+        if coming.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(Survey::read(&editor.daemon)?.describe_inheritance(&coming, &editor.admitted))
+    }
+
     /// Returns the machines to admit, and the others. If the options name none, the user is asked.
     fn choose(
         &self,
         waiting: Vec<Applicant>,
+        editor: &Editor,
         screen: Screen,
     ) -> Result<(Vec<Applicant>, Vec<Applicant>), CliError> {
         let mut named = Vec::new();
@@ -148,6 +166,9 @@ impl AdmitArgs {
         let can_ask = !screen.json && prompt::is_interactive();
         if can_ask && !admits_all && named.is_empty() && good > 0 {
             prompt::print_note(&render_table(&[], &waiting, screen));
+            for note in self.describe_inheritance(&waiting, editor)? {
+                prompt::print_note(&format!("note: {note}"));
+            }
             admits_all = prompt::confirm(&format!("Admit {}?", count(good as u64, "machine")), "").is_ok();
         }
 

@@ -21,19 +21,29 @@ struct CensusReport {
     removed: usize,
     bundle: PathBuf,
     handed_over: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
-/// Writes the bundle, submits it to the agent and reports the changes, after the lines in `details`.
-pub(super) fn save_and_report(
+/// Writes the bundle, and submits it to the agent if there is one.
+pub(super) fn save(bundle: &FleetBundle, handover: &Handover, context: &Context) -> Result<(), CliError> {
+    bundle.write(&context.directory.bundle_path())?;
+    handover.submit(bundle)?;
+    Ok(())
+}
+
+/// Reports a change that is saved, after the lines in `details` and the notes.
+pub(super) fn report(
     bundle: &FleetBundle,
     change: CensusChange,
     details: &str,
+    notes: Vec<String>,
     handover: &Handover,
     context: &Context,
-) -> Result<CommandOutput, CliError> {
-    let directory = &context.directory;
-    bundle.write(&directory.bundle_path())?;
-    let handed_over = handover.submit(bundle)?;
+) -> CommandOutput {
+    let handed_over = handover.daemon.is_some();
+    let mut details = details.to_owned();
+    details.extend(notes.iter().map(|note| format!("note: {note}\n")));
 
     let census = bundle.census().expect("BUG: a census was just made");
     let report = CensusReport {
@@ -42,11 +52,12 @@ pub(super) fn save_and_report(
         added: change.added,
         changed: change.changed,
         removed: change.removed,
-        bundle: directory.bundle_path(),
+        bundle: context.directory.bundle_path(),
         handed_over,
+        notes,
     };
     let text = format!("{details}{}{}", render(&report, change), handover::describe(handed_over, context));
-    Ok(CommandOutput::new(text, &report))
+    CommandOutput::new(text, &report)
 }
 
 fn render(report: &CensusReport, change: CensusChange) -> String {

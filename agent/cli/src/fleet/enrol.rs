@@ -11,6 +11,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::labels::{LabelChanges, own_labels, parse_label};
 use groundswell_terminal::screen::CommandOutput;
 
+use super::environments::{RelabelArgs, Survey};
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use super::second_state::SecondStateArgs;
@@ -61,6 +62,8 @@ pub struct EnrolArgs {
     least_agent: MinAgentArgs,
     #[command(flatten)]
     second_state: SecondStateArgs,
+    #[command(flatten)]
+    relabel: RelabelArgs,
 }
 
 pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -90,6 +93,7 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     if let Some(daemon) = &handover.daemon {
         args.second_state.check(&named, daemon)?;
     }
+    let members_before = members.clone();
     members.extend_from_slice(&named);
     for member in &mut members {
         names.fill_in_name(member);
@@ -106,7 +110,16 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     }
 
     details += &describe_own_labels(&named, &names.with_names_of(&named));
-    census_change::save_and_report(&bundle, change, &details, &handover, context)
+    let survey = handover.daemon.as_ref().map(Survey::read).transpose()?;
+    let mut notes = match &survey {
+        Some(survey) => args.relabel.prepare(&named, survey, context)?,
+        None => args.relabel.prepare_without_agent(&named, &members_before)?,
+    };
+    census_change::save(&bundle, &handover, context)?;
+    if let Some(survey) = &survey {
+        notes.extend(args.relabel.finish(&named, survey, context));
+    }
+    Ok(census_change::report(&bundle, change, &details, notes, &handover, context))
 }
 
 /// Fails if giving `name` to the `named` machines would leave several members with it.

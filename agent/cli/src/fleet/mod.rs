@@ -14,6 +14,7 @@
 //! | `census_change` | saves and reports a changed census |
 //! | `min_agent` | decides which agents a new document may exclude |
 //! | `ended_rollouts` | makes the signatures of removed keys void |
+//! | `environments` | says what machines inherit, renames an environment, and has `confine` |
 //! | `second_state` | refuses members that would start a second, empty database |
 //! | `namesakes` | notices a new member with the name of an old one |
 //! | `renewal` | signs moves again for new operator keys |
@@ -27,6 +28,7 @@ mod census_change;
 mod editor;
 mod ended_rollouts;
 mod enrol;
+mod environments;
 mod handover;
 mod holder;
 mod init;
@@ -62,6 +64,7 @@ pub enum FleetVerb {
     Agent(agent::AgentArgs),
     Enrol(enrol::EnrolArgs),
     Retire(retire::RetireArgs),
+    Confine(environments::confine::ConfineArgs),
     Drain(drain::DrainArgs),
     Rebalance(rebalance::RebalanceArgs),
     Replace(replace::ReplaceArgs),
@@ -89,6 +92,7 @@ pub fn run(verb: FleetVerb, context: &Context) -> Result<CommandOutput, CliError
         FleetVerb::Agent(args) => agent::run(&args, context),
         FleetVerb::Enrol(args) => enrol::run(&args, context),
         FleetVerb::Retire(args) => retire::run(&args, context),
+        FleetVerb::Confine(args) => environments::confine::run(&args, context),
         FleetVerb::Drain(args) => drain::run(&args, context),
         FleetVerb::Rebalance(args) => rebalance::run(&args, context),
         FleetVerb::Rotate(args) => rotate::run(&args, context),

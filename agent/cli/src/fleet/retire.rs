@@ -41,11 +41,11 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     let change = retire(&mut bundle, &nodes, needs, &keys)?;
 
     let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
-    let output = census_change::save_and_report(&bundle, change, "", &handover, context)?;
+    census_change::save(&bundle, &handover, context)?;
     if retires_agent && context.uses_remembered_agent() && !context.screen.json {
         print_labelled_note(
             "this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",
         );
     }
-    Ok(output)
+    Ok(census_change::report(&bundle, change, "", Vec::new(), &handover, context))
 }

@@ -66,7 +66,7 @@ impl SecondStateArgs {
             let component = &rollout.component;
             let why = format!(
                 "{component} is for {}, so it would start on a further machine, without the state that it has so far",
-                audiences::describe(audience)
+                audiences::describe(&audiences::as_named(&status, audience))
             );
             let todo = format!(
                 "run `swell deploy` for {component} first, which keeps it on its machine; use `swell fleet replace` if that \

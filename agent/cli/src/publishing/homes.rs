@@ -6,7 +6,6 @@ use groundswell_explain::Wording;
 use groundswell_project::compose::Mark;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences;
 use groundswell_release::directory::ReleaseDirectory;
@@ -51,8 +50,10 @@ fn check_unplaced(manifest: &Manifest, search: Search<'_>, what: &str) -> Result
         return Ok(());
     }
     let Search { agent, component, audience, .. } = search;
-    let id = GroupId::of(component, audience);
-    let is_bound = agent.node.placement.groups.iter().any(|group| group.id == id && group.fixed.is_some());
+    let has_same_machines =
+        |other| audiences::members(agent.node, other).eq(audiences::members(agent.node, audience));
+    let mut groups = agent.node.placement.groups.iter().filter(|group| group.component == *component);
+    let is_bound = groups.any(|group| group.fixed.is_some() && has_same_machines(&group.audience));
     // A wider audience may take in a machine that it is bound to.
     if !is_bound && !holders(agent.node, component, audience).is_empty() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! How the four commands that publish differ: each has one [`Procedure`], which the shared path carries out.
+//! How the commands that publish differ: each has one [`Procedure`], which the shared path carries out.
 
 use crate::following::Until;
 
@@ -62,6 +62,10 @@ pub(crate) const ROLLBACK: Procedure = Procedure {
     watches_known_releases: true,
     follows_until: Until::Wait,
 };
+
+/// `swell fleet confine`, and `enrol` when it renames an environment, repeat what the machines run already.
+pub(crate) const REISSUE: Procedure =
+    Procedure { first_checks: NO_CHECKS, last_checks: NO_CHECKS, sends_fleet_documents: false, ..ROLLBACK };
 
 /// What one command does at each step of the path.
 pub(crate) struct Procedure {

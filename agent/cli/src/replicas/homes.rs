@@ -119,7 +119,10 @@ pub(crate) fn check_state_is_within(
     let what = format!("{component} would start again without its state");
     let moving = format!("move the state too with `swell component move {component} --to MACHINE`");
     if member(status, &node).is_some() {
-        let why = format!("that is on {machine}, which is no longer in {}", audiences::describe(audience));
+        let why = format!(
+            "that is on {machine}, which is no longer in {}",
+            audiences::describe(&audiences::as_named(status, audience))
+        );
         let todo = format!(
             "give it its labels back, or {moving}; to start without the state, run \
              `swell component remove {component}` and \

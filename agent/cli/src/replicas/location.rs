@@ -182,7 +182,10 @@ impl Search<'_> {
             }
             Doubt::Outside(owner) => {
                 let machine = wording.machine(owner);
-                let why = format!("{machine} is not in {}", audiences::describe(self.audience));
+                let why = format!(
+                    "{machine} is not in {}",
+                    audiences::describe(&audiences::as_named(self.agent.node, self.audience))
+                );
                 unfit_owner(self.component, &machine, &why, &format!("give {machine} those labels"))
             }
         }

@@ -111,7 +111,7 @@ fn has_replica_on(group: &GroupStatus, node: NodeId) -> bool {
 }
 
 /// Returns the agent's status, once a grantor has said where all replicas are.
-fn informed_status(daemon: &Daemon, what: &str, context: &Context) -> Result<Status, CliError> {
+pub(crate) fn informed_status(daemon: &Daemon, what: &str, context: &Context) -> Result<Status, CliError> {
     let began = Instant::now();
     let _spinner = spinner("asking where the replicas are", context.screen);
     loop {

@@ -5,7 +5,7 @@
 
 mod component;
 mod processes;
-mod secrets;
+pub(crate) mod secrets;
 mod step;
 
 use std::fs::DirBuilder;

@@ -133,13 +133,13 @@ fn settings_of(release: &PastRelease) -> Option<Definition> {
     definition_of(&release.manifest).filter(Definition::is_settings)
 }
 
-fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem> {
+pub(crate) fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem> {
     let path = scratch.join(name);
     std::fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
     Ok(path)
 }
 
-fn write_definition(tree: &Path, release: &PastRelease) -> Result<(), Problem> {
+pub(crate) fn write_definition(tree: &Path, release: &PastRelease) -> Result<(), Problem> {
     let path = tree.join(DEFINITION_FILE);
     let text = release.manifest.definition.as_deref().unwrap_or_default();
     let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
@@ -222,7 +222,7 @@ fn decrypt_folder(files: &ReleasedFiles<'_>, envelope: &Envelope<'_>, key: DataK
     })
 }
 
-fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> Option<Folder> {
+pub(crate) fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> Option<Folder> {
     let mut folder = Folder::default();
     for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
         if let EntryKind::File { executable, chunks, .. } = &entry.kind {

@@ -260,7 +260,7 @@ impl<'a> Step<'a> {
     pub(super) fn add_effects(&self, review: &Review, effects: &mut Effects) {
         let name = &self.component.name;
         let version = &self.target.manifest.version;
-        let machines = audiences::describe(&self.audience);
+        let machines = audiences::describe(&audiences::as_named(self.component.node, &self.audience));
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
         effects.lines.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
         add_downtime(&self.target.manifest, effects);

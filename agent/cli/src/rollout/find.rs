@@ -6,7 +6,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences::{describe, meant_by_component};
+use groundswell_release::audiences::{describe, distinction, meant_by_component};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
@@ -40,7 +40,7 @@ impl RolloutMatch<'_> {
     fn label(&self) -> String {
         match self {
             Self::Tracked(RolloutStatus { rollout, component, version, select, .. })
-                if !select.is_everybody() =>
+                if distinction(select).is_some() =>
             {
                 format!("{} ({component} {version}, for {})", rollout.0.short(), describe(select))
             }

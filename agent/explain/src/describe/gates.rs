@@ -133,8 +133,8 @@ pub fn current_ring(rollout: &RolloutStatus) -> Option<&RingStatus> {
 pub fn marks(rollout: &RolloutStatus) -> Vec<String> {
     let gates = &rollout.gates;
     let mut marks = Vec::new();
-    if !rollout.select.is_everybody() {
-        marks.push(format!("for {}", audiences::describe(&rollout.select)));
+    if let Some(audience) = audiences::distinction(&rollout.select) {
+        marks.push(format!("for {audience}"));
     }
     match gates.lane {
         Lane::Normal => {}

@@ -157,7 +157,7 @@ fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
         return format!(
             "Nothing is left to do; `swell rollback {}{}` rolls back to an older version.",
             rollout.component,
-            audiences::options(&rollout.select)
+            audiences::options(&audiences::as_named(status, &rollout.select))
         );
     };
     advice.to_owned()

@@ -149,7 +149,7 @@ fn describe_audience(status: &Status, rollout: &RolloutStatus) -> Option<String>
             others.push(format!("{} ({}) for {audience}", release_name(other), other.rollout.0.short()));
         }
     }
-    if others.is_empty() && rollout.select.is_everybody() {
+    if others.is_empty() && audiences::as_named(status, &rollout.select).is_everybody() {
         return None;
     }
 

@@ -173,8 +173,8 @@ impl Notice {
         };
 
         notice.unix_ms = unix_ms;
-        if !record.select.is_everybody() {
-            notice.text.insert_str(0, &format!("Only for {}.\n", audiences::describe(&record.select)));
+        if let Some(audience) = audiences::distinction(&record.select) {
+            notice.text.insert_str(0, &format!("Only for {audience}.\n"));
         }
         Some(notice)
     }

@@ -3,6 +3,7 @@
 mod acme;
 mod compose_images;
 mod deploying;
+mod environments;
 mod front_ends;
 mod fronts;
 mod judging;

@@ -96,7 +96,7 @@ fn an_agent_keeps_unbound_data_from_another_environment_unless_it_is_in_use() {
     fleet.ok("deploy web --yes --plan plan.toml --class db @a");
     fleet.write(ORDERS, "staging");
 
-    fleet.ok("fleet enrol b --labels ring=staging,class=db @a");
+    fleet.ok("fleet enrol b --labels ring=staging,class=db --applications keep @a");
     until("its new environment", || fleet.read("b/data/datasets/web.json").contains("staging"));
     fleet.stop("b", Signal::TERM);
     fleet.start("b");

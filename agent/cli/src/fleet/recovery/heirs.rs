@@ -138,7 +138,7 @@ pub(super) fn member_as_heir(
             return Err(refusal(format!(
                 "{} is for {}",
                 group.component,
-                audiences::describe(&group.audience)
+                audiences::describe(&audiences::as_named(status, &group.audience))
             )));
         }
     }
@@ -147,7 +147,7 @@ pub(super) fn member_as_heir(
         let component = &rollout.component;
         let audience = &rollout.select;
         if audience.selects(member) && !audience.selects(&relabelled) {
-            let left = audiences::describe(audience);
+            let left = audiences::describe(&audiences::as_named(status, audience));
             return Err(refusal(format!("it would have to leave {left}, for which it runs {component}")));
         }
         let is_unbound = all_holders(status, component).is_empty() && audience.selects(&lost.enrolment);

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::audiences::{self, UNNAMED};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Definition, DefinitionSource, is_foreign};
 use groundswell_release::plan_file::PlanFile;
@@ -20,7 +22,7 @@ use crate::daemon::Daemon;
 use crate::publishing::component_checks::{
     check_component, check_needed, check_required, check_written, is_named_by,
 };
-use crate::release::build_args::BuildArgs;
+use crate::release::build_args::{BuildArgs, Purpose};
 use crate::release::{fleet_documents, plan};
 
 /// What all steps of one build work from.
@@ -62,21 +64,18 @@ impl<'a> Inputs<'a> {
             node = Some(status.node);
         }
 
+        let mut select = args.audience.select();
+        if let Some(node) = &node
+            && matches!(args.purpose, Purpose::Release)
+        {
+            keep_environment(&mut select, &args.component, node, warnings);
+        }
+
         let out = match &args.out {
             Some(out) => out.clone(),
             None => format!("{}.release", file_stem(&args.component, &args.release_version)).into(),
         };
-        Ok(Self {
-            args,
-            context,
-            daemon,
-            node,
-            fleet,
-            plan_file,
-            source,
-            select: args.audience.select(),
-            out,
-        })
+        Ok(Self { args, context, daemon, node, fleet, plan_file, source, select, out })
     }
 
     pub(super) fn definition(&self) -> Option<&Definition> {
@@ -188,4 +187,23 @@ fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Pla
         );
     }
     Ok(())
+}
+
+/// A release that is built by hand is open-ended unless it names rings. That must not undo in silence what a deployment
+/// has confined.
+fn keep_environment(
+    select: &mut Select,
+    component: &ComponentName,
+    node: &Status,
+    warnings: &mut Vec<String>,
+) {
+    let before = audiences::present(node, component, select);
+    if !select.rings.is_empty() || before.is_empty() {
+        return;
+    }
+    if before.iter().all(|rollout| rollout.select.rings == [UNNAMED]) {
+        select.rings.push(UNNAMED.to_owned());
+    } else if before.iter().all(|rollout| !rollout.select.rings.is_empty()) {
+        warnings.push(format!("without --ring, {component} now goes to every environment, later ones too"));
+    }
 }

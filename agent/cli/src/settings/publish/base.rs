@@ -11,12 +11,13 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::{read_bounded, write_json};
 use groundswell_release::problem::Problem;
+use groundswell_release::rollback::ReissueNote;
 use groundswell_settings::formats::decode;
 use groundswell_terminal::failure::{CliError, Code};
 use serde::{Deserialize, Serialize};
 
 use super::UNPUBLISHED;
-use crate::catalog::{Agent, known_releases, tracked_rollout};
+use crate::catalog::{Agent, known_releases, rollouts_of, tracked_rollout};
 
 const RECORD_MAX: usize = 4_096;
 
@@ -52,6 +53,21 @@ impl Published {
         let what = format!("cannot read {}", path.display());
         let why = "it is damaged, or has merge conflict markers";
         Err(Problem::bad_input(what, why, "keep the side with the higher sequence"))
+    }
+
+    /// Whether this is the noted release, signed again for other environments.
+    fn is_reissued_as(&self, manifest: &Manifest) -> bool {
+        manifest.version == self.version
+            && ReissueNote::of(manifest).is_some_and(|note| note.sequence == self.order.sequence)
+    }
+
+    /// Returns the noted audience, or the one that has taken its place when an environment was renamed.
+    pub(super) fn audience_now(&self, agent: Agent<'_>) -> Select {
+        let done =
+            rollouts_of(agent.node, &self.component).filter(|rollout| rollout.ending == Some(Ending::Done));
+        let mut manifests = done.rev().filter_map(|rollout| manifest_of(agent, rollout.rollout));
+        let reissue = manifests.find(|manifest| self.is_reissued_as(manifest));
+        reissue.map_or_else(|| self.select.clone(), |manifest| manifest.select.clone())
     }
 
     pub(crate) fn write(&self, path: &Path) -> Result<(), Problem> {
@@ -97,6 +113,10 @@ pub(crate) fn check_base(
     if base.is_some_and(|base| base.rollout == rollout || base.order > order) {
         return Ok(());
     }
+    let manifest = manifest_of(agent, rollout);
+    if base.zip(manifest.as_ref()).is_some_and(|(base, manifest)| base.is_reissued_as(manifest)) {
+        return Ok(());
+    }
 
     let name = match tracked_rollout(agent.node, rollout) {
         Some(newest) => newest.version.clone(),
@@ -106,7 +126,7 @@ pub(crate) fn check_base(
         Some(base) => format!("was last published as {}", base.version),
         None => "was never published".to_owned(),
     };
-    if manifest_of(agent, rollout).is_some_and(|manifest| manifest.rolls_back) {
+    if manifest.is_some_and(|manifest| manifest.rolls_back) {
         let why = format!("the fleet was rolled back to {component} {name}, and this directory {state}");
         let todo =
             format!("take out what `swell config diff` shows and is not meant, and add {override_option}");

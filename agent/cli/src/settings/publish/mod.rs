@@ -7,6 +7,7 @@ mod report;
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_application::AudienceChoice;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Select;
@@ -24,7 +25,7 @@ pub(super) use self::edit::{Edit, EditedFile, SaveArgs, exceptions};
 use self::report::{PublishReport, print_exceptions};
 use super::folder::Settings;
 use crate::catalog::predecessors::{Encrypted, Predecessors};
-use crate::catalog::{Agent, file_stem, known_releases, newest_documents, title_of};
+use crate::catalog::{Agent, file_stem, known_releases, model, newest_documents, title_of};
 use crate::options::{AudienceArgs, parse_note};
 use crate::publishing::{Publisher, Signatures, procedure};
 use crate::release::build::build_release;
@@ -166,9 +167,9 @@ impl BuildPlanner<'_> {
     /// Returns the audience that was named, or else that of the release which the folder's machines have.
     fn choose_audience(&self, last: Option<&Published>) -> Result<Select, CliError> {
         if !self.args.audience.is_everybody() {
-            return Ok(self.args.audience.clone());
+            return self.in_present_environments(&self.args.audience);
         }
-        let noted = last.map(|last| last.select.clone()).unwrap_or_default();
+        let noted = last.map(|last| last.audience_now(self.agent)).unwrap_or_default();
         let present = audiences::present(self.agent.node, self.component, &noted);
         let newest = match present[..] {
             [] => newest_release(self.agent.node, self.component, &noted).map(|(_, rollout)| rollout),
@@ -176,11 +177,21 @@ impl BuildPlanner<'_> {
             _ if self.args.force => return Ok(noted),
             _ => return Err(self.several_audiences(&present, &noted)),
         };
+        if newest.is_none() {
+            return self.in_present_environments(&noted);
+        }
         // Older agents report no audience in their status.
         let Some(manifest) = newest.and_then(|rollout| manifest_of(self.agent, rollout)) else {
             return Ok(noted);
         };
         Ok(manifest.select.intersection(&noted).unwrap_or(noted))
+    }
+
+    fn in_present_environments(&self, labels: &Select) -> Result<Select, CliError> {
+        let audience =
+            model::read(self.agent)?.audience_for(self.component, &AudienceChoice::Labels(labels.clone()));
+        let todo = "name each environment that is meant with --ring";
+        audience.map_err(|error| CliError::new(Code::Usage, UNPUBLISHED, error.to_string(), todo))
     }
 
     fn several_audiences(&self, present: &[&RolloutStatus], noted: &Select) -> CliError {

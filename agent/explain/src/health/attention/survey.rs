@@ -353,7 +353,7 @@ impl<'a> Survey<'a> {
 
         let mut item = Item {
             component: Some(group.component.clone()),
-            environment: group.audience.rings.join(","),
+            environment: audiences::as_named(status, &group.audience).rings.join(","),
             since_unix_ms: machines.iter().filter_map(|node| self.lost_since(node)).min(),
             machines,
             silenced_until: silences::until(&self.silences, Some(&group.component), None),

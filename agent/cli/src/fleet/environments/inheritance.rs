@@ -1,0 +1,77 @@
+//! Tells the operator what new or relabelled machines get, and what they lose.
+
+use std::collections::BTreeSet;
+
+use groundswell_application::{Inheritance, Release};
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_units::formatting::truncated_list;
+
+use super::{COMPONENTS_SHOWN, Survey};
+use crate::agents::{OutdatedAgents, describe_members};
+use crate::catalog::title_of;
+
+impl Survey<'_> {
+    /// Returns the notes on these new or changed entries of the census. A fleet with one environment gets none.
+    pub(in crate::fleet) fn describe_inheritance(
+        &self,
+        coming: &[Enrolment],
+        names: &Admitted,
+    ) -> Vec<String> {
+        let existing = self.model.environments(&Select::default());
+        let entered: BTreeSet<&str> = coming.iter().map(|machine| machine.ring.as_str()).collect();
+        if existing.is_empty() || existing.union(&entered).count() < 2 {
+            return Vec::new();
+        }
+
+        let mut notes = Vec::new();
+        for ring in entered {
+            let machines: Vec<_> = coming.iter().filter(|machine| machine.ring == ring).cloned().collect();
+            let nodes: Vec<_> = machines.iter().map(|machine| machine.node).collect();
+            let who = describe_members(&nodes, &names.clone().with_names_of(&machines));
+            let Inheritance { gained, lost } = self.model.inheritance(&machines);
+            let (shared, own): (Vec<&Release>, Vec<&Release>) =
+                gained.iter().partition(|release| release.is_open_ended());
+            if !shared.is_empty() {
+                notes.push(format!(
+                    "in the environment {ring}, {who} will inherit what is released for every environment, with its \
+                     secrets: {}. `swell fleet confine` shuts out environments that have no machine yet",
+                    titles(&shared)
+                ));
+            }
+            if !own.is_empty() {
+                notes.push(format!("in the environment {ring}, {who} will get {}", titles(&own)));
+            }
+            if !lost.is_empty() {
+                notes.push(format!("{who} will lose {}", titles(&lost)));
+                notes.extend(self.describe_old_agents(&machines, names));
+            }
+            if !existing.contains(ring) && !self.model.has_release_for(&machines) {
+                notes.push(format!(
+                    "the environment {ring} starts empty: fill it with `swell deploy --ring {ring}`"
+                ));
+            }
+        }
+        notes
+    }
+
+    fn describe_old_agents(&self, machines: &[Enrolment], names: &Admitted) -> Option<String> {
+        let mut older = OutdatedAgents::of(&self.node, AgentVersion::UNRELEASED).older;
+        older.retain(|node| machines.iter().any(|machine| machine.node == *node));
+        if older.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "agents before {} keep running what they lose, with its secrets: update {}, or use `swell component stop` there",
+            AgentVersion::UNRELEASED,
+            describe_members(&older, names)
+        ))
+    }
+}
+
+pub(super) fn titles(releases: &[&Release]) -> String {
+    let titles: Vec<String> = releases.iter().map(|release| title_of(&release.manifest)).collect();
+    truncated_list(&titles, COMPONENTS_SHOWN)
+}

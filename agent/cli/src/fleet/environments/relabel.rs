@@ -1,0 +1,180 @@
+//! What `swell fleet enrol` does before and after it gives machines another environment.
+
+use clap::{Args, ValueEnum};
+use groundswell_application::{Relabelling, environment};
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_release::audiences::UNNAMED;
+use groundswell_release::rollback::Renaming;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::{self, print_note};
+
+use super::confine::require_current_agents;
+use super::inheritance::titles;
+use super::reissue::Reissuer;
+use super::{Survey, refusal};
+use crate::context::Context;
+use crate::daemon::Daemon;
+use crate::secrets_key::SecretsKeyArgs;
+
+const UNCHANGED: &str = "the members were not changed";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Applications {
+    Keep,
+    Leave,
+}
+
+#[derive(Args, Debug)]
+pub(in crate::fleet) struct RelabelArgs {
+    /// With another `ring`: `keep` renames the environment with all that it runs, and `leave` moves only the machines
+    #[arg(long, value_name = "WHAT")]
+    applications: Option<Applications>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
+}
+
+impl RelabelArgs {
+    /// Runs before the census changes to `coming`. Returns notes.
+    pub(in crate::fleet) fn prepare(
+        &self,
+        coming: &[Enrolment],
+        survey: &Survey<'_>,
+        context: &Context,
+    ) -> Result<Vec<String>, CliError> {
+        let Some(renaming) = self.renaming(coming, survey)? else {
+            let notes = survey.describe_inheritance(coming, &context.names());
+            if survey.model.inheritance(coming).may_surprise() && !notes.is_empty() {
+                self.confirm(&notes, context)?;
+            }
+            return Ok(notes);
+        };
+
+        let Renaming { from, to } = &renaming;
+        let steps = survey.model.plan_renaming(&renaming).map_err(|error| refusal(UNCHANGED, &error))?;
+        let reissuer = Reissuer {
+            survey,
+            renaming: Some(&renaming),
+            secrets_key: &self.secrets_key,
+            context,
+            what: UNCHANGED,
+        };
+        let mut notes = vec![format!(
+            "the environment {from} gets the name {to}, and keeps its applications, variables and state"
+        )];
+        notes.extend(reissuer.describe_restarts(&steps));
+        self.confirm(&notes, context)?;
+        notes.extend(reissuer.run(&steps)?);
+        notes.extend(Survey::read(survey.daemon)?.describe_inheritance(coming, &context.names()));
+
+        let staying =
+            survey.model.machines(&environment(from)).map(|machine| machine.node).collect::<Vec<_>>();
+        let staying = staying.iter().filter(|node| coming.iter().all(|machine| machine.node != **node));
+        let wording = context.wording(&survey.node);
+        let staying: Vec<String> = staying.map(|node| wording.names.argument(node)).collect();
+        if !staying.is_empty() {
+            notes.push(format!(
+                "schedules and migrations run under both names until you finish with `swell fleet enrol {} --labels ring={to}`",
+                staying.join(" ")
+            ));
+        }
+        Ok(notes)
+    }
+
+    fn renaming(&self, coming: &[Enrolment], survey: &Survey<'_>) -> Result<Option<Renaming>, CliError> {
+        if self.applications == Some(Applications::Leave) {
+            return Ok(None);
+        }
+        if self.applications == Some(Applications::Keep) {
+            let mut changes = survey.model.changes_of_environment(coming);
+            if changes.len() > 1 {
+                let why = "these machines are in different environments";
+                return Err(CliError::new(Code::Usage, UNCHANGED, why, "rename one at a time"));
+            }
+            return Ok(changes.pop());
+        }
+
+        let mut homes = survey.node.placement.groups.iter().flat_map(|group| group.fixed.iter().flatten());
+        let holds_state = homes.any(|home| coming.iter().any(|machine| machine.node == *home));
+        match survey.model.relabelling(coming, holds_state) {
+            Relabelling::Move => Ok(None),
+            Relabelling::Rename(renaming) => Ok(Some(renaming)),
+            Relabelling::Unclear(Renaming { from, to }) => {
+                let lost = titles(&survey.model.inheritance(coming).lost);
+                let why = format!("outside the environment {from}, these machines would stop {lost}");
+                let todo = format!(
+                    "add `--applications keep` if {to} is that environment's new name, or `--applications leave` if it is \
+                     another environment"
+                );
+                Err(CliError::new(Code::Refused, UNCHANGED, why, todo))
+            }
+        }
+    }
+
+    fn confirm(&self, notes: &[String], context: &Context) -> Result<(), CliError> {
+        if self.yes || context.screen.json || !prompt::is_interactive() {
+            return Ok(());
+        }
+        print_note(&notes.join("\n"));
+        Ok(prompt::confirm("Change the members?", UNCHANGED)?)
+    }
+
+    /// Takes the place of [`Self::prepare`] where no agent says what the machines run.
+    pub(in crate::fleet) fn prepare_without_agent(
+        &self,
+        coming: &[Enrolment],
+        members: &[Enrolment],
+    ) -> Result<Vec<String>, CliError> {
+        if self.applications == Some(Applications::Keep) {
+            let why = "only an agent knows which applications there are to keep";
+            return Err(CliError::new(Code::Usage, UNCHANGED, why, "name one with --agent"));
+        }
+        let leaves = |old: &Enrolment| coming.iter().any(|new| new.node == old.node && new.ring != old.ring);
+        if !members.iter().any(leaves) {
+            return Ok(Vec::new());
+        }
+        let note = "a machine stops what was deployed only to its former environment. To rename an environment instead, \
+                    repeat this with --agent before any `swell fleet sync`";
+        Ok(vec![note.to_owned()])
+    }
+
+    /// Runs after the census has changed, and gives up each name that has lost its last machine. Everything runs even if
+    /// that fails, so it only returns notes.
+    pub(in crate::fleet) fn finish(
+        &self,
+        coming: &[Enrolment],
+        before: &Survey<'_>,
+        context: &Context,
+    ) -> Vec<String> {
+        let mut notes = Vec::new();
+        for Renaming { from, .. } in before.model.changes_of_environment(coming) {
+            match self.give_up(&from, before.daemon, context) {
+                Ok(more) => notes.extend(more),
+                Err(CliError { why, .. }) => notes.push(format!(
+                    "a machine that joins the environment {from} would still get its applications, since {why}: finish \
+                     with `swell fleet confine`"
+                )),
+            }
+        }
+        notes
+    }
+
+    fn give_up(&self, name: &str, daemon: &Daemon, context: &Context) -> Result<Vec<String>, CliError> {
+        let what = "the former name was not given up";
+        let survey = Survey::read(daemon)?;
+        let components = survey.model.released_under_former(name);
+        if components.is_empty() {
+            return Ok(Vec::new());
+        }
+        require_current_agents(daemon, what, context)?;
+        let steps = survey.model.plan_confinement(&components).map_err(|error| refusal(what, &error))?;
+        let reissuer =
+            Reissuer { survey: &survey, renaming: None, secrets_key: &self.secrets_key, context, what };
+        let mut notes = reissuer.run(&steps)?;
+        let label = if name == UNNAMED { "no `ring`".to_owned() } else { format!("ring={name}") };
+        notes.push(format!("machines and guests that join with {label} no longer get these applications"));
+        Ok(notes)
+    }
+}

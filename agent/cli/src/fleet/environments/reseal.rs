@@ -1,0 +1,100 @@
+//! Seals secrets for an environment's new name. Its present machines have their keys, but one that joins later gets a key
+//! only if the secret's envelope names its environment.
+
+use std::path::Path;
+
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::encryption::envelope::{Envelope, Header};
+use groundswell_release::encryption::source::KeySource;
+use groundswell_release::problem::Problem;
+use groundswell_release::refill::refill;
+use groundswell_release::rollback::{PastRelease, Renaming};
+use groundswell_settings::folder::Folder;
+use groundswell_settings::overlay::Overlay;
+use groundswell_settings::secrets::{name_of, unreadable};
+
+use super::reissue::Reissuer;
+use crate::catalog::definition_of;
+use crate::catalog::released_files::Holders;
+use crate::rollback::secrets::{folder_of, new_folder, write_definition};
+
+impl Reissuer<'_> {
+    /// Returns `plain`, which repeats `release`, unless it has secrets that are not for all of its machines.
+    pub(super) fn reseal(
+        &self,
+        plain: ReleaseDirectory,
+        release: &PastRelease,
+        fleet: &FleetBundle,
+        scratch: &Path,
+        notes: &mut Vec<String>,
+    ) -> Result<ReleaseDirectory, Problem> {
+        let manifest = plain.manifest();
+        let component = &manifest.component;
+        let holders = Holders { local: &[], agent: Some(self.survey.agent()) };
+        if holders.is_encrypted(release) == Some(true) {
+            if self.renaming.is_some() {
+                notes.push(format!("{component} is encrypted for the former name: release it again before a further machine joins"));
+            }
+            return Ok(plain);
+        }
+        let is_settings = definition_of(manifest).is_some_and(|definition| definition.is_settings());
+        let Some(census) = fleet.census().filter(|_| is_settings) else { return Ok(plain) };
+        let folder = holders
+            .open(release)
+            .and_then(|files| folder_of(&files.tree, |chunks| files.read_chunks(chunks)));
+        let Some(mut folder) = folder else {
+            let why = format!("no machine that answers has the files of {component}");
+            return Err(Problem::not_found(self.what, why, "start one, and repeat this command"));
+        };
+        if let Some(Renaming { from, to }) = self.renaming
+            && folder.overlays.contains_key(&Overlay::Environment(from.clone()))
+        {
+            let why =
+                format!("{component} has an overlay for the environment {from}, which {to} would not get");
+            return Err(Problem::refused(
+                self.what,
+                why,
+                "move its files out of the overlay, and publish that first",
+            ));
+        }
+        if unreadable(&folder, (census, &manifest.select)).is_none() {
+            return Ok(plain);
+        }
+
+        let key = self.secrets_key.needed(self.context)?;
+        self.seal_for(&mut folder, &manifest.select, census, key.as_ref())?;
+        let tree = new_folder(scratch, "files")?;
+        folder.write(&tree)?;
+        write_definition(&tree, release)?;
+        refill(&plain, &tree, &scratch.join("release"))
+    }
+
+    fn seal_for(
+        &self,
+        folder: &mut Folder,
+        select: &Select,
+        census: &Census,
+        source: &dyn KeySource,
+    ) -> Result<(), Problem> {
+        for files in folder.overlays.values_mut() {
+            for (_, file) in files.iter_mut().filter(|(path, _)| name_of(path).is_some()) {
+                let Some(Envelope { binding, content, .. }) = Envelope::parse(&file.bytes) else { continue };
+                let Some(kept) = &binding.header.kept else {
+                    let why = format!("only its machines can open {}", file.origin);
+                    return Err(Problem::refused(self.what, why, "publish it again first"));
+                };
+                let key = source.unwrap(kept)?;
+                let mut header = Header { census: census.version, ..binding.header };
+                // The first is that of the release, and any other that of an overlay.
+                if let Some(first) = header.audience.selects.first_mut() {
+                    first.rings.clone_from(&select.rings);
+                }
+                file.bytes = Envelope::make(header, &key, census, content, &|| {});
+            }
+        }
+        Ok(())
+    }
+}

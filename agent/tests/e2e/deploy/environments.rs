@@ -1,0 +1,72 @@
+//! A later environment starts empty, and the first one keeps everything when it gets a name.
+
+use crate::support::{Fleet, component, until};
+
+const QUICK: &str =
+    "ladder = [{ permille = 1000 }]\nwhole_waves = true\ntrial_s = 1\nbake_s = 0\nbeacon_ms = 500\n";
+const DEPLOY: &str = "deploy jobs --yes --plan quick.toml";
+const DEFINITION: &str = "name = 'jobs'
+run = ['sh', '-c', 'echo $(cat version) $PASSWORD >> $CACHE_DIRECTORY/starts; exec sleep 600']";
+
+fn begin() -> Fleet {
+    let fleet = Fleet::running(2, &format!("allow = {{ root = true }}\n{}", component("jobs")));
+    fleet.write_all(&[("quick.toml", QUICK), ("jobs/component.toml", DEFINITION)]);
+    fleet
+}
+
+fn deploy(fleet: &Fleet, version: &str, options: &str) {
+    fleet.write("jobs/version", version);
+    fleet.ok(&format!("{DEPLOY} --release-version {version} {options}"));
+}
+
+fn enrol(fleet: &Fleet, machine: usize, labels: &str) -> String {
+    let socket = fleet.machine(0).socket();
+    format!("fleet enrol {} --labels {labels} --socket {}", fleet.machine(machine).node(), socket.display())
+}
+
+fn starts(fleet: &Fleet) -> String {
+    std::fs::read_to_string(fleet.data("cache/jobs/starts")).unwrap_or_default()
+}
+
+fn until_all_releases_are_for(fleet: &Fleet, ring: &str) {
+    fleet.until_all("no release reaches another environment", |status| {
+        status.node.rollouts.iter().all(|rollout| rollout.select.rings == [ring])
+    });
+}
+
+#[test]
+fn the_unnamed_environment_gets_its_name_machine_by_machine_and_can_still_roll_back() {
+    let fleet = begin();
+    deploy(&fleet, "1", "");
+    fleet.ok("env set jobs PASSWORD=of-production --plan quick.toml");
+    deploy(&fleet, "2", "");
+    until_all_releases_are_for(&fleet, "default");
+
+    let before = starts(&fleet);
+    fleet.says(&enrol(&fleet, 0, "ring=blue"), 6, &["would stop jobs 2", "--applications keep"]);
+    fleet.says(&enrol(&fleet, 0, "ring=production"), 0, &["gets the name production"]);
+    assert_eq!(starts(&fleet), before);
+    fleet.says(&enrol(&fleet, 1, "ring=production"), 0, &["no longer get"]);
+    until_all_releases_are_for(&fleet, "production");
+
+    fleet.ok("rollback jobs --yes");
+    until("the version before runs", || starts(&fleet).ends_with("1 of-production\n"));
+    until_all_releases_are_for(&fleet, "production");
+}
+
+#[test]
+fn open_ended_releases_are_confined_without_a_restart_and_no_rollback_opens_them() {
+    let fleet = begin();
+    fleet.ok(&enrol(&fleet, 0, "class=big"));
+    deploy(&fleet, "1", "--everywhere");
+    deploy(&fleet, "2", "--class big");
+    fleet.until_prints("doctor", "swell fleet confine");
+
+    fleet.says("fleet confine", 0, &["jobs 1 stays", "jobs 2 stays"]);
+    until_all_releases_are_for(&fleet, "default");
+    assert_eq!(starts(&fleet), "1\n2\n");
+
+    fleet.ok("rollback jobs 1 --yes");
+    until("the version before runs", || starts(&fleet) == "1\n2\n1\n");
+    fleet.until_prints("doctor", "a later one starts empty");
+}
