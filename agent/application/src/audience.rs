@@ -6,7 +6,7 @@
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences::{UNNAMED, describe};
+use groundswell_release::audiences::{UNNAMED, describe, options, without_unnamed};
 use groundswell_units::formatting::truncated_list;
 
 use crate::fleet::Fleet;
@@ -112,6 +112,14 @@ impl Fleet {
             return Err(UnclearAudience::TooManyEnvironments);
         }
         Ok(Select { rings, ..labels.clone() })
+    }
+
+    /// Returns the options that name an audience. A fleet that has only the unnamed environment needs no `--ring`.
+    pub(crate) fn options_for(&self, audience: &Select) -> String {
+        if self.environment_names(&Select::default()) == [UNNAMED] {
+            return options(&without_unnamed(audience));
+        }
+        options(audience)
     }
 
     pub(crate) fn environment_names(&self, audience: &Select) -> Vec<String> {

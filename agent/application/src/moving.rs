@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::UNNAMED;
 use groundswell_release::definition::{Definition, Host};
 use groundswell_settings::variables::read_by;
 
 use crate::fleet::{Fleet, environment};
 use crate::origins::Origins;
 use crate::release::{Release, Stage};
-
-/// The environment of machines that were given none.
-pub const UNNAMED: &str = "default";
 
 pub struct Move<'a> {
     fleet: &'a Fleet,

@@ -81,7 +81,8 @@ pub fn as_named(status: &Status, audience: &Select) -> Select {
     audience.clone()
 }
 
-fn without_unnamed(audience: &Select) -> Select {
+/// Returns an audience as it is shown beside a release's name.
+pub fn without_unnamed(audience: &Select) -> Select {
     let mut audience = audience.clone();
     if audience.rings == [UNNAMED] {
         audience.rings.clear();

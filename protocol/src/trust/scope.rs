@@ -88,10 +88,9 @@ impl<'a> Subject<'a> {
     }
 
     pub fn release(manifest: &'a Manifest) -> Self {
-        Self {
-            bundle: manifest.bundle.as_ref(),
-            ..Self::new(&manifest.select.rings, Some(&manifest.component))
-        }
+        // A confinement ends releases in other environments than its own.
+        let environments = if manifest.confines() { &[][..] } else { &manifest.select.rings[..] };
+        Self { bundle: manifest.bundle.as_ref(), ..Self::new(environments, Some(&manifest.component)) }
     }
 
     /// `manifest` is that of the command's rollout.

@@ -6,7 +6,6 @@ use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, to_note};
-use groundswell_release::audiences;
 use groundswell_release::definition::needs_of;
 use groundswell_release::problem::Problem;
 use groundswell_settings::{certificates, variables};
@@ -90,7 +89,7 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Result<Plan, Problem> {
     plan.add_certificates(fleet, &uses);
     if plan.removals.len() > MANIFEST_LIST_MAX {
         for Removal { component, audience, .. } in plan.removals.split_off(MANIFEST_LIST_MAX) {
-            let options = audiences::options(&audience);
+            let options = fleet.options_for(&audience);
             plan.warnings.push(format!("one part stays: run `swell component remove {component}{options}`"));
         }
     }
@@ -177,7 +176,7 @@ impl Plan {
                     "the variables and secrets of {name} stay, until it is removed with --purge"
                 ));
             } else {
-                let options = audiences::options(&audience);
+                let options = fleet.options_for(&audience);
                 self.warnings
                     .push(format!("its settings stay, until `swell component remove {settings}{options}`"));
             }

@@ -298,7 +298,7 @@ fn describe_container(definition: &Definition) -> String {
 fn describe_machines(manifest: &Manifest, session: &Session) -> String {
     let Some(census) = session.fleet.census() else { return String::new() };
     let mut text = format!("for     {}", count(members_of_release(census, manifest), "machine"));
-    let audience = environments::shown_audience(&manifest.select, &session.node);
+    let audience = audiences::as_named(&session.node, &manifest.select);
     if !audience.is_everybody() {
         let _ = write!(text, " of {}", audiences::describe(&audience));
     }

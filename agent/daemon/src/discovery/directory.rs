@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_api::discovery::{Distance, Instance, Instances, Served};
-use groundswell_application::moving::UNNAMED;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::UNNAMED;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;

@@ -10,6 +10,9 @@ run = ['sh', '-c', 'echo $(cat version) $PASSWORD >> $CACHE_DIRECTORY/starts; ex
 
 fn begin() -> Fleet {
     let fleet = Fleet::running(2, &format!("allow = {{ root = true }}\n{}", component("jobs")));
+    for machine in fleet.all() {
+        fleet.ok(&enrol(&fleet, machine, "ring=default"));
+    }
     fleet.write_all(&[("quick.toml", QUICK), ("jobs/component.toml", DEFINITION)]);
     fleet
 }

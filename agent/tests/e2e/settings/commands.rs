@@ -63,7 +63,7 @@ fn each_folder_keeps_its_audience_and_none_is_guessed() {
     let said = fleet.exits(&format!("config set name lost --ring default {of_staging}"), 6);
     assert!(said.contains("published only for environment staging"), "{said}");
     let said = fleet.exits("config set name other --tree site --publish --replace", 6);
-    assert!(said.contains("3 for environment staging; 1 for environments default, staging"), "{said}");
+    assert!(said.contains("3 for environment staging; 1 for environments production, staging"), "{said}");
 }
 
 #[test]

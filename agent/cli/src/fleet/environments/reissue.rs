@@ -12,6 +12,7 @@ use groundswell_protocol::trust::directive::{Demand, GroupId};
 use groundswell_protocol::trust::left_out::MemberSet;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::placement::Placement;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::keys::AnySigner;
@@ -110,7 +111,7 @@ impl Reissuer<'_> {
         let mut keys = publisher.keys()?;
         keys.retain(|key| {
             let is_approver = policy.approvals().iter().any(|approval| approval.keys.contains(&key.public()));
-            is_approver || policy.roles.release.keys.contains(&key.public())
+            is_approver || policy.lists(RoleName::Release, &key.public())
         });
         if keys.is_empty() {
             let why = "the applications must be signed again, and no release key was named";

@@ -15,6 +15,7 @@ use groundswell_release::rollback::{PastRelease, Renaming};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::secrets::{name_of, unreadable};
+use groundswell_settings::variables::Readers;
 
 use super::reissue::Reissuer;
 use crate::catalog::definition_of;
@@ -79,6 +80,9 @@ impl Reissuer<'_> {
         census: &Census,
         source: &dyn KeySource,
     ) -> Result<(), Problem> {
+        let readers = Readers::of_folder(folder).unwrap_or_else(|| Readers::all_of(select));
+        let machines = self.survey.model.machines(select).filter(|machine| readers.include(machine));
+        let recipients: Vec<_> = machines.map(|machine| machine.node).collect();
         for files in folder.overlays.values_mut() {
             for (_, file) in files.iter_mut().filter(|(path, _)| name_of(path).is_some()) {
                 let Some(Envelope { binding, content, .. }) = Envelope::parse(&file.bytes) else { continue };
@@ -92,7 +96,8 @@ impl Reissuer<'_> {
                 if let Some(first) = header.audience.selects.first_mut() {
                     first.rings.clone_from(&select.rings);
                 }
-                file.bytes = Envelope::make(header, &key, census, content, &|| {});
+                let whole = Envelope::make(header, &key, census, content, &|| {});
+                file.bytes = Envelope::parse(&whole).expect("BUG: it was just made").only_for(&recipients);
             }
         }
         Ok(())
