@@ -86,6 +86,14 @@ fn it_releases_and_commands_only_within_its_scope() {
 }
 
 #[test]
+fn it_cannot_confine_a_component_to_its_environment() {
+    let mut fleet = fleet_with(|_| {});
+    let confining =
+        Manifest { confines_to: vec!["staging".to_owned()], ..manifest(&fleet, "web", 1, &["staging"]) };
+    assert_eq!(release(&mut fleet, confining, &[&key("ci")]).1, UNSIGNED);
+}
+
+#[test]
 fn it_counts_towards_a_threshold_only_within_its_scope() {
     let mut fleet = fleet_with(|policy| {
         policy.roles.release = Role::new(vec![key("release").public(), key("second").public()], 2);
