@@ -4,6 +4,7 @@
     tests/soak/run.py target/debug/swell --seed 7 --minutes 30
     tests/soak/run.py target/debug/swell --systemd
     tests/soak/run.py target/debug/swell --only state --minutes 60
+    tests/soak/run.py target/debug/swell --only environments --play 'deploy:blue stop:blue rollback:blue'
     tests/soak/run.py target/debug/swell --play '0:deploy:web:good 2:power:3:10; 0:rollback:web'
 
 The steps of a round, SECOND:VERB:ARGUMENTS, overlap. Then all faults have healed, and the fleet must settle. A seed
@@ -29,6 +30,7 @@ import rounds
 from checks import Checks, be_client, be_client_of_front, watch_agent
 from database import be_client_of_database
 from database_operations import DatabaseOperations
+from environments import EnvironmentSoak
 from fleet import FAULTS, PORTS, Fleet, Round, Step, say
 from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
 
@@ -100,7 +102,11 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--minutes", type=float, default=10, help="no random round begins after this time")
     parser.add_argument("--play", help="these rounds, separated by semicolons, instead of random ones")
-    parser.add_argument("--only", choices=["state"], help="run only the database, and also skew clocks")
+    parser.add_argument(
+        "--only",
+        choices=["state", "environments"],
+        help="run only the database, and also skew clocks; or run two environments on bare machines",
+    )
     parser.add_argument("--patience", type=int, default=200, help="seconds to settle in, from a rollout's end")
     parser.add_argument("--systemd", action="store_true", help="machines are Debian containers with systemd")
     parser.add_argument("--links-max", type=int, help="links of each agent; with 3, some frames must take tunnels")
@@ -132,7 +138,7 @@ def main() -> int:
         ip link add br0 address 02:00:00:00:00:fe type bridge
         ip address add 10.88.0.254/24 dev br0
         ip link set br0 up""")
-    soak = Soak(options)
+    soak = EnvironmentSoak(options) if options.only == "environments" else Soak(options)
     fleet = soak.fleet
     try:
         soak.run(options)

@@ -1,0 +1,235 @@
+"""`--only environments`: an application and a database in two environments, whose machines and names change.
+
+The fleet begins with only the unnamed environment. A step is written VERB:MARK, where the mark is blue or green.
+"""
+import argparse
+import itertools
+import json
+import math
+import shutil
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import faults
+from boundary import Boundary, Environment, Stay
+from fleet import Fleet, Round, say
+from machines import BareMachine, Machine
+from operations import PYTHON, write_plan
+
+OPENING = "admit:blue admit:blue database:blue deploy:blue admit:green database:green deploy:green"
+# With the weights by which they are drawn.
+VERBS = {
+    "deploy": 6, "rollback": 5, "relabel": 4, "variable": 2, "stop": 2, "start": 1, "admit": 2, "retire": 1,
+    "rename": 1, "remove": 1, "purge": 1, "fault": 3,
+}
+MACHINES_MAX = 5
+RUN = f'["{PYTHON}", "-IS", "marked_app.py", "%s"]'
+DATABASE = """replicas = "all"
+ports.http = { address = 8086, opened_by = "proxy" }
+[state]
+"""
+SHOP = f"""https.authority = "own"
+processes.worker = {{ run = {RUN % "work"}, grace = "2s" }}
+"""
+
+
+class EnvironmentSoak:
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.dice = Random(options.seed)
+        self.fleet = Fleet(options.swell, BareMachine, links_max=None, has_only_database=False)
+        self.boundary = Boundary(self.fleet)
+        self.serial = itertools.count(1)
+        for folder in ("shop", "db", "shared"):
+            Path(folder).mkdir()
+        Path("shared/marks").touch()
+        write_plan("plan.toml", 2, has_whole_waves=True)
+        command = [options.swell, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
+        self.token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
+
+    def run(self, options: argparse.Namespace) -> None:
+        fleet = self.fleet
+        threading.Thread(target=fleet.together, args=([self.boundary.be_client],), daemon=True).start()
+        steps = options.play.replace(";", " ").split() if options.play else self.random_steps(options.minutes)
+        for number, step in enumerate(itertools.chain(OPENING.split(), steps), start=1):
+            verb, mark = step.split(":")
+            fleet.round = Round(number, [])
+            fleet.counts["operation"][verb] += 1
+            say(f"ROUND {number}: {step}")
+            fleet.together([partial(getattr(self, verb), self.boundary.environments[mark])])
+            has_settled = self.boundary.until_settled(options.patience)
+            self.boundary.audit()
+            if not has_settled:
+                return
+        assert set(fleet.counts["checked"]) == {"answer", "instance", "start"}, "a check has seen nothing"
+
+    def random_steps(self, length_min: float) -> Iterator[str]:
+        end = time.time() + length_min * 60
+        while time.time() < end:
+            verb = self.dice.choices(list(VERBS), list(VERBS.values()))[0]
+            environment = self.dice.choice(list(self.boundary.environments.values()))
+            if self.is_possible(verb, environment):
+                yield f"{verb}:{environment.mark}"
+
+    def is_possible(self, verb: str, environment: Environment) -> bool:
+        has_spare_machine = len(self.boundary.machines_in(environment)) > 1
+        match verb:
+            case "admit":
+                return len(self.fleet.machines) < MACHINES_MAX
+            case "retire":
+                return has_spare_machine and len(self.fleet.machines) > 3
+            case "relabel":
+                return has_spare_machine
+            case "rollback":
+                return len(environment.versions) > (0 if environment.is_removed else 1)
+            case "stop" | "start" | "remove" | "purge" | "variable":
+                return environment.wanted() is not None
+        return True
+
+    def must(self, *words: str, via: Machine | None = None) -> None:
+        code, _ = self.fleet.swell(*words, via=via)
+        if code != 0:
+            self.fleet.report("violation", "a command fails", f"{' '.join(words)} exits with {code}")
+
+    def ring(self, environment: Environment) -> list[str]:
+        """Operators of a fleet with one environment do not name it."""
+        if self.boundary.machines_in(environment) == self.fleet.all():
+            return []
+        return ["--ring", environment.name]
+
+    def ship(self, name: str, environment: Environment, lines: str) -> str:
+        version = f"{environment.mark}-{next(self.serial)}"
+        shared = str(Path("shared").absolute())
+        release = {"mark": environment.mark, "version": version, "has_state": name == "db", "shared": shared}
+        shutil.copy(Path(__file__).with_name("marked_app.py"), name)
+        Path(name, "release.json").write_text(json.dumps(release))
+        Path(name, "component.toml").write_text(f'name = "{name}"\nrun = {RUN % "serve"}\ngrace = "2s"\n{lines}')
+        self.must("deploy", name, "--release-version", version, "--yes", "--plan", "plan.toml", *self.ring(environment))
+        return version
+
+    def variable(self, environment: Environment, name: str = "shop") -> None:
+        token = f"TOKEN={environment.mark}-{next(self.serial)}"
+        self.must("env", "set", name, token, "--secret", "--plan", "plan.toml", *self.ring(environment))
+        environment.has_variables = True
+
+    def database(self, environment: Environment) -> None:
+        self.variable(environment, "db")
+        self.ship("db", environment, DATABASE)
+
+    def deploy(self, environment: Environment) -> None:
+        if not environment.versions:
+            self.variable(environment)
+        version = self.ship("shop", environment, f'host = "{environment.mark}.test"\n{SHOP}')
+        # A rollback does not go past a removal.
+        if environment.is_removed:
+            environment.versions.clear()
+        environment.versions.append(version)
+        environment.is_removed = False
+
+    def rollback(self, environment: Environment) -> None:
+        if not environment.is_removed:
+            self.boundary.rolled_back[environment.versions.pop()] = math.inf
+        environment.is_removed = False
+        # The oldest member remembers the most releases.
+        via = self.fleet.all()[0]
+        self.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
+        if self.dice.random() < 0.3:
+            self.fault(environment)
+        self.until_rollouts_end(via)
+
+    def until_rollouts_end(self, machine: Machine) -> None:
+        deadline = time.time() + 300
+        while time.time() < deadline:
+            status = machine.api("/v1/status")
+            if status and all(rollout["ending"] for rollout in status["node"]["rollouts"]):
+                return
+            time.sleep(2)
+        self.fleet.report("violation", "rollout stays active", machine.name)
+
+    def remove(self, environment: Environment, *options: str) -> None:
+        self.must("component", "remove", "shop", "--yes", "--plan", "plan.toml", *self.ring(environment), *options)
+        environment.is_removed = True
+        for machine in self.boundary.machines_in(environment):
+            self.forget_stop(machine)
+
+    def purge(self, environment: Environment) -> None:
+        self.remove(environment, "--purge")
+        environment.versions.clear()
+
+    def forget_stop(self, machine: Machine) -> None:
+        if self.boundary.workers.get(machine.name) is False:
+            self.boundary.workers[machine.name] = None
+
+    def stop(self, environment: Environment) -> None:
+        machine = self.dice.choice(self.boundary.machines_in(environment))
+        self.must("component", "stop", "shop-worker", "--machine", machine.name, "--yes")
+        self.boundary.workers[machine.name] = False
+
+    def start(self, environment: Environment) -> None:
+        for machine in self.boundary.machines_in(environment):
+            self.must("component", "start", "shop-worker", "--machine", machine.name, "--yes")
+            self.boundary.workers[machine.name] = True
+
+    def admit(self, environment: Environment) -> None:
+        fleet = self.fleet
+        members = fleet.all()
+        machine = BareMachine(next(fleet.machine_numbers), fleet.program)
+        machine.join_options = []
+        machine.boot()
+        machine.join(self.token, [word for member in members for word in ("--peer", member.address)])
+        machine.start_agent()
+        self.boundary.stays.append(Stay(machine.name, environment, time.time()))
+        fleet.machines[machine.number] = machine
+        words = ["fleet", "admit", machine.name, "--yes", "--labels", f"ring={environment.name}"]
+        for _ in range(40):
+            time.sleep(3)
+            if fleet.swell(*words, via=fleet.all()[0])[0] == 0:
+                self.until_all_know(machine, environment)
+                return
+        fleet.report("violation", "not admitted", machine.name)
+
+    def until_all_know(self, machine: Machine, environment: Environment) -> None:
+        """The next command may go through any agent."""
+        wanted = (machine.node(), environment.name)
+        deadline = time.time() + 120
+        for other in self.fleet.all():
+            while True:
+                members = (other.api("/v1/status") or {}).get("node", {}).get("members", [])
+                if wanted in [(member["node"], member["ring"]) for member in members]:
+                    break
+                assert time.time() < deadline, f"{other.name} does not learn of {machine.name}"
+                time.sleep(1)
+
+    def retire(self, environment: Environment) -> None:
+        machine = self.boundary.machines_in(environment)[-1]
+        del self.fleet.machines[machine.number]
+        self.must("fleet", "retire", machine.name)
+        machine.cut_power()
+
+    def relabel(self, environment: Environment) -> None:
+        machine = self.dice.choice(self.boundary.machines_in(environment))
+        other = next(other for other in self.boundary.environments.values() if other is not environment)
+        self.boundary.stays.append(Stay(machine.name, other, time.time()))
+        self.must("fleet", "enrol", machine.name, "--labels", f"ring={other.name}", "--applications", "leave")
+        self.forget_stop(machine)
+        if self.dice.random() < 0.3:
+            faults.inject(self.fleet, "power", str(machine.number), "1")
+        self.until_all_know(machine, other)
+
+    def rename(self, environment: Environment) -> None:
+        machines = self.boundary.machines_in(environment)
+        environment.name = f"{environment.mark}{next(self.serial)}"
+        names = [machine.name for machine in machines]
+        self.must("fleet", "enrol", *names, "--labels", f"ring={environment.name}", "--applications", "keep")
+        self.until_all_know(machines[0], environment)
+
+    def fault(self, environment: Environment) -> None:
+        machine = self.dice.choice(self.boundary.machines_in(environment))
+        kind = self.dice.choice(["kill", "power", "reboot", "cut", "crash"])
+        say(f"  {kind} {machine.name}")
+        faults.inject(self.fleet, kind, str(machine.number), self.dice.choice(["1", "8", "20"]))
+        faults.wait_for_agent(machine)
