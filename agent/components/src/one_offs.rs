@@ -19,6 +19,7 @@ use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::{OneOff, OneOffError, Release, ScheduledRun};
 use crate::lifecycle::Lifecycle;
+use crate::state_gate::prepare_admitted;
 use crate::version::Version;
 
 /// How long a reader gets to take the output that is left when the command has ended.
@@ -151,7 +152,7 @@ impl OneOffs {
         // This fails unless its secrets are there.
         command.version.service_program()?;
         component.check_state(&command.version).await?;
-        command.version.prepare_folders().await?;
+        prepare_admitted(component.installed_mut(), &command.version).await?;
 
         // The command runs under a watcher, which ends it at its deadline even if the agent is gone.
         let watch = Watch::open().map_err(|error| WorkError::Blocked(error.to_string()))?;

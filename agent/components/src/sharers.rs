@@ -1,4 +1,4 @@
-//! Stops the containers that mount another component's volume while that is restored.
+//! Stops the containers and processes that share another component's state while that is restored.
 //!
 //! A restore replaces the volume's folder. A container that ran on would keep the deleted one, and lose what it writes.
 
@@ -31,7 +31,7 @@ impl StoppedSharers {
         let resume = CancellationToken::new();
         let mut sharers = Self { late: None, _resume: resume.clone().drop_guard() };
         for (name, definition) in other_components(owner, data, statuses) {
-            if !mounts_part_of(&definition, folders, data) {
+            if definition.state_owner() != Some(owner) && !mounts_part_of(&definition, folders, data) {
                 continue;
             }
             if timeout(STOP_WAIT, stand_aside(&name, statuses, resume.clone())).await.is_err() {

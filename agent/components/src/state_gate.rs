@@ -1,6 +1,8 @@
 //! What a component asks before any of its programs may touch state: its own, or a volume that it shares.
 
+use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::contents::name_some;
 use groundswell_release::definition::Source;
 use groundswell_state::Format;
 
@@ -36,6 +38,25 @@ pub(crate) async fn admit(
             installed.name()
         )),
     })
+}
+
+/// Prepares the folders of a version that was admitted. Any earlier, the files that it ships could pass for its data.
+pub(crate) async fn prepare_admitted(
+    installed: &mut Installation,
+    version: &Version,
+) -> Result<(), WorkError> {
+    version.prepare_folders().await?;
+    if !installed.clearance.is_cleared {
+        return Ok(());
+    }
+    let passed_over = version.ship_state().await?;
+    if !passed_over.is_empty() {
+        let paths: Vec<String> = passed_over.iter().map(|path| path.display().to_string()).collect();
+        let what =
+            format!("it keeps its own {}, instead of what version {} ships", name_some(&paths), version.name);
+        installed.note(ServiceStep::Snapshot, what).await;
+    }
+    Ok(())
 }
 
 async fn check(installed: &mut Installation, version: &Version, is_running: bool) -> Result<(), Refusal> {
@@ -87,9 +108,9 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
     }
 }
 
-/// Returns the other components whose volumes this version mounts.
+/// Returns the other components whose volumes this version mounts, or whose state it shares as a process.
 fn volume_owners(installed: &Installation, version: &Version) -> Vec<ComponentName> {
-    let mut owners = Vec::new();
+    let mut owners = Vec::from_iter(version.definition.state_owner().cloned());
     for volume in version.definition.container().into_iter().flat_map(|container| &container.volumes) {
         if let Source::Shared(owner, _) = &volume.source
             && *owner != installed.config().name

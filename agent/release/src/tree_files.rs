@@ -22,6 +22,10 @@ const OPEN_DIRECTORY: OFlags =
 const OPEN_FILE: OFlags =
     OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 pub const DEFINITION_FILE: &str = "component.toml";
+/// In a slot: the agent's link to the application's state. It is no part of the version.
+pub const STATE_LINK: &str = ".swell-state";
+/// In a tree: what the project has in the folders and files that are state.
+pub const SHIPPED_STATE: &str = ".swell-shipped";
 const OWNER_MAY_EXECUTE: u32 = 0o100;
 
 const SET_USER: u32 = 0o4000;
@@ -45,6 +49,11 @@ fn has_capabilities(path: &Path) -> bool {
 /// Only the owner's execute bit counts.
 pub fn is_executable(mode: u32) -> bool {
     mode & OWNER_MAY_EXECUTE != 0
+}
+
+/// Returns whether `path` in `slot` is the agent's [`STATE_LINK`]. No version can hold an absolute link.
+pub fn is_state_link(slot: &Path, path: &Path) -> bool {
+    path == Path::new(STATE_LINK) && slot.join(path).read_link().is_ok_and(|target| target.is_absolute())
 }
 
 /// The open root directory of a tree.
@@ -157,6 +166,9 @@ impl Directory {
                 continue;
             }
             let relative = folder.join(OsStr::from_bytes(name));
+            if is_state_link(&self.path, &relative) {
+                continue;
+            }
             let full_path = self.path.join(&relative);
             // Patterns apply first, so that what no version can hold may be left out.
             let is_folder = || match entry.file_type() {

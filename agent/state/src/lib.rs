@@ -7,6 +7,7 @@
 //! | [`backup`] | copies, releases and the fleet's documents, in a directory or a bucket |
 //! | [`restore_points`] | which snapshot or copy to restore |
 //! | [`dataset`] | this machine's record of whose data it has, and the marks by which it knows the directories |
+//! | [`shipped`] | copies into the state the files that a release has for it |
 //! | [`order`] | the order of snapshots and copies |
 //! | [`room`] | how much of a disk history may take |
 //!
@@ -28,6 +29,7 @@ pub mod dataset;
 pub mod order;
 pub mod restore_points;
 pub mod room;
+pub mod shipped;
 pub mod snapshots;
 
 /// How the content of a snapshot or a copy is stored.

@@ -13,7 +13,8 @@
 //!
 //! # Invariants
 //! - **A slot is visible only when it is complete.** Its index is written last and removed first.
-//! - **Slots hold only what was released.** Decrypted or rendered files are stored beside them, and are never served.
+//! - **Slots hold only what was released**, and at most a link to the state. Decrypted or rendered files are stored
+//!   beside them, and are never served.
 //! - **Where others can write, the agent works only through a [`beneath::Handle`]**, and never uses the path again.
 //! - **Every new entry of the data directory must be listed in `leaving.rs`**, so that `swell leave` removes it.
 

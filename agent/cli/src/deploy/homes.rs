@@ -49,7 +49,7 @@ impl Parts<'_> {
     fn find_home(&mut self, component: &ComponentName, definition: &Definition) -> Result<Home, CliError> {
         let session = self.session;
         if definition.has_replicas() {
-            return Ok(Home::AsBefore);
+            return Ok(if definition.shares_state { self.home_of_shared_state() } else { Home::AsBefore });
         }
         let of_project = self.homes.get(component).copied();
         if definition.is_on_each_machine || of_project == Some(Home::EachMachine) {
@@ -87,6 +87,20 @@ impl Parts<'_> {
             return Ok(Home::AsBefore);
         }
         self.choose_first_home(component)
+    }
+
+    /// Returns where this deployment puts the main process, whose state the others share.
+    fn home_of_shared_state(&self) -> Home {
+        let mut manifests = self.built.iter().map(|part| part.release.manifest());
+        let main =
+            manifests.rfind(|manifest| definition_of(manifest).is_some_and(|main| main.has_project_state()));
+        let Some(main) = main else { return Home::AsBefore };
+        let Some(placement) = &main.placement else { return Home::EachMachine };
+        let Some(census) = self.session.fleet.census() else { return Home::AsBefore };
+        let mut nodes = census.members.iter().map(|member| member.node);
+        let first =
+            nodes.find(|node| census.index_of(node).is_some_and(|index| placement.members.contains(index)));
+        first.map_or(Home::AsBefore, Home::Machine)
     }
 
     /// Chooses for a component that has state, and is bound to no machine yet.

@@ -223,7 +223,7 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
     if serves_in_turn && part.before.is_some() {
         text += "back    if it fails, the old version must be restarted, since the two cannot overlap\n";
     }
-    if definition.state.is_some() && !definition.processes.is_empty() {
+    if definition.state.is_some() && !definition.has_project_state() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";
     }
     if manifest.migrates {

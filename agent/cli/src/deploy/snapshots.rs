@@ -24,6 +24,9 @@ pub(super) fn describe(definition: &Definition, members: usize) -> String {
         copies => format!("copied to up to {}", count(copies, "other machine")),
     };
     let mut text = format!("backup  every {every}, frozen for a moment{hook}; {copies}\n");
+    for path in definition.project_state() {
+        text += &format!("        with {}\n", path.display());
+    }
     for path in &state.exclude {
         text += &format!("        without {}\n", path.display());
     }

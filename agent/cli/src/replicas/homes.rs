@@ -24,7 +24,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, definition_of};
 
-/// Where a release without `replicas` is to run.
+/// Where a release without `replicas` is to run. For replicas that share state, it is where their main process will.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Home {
     /// It stays on the machines that it is bound to. Without any, it runs on each of its audience.

@@ -170,6 +170,9 @@ fn place(
     context: &Context,
 ) -> Result<Placement, CliError> {
     let mut offers = offers_of(daemon, &survey.machines_to_ask());
+    if let Some(main) = definition.state_owner() {
+        survey.expect_main_process(main, &mut offers);
+    }
     survey.check_returning(&offers, context)?;
     let kept = survey.machines_to_keep(&offers);
     survey.free_dropped_holders(&kept, &mut offers);
@@ -259,7 +262,7 @@ impl<'a> Survey<'a> {
                 Err(obstacle) => *ineligible.entry(obstacle).or_default() += 1,
             }
         }
-        eligible.sort_by_key(|node| id.draw(node));
+        eligible.sort_by_key(|node| (wanted.home != Home::Machine(*node), id.draw(node)));
 
         let groups: Vec<_> =
             status.placement.groups.iter().filter(|group| group.component == *wanted.component).collect();
@@ -295,6 +298,15 @@ impl<'a> Survey<'a> {
         self.is_misplaced = !placed.is_subset(machines);
         self.holders.retain(|node, group| group.fixed.is_none() || machines.contains(node));
         self.returning = machines.difference(&placed).copied().collect();
+    }
+
+    /// Counts the main process as running at its home, since the same bundle starts it there first.
+    fn expect_main_process(&self, main: &ComponentName, offers: &mut BTreeMap<NodeId, Offer>) {
+        for (node, offer) in offers {
+            if [Home::EachMachine, Home::Machine(*node)].contains(&self.wanted.home) {
+                offer.runs.push(main.clone());
+            }
+        }
     }
 
     /// Fails unless each owner that is to get its replica back can take it.

@@ -14,6 +14,7 @@ use groundswell_running::service::runner::Program;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::record::{DriverRecords, Purpose};
+use crate::state_gate::prepare_admitted;
 use crate::version::Version;
 use crate::warning::{Condition, Warning};
 
@@ -116,7 +117,7 @@ impl<'a> Site<'a> {
         let Some(program) = version.hook(hook, &from, &record.version_name(to)) else { return Ok(()) };
 
         if hook != Hook::AfterRollback {
-            version.prepare_folders().await?;
+            prepare_admitted(self.installed, version).await?;
         }
         self.run_command(version, hook.name(), program, version.definition.hooks.timeout).await
     }

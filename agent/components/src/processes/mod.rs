@@ -268,7 +268,7 @@ impl Processes {
             probes.measuring().interrupt();
             version.check_program()?;
             self.supervisor.check_ports(service).await?;
-            version.prepare_folders().await?;
+            state_gate::prepare_admitted(installed, version).await?;
             self.settings.record_start(installed, version).await?;
             if !self.supervisor.can_overlap(service) {
                 self.hurry_proxies().await;

@@ -4,6 +4,7 @@
 //! `environment` gives those programs their variables and secrets, and `runner` chooses who runs them.
 
 mod environment;
+mod project_state;
 mod runner;
 
 use std::collections::BTreeMap;
@@ -136,6 +137,7 @@ impl Version {
 
     /// Adds the service's folders to what its sandbox may write to.
     fn allow_writing_own_folders(&mut self) {
+        self.base.sandbox.writable.extend(self.shared_state());
         for folder in self.state_folders() {
             if !folder.starts_with(&self.folders.state) {
                 self.base.sandbox.writable.push(folder);
@@ -319,6 +321,7 @@ impl Version {
 
     /// Creates the service's folders, and hands them to this version's user.
     pub(crate) async fn prepare_folders(&self) -> Result<(), WorkError> {
+        self.link_state().await?;
         let folders = self.folders.clone();
         let base = self.base.clone();
         let bounds = self.bounds.clone();

@@ -8,6 +8,8 @@ use super::mistakes::{Mistake, is_outside, mistakes_if};
 
 /// In a release: Python's packages, a folder for each kind of machine.
 pub const PYTHON_PACKAGES: &str = ".packages";
+/// In a release: the Python or Node that it brings along.
+pub const RUNTIME_FOLDER: &str = ".runtime";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -23,6 +25,10 @@ pub struct Build {
     pub dependencies: Option<Dependencies>,
     /// Packages to install in addition to the project's own, such as a server. It needs `dependencies`.
     pub add: Vec<String>,
+    /// A directory with `bin/python3` or `bin/node`, which is [shipped](../building.md#ship-python-or-node) and used
+    /// instead of the machines' own. `${SWELL_PLATFORM}` in it stands for each platform. It needs `dependencies`, and
+    /// agent 0.5.0.
+    pub runtime: Option<String>,
     /// Platforms to build for in addition to those of the current machines: `amd64`, `arm64`, `arm/v7`, `arm/v6`,
     /// `386`, `riscv64`, `ppc64le`, `s390x` or `loong64`.
     pub platforms: Vec<String>,
@@ -48,6 +54,11 @@ impl Build {
                 "these must be inside the project",
             ),
             (!self.add.is_empty() && self.dependencies.is_none(), "build.add", "`add` needs `dependencies`"),
+            (
+                self.runtime.is_some() && self.dependencies.is_none(),
+                "build.runtime",
+                "`runtime` needs `dependencies`",
+            ),
             (self.add.iter().any(|name| name.starts_with('-')), "build.add", "write packages, not options"),
         ]);
         found.extend(unknown.map(|why| ("build.platforms".to_owned(), why)));

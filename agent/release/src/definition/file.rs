@@ -24,6 +24,7 @@ use super::ports::PortsFile;
 use super::probes::{DefaultReady, LIVE_PERIOD_MS, ProbeFile, ReadyFile, find_port};
 use super::reload::Reload;
 use super::replicas::{PlacementRules, ReplicaCount};
+use super::state::without_dots;
 use super::tasks::{self, WrittenTask};
 use super::types::*;
 use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
@@ -39,6 +40,8 @@ pub(super) struct DefinitionFile {
     name: Option<ComponentName>,
     /// The application that this process belongs to. `swell deploy` writes this. Needs agent 0.4.0.
     application: Option<ComponentName>,
+    /// This process uses its application's state inside the project. `swell deploy` writes this. Needs agent 0.5.0.
+    shares_state: bool,
     /// How `swell deploy` builds the release's files from the project.
     build: Option<Build>,
     /// What sort of release this is; the fleet's limits can forbid kinds. `"system"` means `"kernel"`.
@@ -164,6 +167,11 @@ pub(super) struct DefinitionFile {
 struct StateFile {
     /// The directories to save, either inside `$STATE_DIRECTORY` or absolute. Default: all of `$STATE_DIRECTORY`.
     folders: Vec<PathBuf>,
+    /// Directories [inside the project](../state.md#state-inside-the-project) that the program writes to, such as
+    /// `"media"`. They last across versions, and all its processes share them. Needs agent 0.5.0.
+    project_folders: Vec<PathBuf>,
+    /// The same for single files, such as `"db.sqlite3"`. Needs agent 0.5.0.
+    project_files: Vec<PathBuf>,
     /// Rolling back from this version also restores the data that the earlier version left. Default: `false`.
     restore_on_rollback: bool,
     /// How many snapshots from before a switch are kept. Default: 3.
@@ -273,6 +281,7 @@ impl DefinitionFile {
         Definition {
             name: self.name,
             application: self.application,
+            shares_state: self.shares_state,
             processes: BTreeMap::new(),
             build: self.build,
             schedules: tasks::schedules(&self.tasks, mistakes),
@@ -348,6 +357,8 @@ impl StateFile {
     fn into_state(self) -> State {
         State {
             folders: self.folders,
+            project_folders: self.project_folders.iter().map(|path| without_dots(path)).collect(),
+            project_files: self.project_files.iter().map(|path| without_dots(path)).collect(),
             restore_on_rollback: self.restore_on_rollback,
             snapshots: self.snapshots.unwrap_or(DEFAULT_SNAPSHOTS),
             every: self.every.map(|time| time.0),

@@ -22,6 +22,7 @@ mod needs;
 mod ports;
 mod probes;
 mod processes;
+mod project_state;
 mod proxy;
 mod reload;
 mod replicas;
@@ -40,7 +41,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use self::rules::check_ring_programs;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
-pub use building::{Build, Dependencies, PYTHON_PACKAGES};
+pub use building::{Build, Dependencies, PYTHON_PACKAGES, RUNTIME_FOLDER};
 pub use container::{Completes, Container, ImageSource, Source, Volume, is_dockerfile, is_known_option};
 pub use host_values::{Authority, Host, Network, is_private_name};
 pub use hosts::{FRONT_PORTS, FRONT_USER, HOST_PORT, Hosts, Https, Site};
@@ -49,6 +50,7 @@ pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use mistakes::Mistake;
 pub use needs::{find_cycle, needs_of};
 pub use processes::{Process, WORKER_GRACE};
+pub use project_state::{is_named_like_database, state_link_target};
 pub use proxy::{PORT_VARIABLE, Passing, Protocol};
 pub use reload::{Reload, ReloadBy};
 pub use replicas::{PlacementRules, ReplicaCount};
@@ -157,6 +159,16 @@ impl DefinitionSource {
                 format!("cannot use the definition {}", path.display()),
                 format!("the tree has no image archive {name}"),
                 "correct `image`; if it is an image's name or a Dockerfile, use `swell deploy`",
+            ));
+        }
+        if let Some(unlinked) = definition.unlinked_state(tree) {
+            return Err(Problem::bad_input(
+                format!("cannot use the definition {}", path.display()),
+                format!(
+                    "{} is state inside the project, and this tree was not prepared for that",
+                    unlinked.display()
+                ),
+                "release it with `swell deploy`",
             ));
         }
         Ok(Self { path: path.to_owned(), text, definition: definition.for_new_release() })

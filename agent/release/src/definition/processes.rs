@@ -41,9 +41,10 @@ const INHERITED: [&str; 19] = [
 ];
 /// A process adds its entries to these tables. Any other key replaces the inherited one.
 const MERGED: [&str; 5] = ["container", "environment", "https", "needs", "resources"];
-const APPLICATION_KEYS: [&str; 14] = [
+const APPLICATION_KEYS: [&str; 15] = [
     "name",
     "application",
+    "shares_state",
     "processes",
     "build",
     "kind",
@@ -80,7 +81,10 @@ pub(super) fn read(
     tree: Option<&Path>,
     diagnostics: &mut Diagnostics<'_>,
 ) -> BTreeMap<String, Process> {
-    let inherited = inherited_from(diagnostics.table());
+    let mut inherited = inherited_from(diagnostics.table());
+    if main.has_project_state() {
+        inherited.insert("shares_state".to_owned(), true.into());
+    }
     let mut mistakes = mistakes_if(&[
         (tables.len() > PROCESSES_MAX, "processes", "there are more than 12 further processes"),
         (main.installs != Installs::Files, "processes", "only a program or an image has further processes"),
@@ -103,6 +107,9 @@ pub(super) fn read(
                     mistakes
                         .push((format!("{path}.ports"), format!("{name} has the port of another process")));
                 }
+                if let Some((key, why)) = bad_sharing(main, &definition) {
+                    mistakes.push((format!("{path}.{key}"), why.to_owned()));
+                }
                 processes.insert(name, Process { definition, text });
             }
             Err(errors) => {
@@ -119,6 +126,20 @@ pub(super) fn read(
         diagnostics.add_error(diagnostics.span_of(&key), why);
     }
     processes
+}
+
+/// Finds the key that keeps a process from sharing the state inside the project, and says why.
+fn bad_sharing(main: &Definition, process: &Definition) -> Option<(&'static str, &'static str)> {
+    if process.has_project_state() {
+        return Some((
+            "state",
+            "state inside the project belongs to the whole application: name it in [state]",
+        ));
+    }
+    if process.shares_state && process.user != main.user {
+        return Some(("user", "processes share the state inside the project, so they need the same `user`"));
+    }
+    None
 }
 
 /// Finds what is wrong with a table as that of a process, though a definition might have it.

@@ -221,6 +221,7 @@ impl Definition {
         let PlacementRules { require, prefer, beside, apart, tolerate, spread } =
             self.placement.clone().unwrap_or_default();
         let needed = self.needs.iter().filter(|need| !need.optional).map(|need| need.component.clone());
+        let needed = needed.chain(self.state_owner().cloned());
         let beside = std::collections::BTreeSet::from_iter(beside.0.into_iter().chain(needed));
         let seconds = |time: std::time::Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         Some(Replicas {

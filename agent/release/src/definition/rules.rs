@@ -167,6 +167,7 @@ impl Definition {
         ]);
         found.extend(self.build.iter().flat_map(Build::bad_values));
         found.extend(self.state.iter().flat_map(State::bad_values));
+        found.extend(self.bad_project_state());
         found.extend(self.bad_host_values());
         found.extend(self.installs.bad_values());
         found.extend(self.runs.bad_values());

@@ -25,6 +25,8 @@ pub struct Definition {
     pub name: Option<ComponentName>,
     /// Set in the release of a further process: the component that is its application's main process.
     pub application: Option<ComponentName>,
+    /// See [`Definition::state_owner`].
+    pub shares_state: bool,
     /// The further processes, by name, if this is the main process of an application.
     pub processes: BTreeMap<String, Process>,
     pub build: Option<Build>,
@@ -116,6 +118,10 @@ impl Definition {
     /// The first agent that reads it. Earlier ones would refuse a key that they do not know, so a definition with a new
     /// key or value needs [`AgentVersion::UNRELEASED`].
     pub fn min_agent(&self) -> AgentVersion {
+        let ships_runtime = self.build.as_ref().is_some_and(|build| build.runtime.is_some());
+        if self.has_project_state() || self.shares_state || ships_runtime {
+            return AgentVersion::UNRELEASED;
+        }
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
         let has_processes = self.application.is_some() || !self.processes.is_empty();
@@ -317,6 +323,10 @@ pub struct Need {
 pub struct State {
     /// Absolute, or relative to `$STATE_DIRECTORY`. Empty: all of that.
     pub folders: Vec<PathBuf>,
+    /// Folders of the project that lead to the same paths in `$STATE_DIRECTORY`.
+    pub project_folders: Vec<PathBuf>,
+    /// Single files that do so.
+    pub project_files: Vec<PathBuf>,
     /// Going back from this version also brings back the state of before.
     pub restore_on_rollback: bool,
     /// How many automatic snapshots are kept.

@@ -18,7 +18,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
 use crate::listing::entries_in;
 use crate::store::is_out_of_resources;
-use groundswell_release::tree_files::{Directory, is_executable};
+use groundswell_release::tree_files::{Directory, is_executable, is_state_link};
 
 /// Counting added files stops here.
 const COUNTED_MAX: u64 = 20_000;
@@ -267,6 +267,9 @@ fn is_still_private(private: Option<Private>, found: Option<Private>) -> bool {
 impl Changes {
     /// Records a path that is not part of the version.
     fn add(&mut self, slot: &Path, path: PathBuf) {
+        if is_state_link(slot, &path) {
+            return;
+        }
         let location = slot.join(&path);
         let is_python = path.file_name().is_some_and(|name| name.as_bytes() == PYTHON_CACHE)
             || path.extension().is_some_and(|ending| ending == "pyc");

@@ -60,7 +60,8 @@ impl<'a> Bound<'a> {
     fn uses_files_of(&self, owner: &Self) -> bool {
         let Some(definition) = &self.definition else { return false };
         let is_process = definition.application.as_ref() == Some(owner.name());
-        let stays_beside = definition.container().is_none() && !definition.has_replicas();
+        let stays_beside =
+            definition.container().is_none() && (definition.shares_state || !definition.has_replicas());
         (is_process && stays_beside) || volume_owners(definition).contains(&owner.name())
     }
 }

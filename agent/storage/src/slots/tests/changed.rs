@@ -213,3 +213,19 @@ fn a_slot_offers_its_index_beside_its_chunks() {
     assert!(version.chunks.keys().all(|chunk| slots.locate_blob(chunk).is_some()));
     assert!(slots.locate_blob(&Version::numbered(2).digest).is_none());
 }
+
+#[test]
+fn the_link_to_the_state_is_no_change_and_is_never_followed() {
+    let dir = tempdir().unwrap();
+    let state = tempdir().unwrap();
+    let component = open(&dir);
+    let one = Version::numbered(1);
+    let slot = one.stage_by_chunks(&component).unwrap().path;
+    fs::write(state.path().join("upload"), "kept").unwrap();
+    symlink(state.path(), slot.join(groundswell_release::tree_files::STATE_LINK)).unwrap();
+    assert!(component.scan_for_changes()[0].1.is_empty());
+    component.verify(&one.digest).unwrap();
+
+    open(&dir).remove_unused(&[], std::time::Instant::now()).unwrap();
+    assert!(!slot.exists() && state.path().join("upload").exists());
+}
