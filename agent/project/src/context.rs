@@ -6,6 +6,7 @@ use std::path::Path;
 use groundswell_api::calls::Platform;
 use groundswell_release::definition::{Build, Definition};
 
+use crate::runtime::Runtime;
 use crate::tools::Tools;
 
 /// These name places on the machines, and would hide this computer's tools and settings from a build.
@@ -20,9 +21,16 @@ pub(crate) struct Context<'a> {
     pub build: &'a Build,
     pub machines: &'a [Platform],
     pub tools: &'a Tools,
+    /// If the release ships one, `machines` have its version.
+    pub runtime: Option<&'a Runtime>,
 }
 
 impl Context<'_> {
+    /// Says who has the Python or Node that the release will run on.
+    pub(crate) fn runtime_holder(&self) -> &'static str {
+        if self.runtime.is_some() { "the shipped runtime" } else { "a machine" }
+    }
+
     /// Returns the definition's plain variables.
     pub(crate) fn environment(&self) -> Variables {
         let mut variables = Variables::new();

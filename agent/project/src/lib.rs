@@ -16,6 +16,7 @@
 //! | `credentials` | which files hold credentials, and stay here |
 //! | `python` | installs Python packages |
 //! | `node` | installs Node packages |
+//! | `runtime`, `processors` | ships a Python or Node in the release; the names of processors |
 //! | [`container`] | the tree of a container: its image, and the files that it mounts |
 //! | [`image`] | pulls, builds and caches images |
 //! | [`compose`] | translates a Compose file |
@@ -40,8 +41,10 @@ mod files;
 pub mod git;
 pub mod image;
 mod node;
+mod processors;
 mod python;
 pub mod recognition;
+mod runtime;
 pub mod tools;
 
 use std::path::{Path, PathBuf};
@@ -58,6 +61,7 @@ use groundswell_terminal::screen::Screen;
 use self::contents::Sources;
 use self::context::{Context, Variables};
 use self::image::{CachedImage, Images, WantedPlatforms};
+use self::runtime::{HOW_TO_SHIP, Runtime};
 use self::tools::Tools;
 
 /// How this crate's errors begin.
@@ -195,7 +199,7 @@ impl Project {
     /// `defaults` stand in if the definition has no `[build]`.
     fn context<'a>(&'a self, defaults: &'a Build, machines: &'a [Platform], tools: &'a Tools) -> Context<'a> {
         let build = self.definition.build.as_ref().unwrap_or(defaults);
-        Context { project: &self.folder, definition: &self.definition, build, machines, tools }
+        Context { project: &self.folder, definition: &self.definition, build, machines, tools, runtime: None }
     }
 
     /// Runs the build's `command` with the project's packages, and returns what the release may be made of.
@@ -254,8 +258,13 @@ impl Project {
         output: &mut BuildOutput,
     ) -> Result<(), CliError> {
         let defaults = Build::default();
-        let context = self.context(&defaults, machines, tools);
-        let build = context.build;
+        let build = self.definition.build.as_ref().unwrap_or(&defaults);
+        let runtime = Runtime::find(&self.folder, build, platform, machines)?;
+        let machines = match &runtime {
+            Some(runtime) => machines.iter().map(|machine| runtime.on(machine)).collect(),
+            None => machines.to_vec(),
+        };
+        let context = Context { runtime: runtime.as_ref(), ..self.context(&defaults, &machines, tools) };
         // A static site needs its packages only to be built. Without a command, it can only mean to serve them.
         let is_built_site = matches!(self.definition.runs, Runs::Folder(_))
             && build.command.is_some()
@@ -268,7 +277,8 @@ impl Project {
         }
 
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
-        let sources = self.build_sources(&context, tree, platform)?;
+        let mut sources = self.build_sources(&context, tree, platform)?;
+        sources.leave_out_runtimes(runtime::all_folders(&self.folder, build));
         contents::copy(&sources, &self.folder, build, tree)?;
         files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
         match for_machines {
@@ -276,6 +286,12 @@ impl Project {
             Some(Dependencies::Node) => output.warnings.extend(node::install(&context, &sources, tree)?),
             None => {}
         }
+        if let Some(runtime) = &runtime
+            && !is_built_site
+        {
+            runtime.ship(tree).map_err(|error| Problem::writing(tree, &error))?;
+        }
+        output.warnings.extend(contents::link_state(&context, &sources, tree)?);
 
         sources.report(&context, output);
         files::normalise_modes(tree, &self.folder).map_err(|error| Problem::writing(tree, &error))?;
@@ -312,6 +328,7 @@ fn processor_of(platform: &str) -> &str {
 
 fn missing_on_machines(program: &str) -> CliError {
     let why = format!("a machine that it is for has no {program}");
-    let todo = format!("install {program} there, or choose other machines with --ring or --class");
+    let todo =
+        format!("install {program} there, {HOW_TO_SHIP}, or choose other machines with --ring or --class");
     CliError::new(Code::Refused, UNBUILT, why, todo)
 }

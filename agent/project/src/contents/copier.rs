@@ -154,7 +154,8 @@ impl<'a> Copier<'a> {
         let is_installed_anew = self.rules.drops_modules
             && conventions::is_installed_modules(path)
             && !self.sources.is_inside_output(path);
-        is_installed_anew || conventions::is_leftover(path) || is_private(path)
+        let is_runtime = self.sources.runtimes.iter().any(|folder| folder == path);
+        is_installed_anew || is_runtime || conventions::is_leftover(path) || is_private(path)
     }
 
     /// Copies a link. One that leaves the tree and cannot be mended stays as it is, and the release's build refuses it.

@@ -27,6 +27,8 @@ pub(crate) struct Sources {
     entry_point: Option<PathBuf>,
     /// The tracked files that the build has changed.
     rewritten: Vec<PathBuf>,
+    /// The folders of shipped runtimes, which get into the release in another way.
+    pub(super) runtimes: Vec<PathBuf>,
     pub(super) account: RefCell<Account>,
 }
 
@@ -99,6 +101,10 @@ impl Sources {
         Copier::new(self, &folder, to, rules).copy_named(Path::new(""))
     }
 
+    pub(crate) fn leave_out_runtimes(&mut self, folders: Vec<PathBuf>) {
+        self.runtimes = folders;
+    }
+
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
@@ -111,7 +117,7 @@ impl Sources {
         self.checkout.ignores(path)
     }
 
-    fn is_built(&self, path: &Path) -> bool {
+    pub(super) fn is_built(&self, path: &Path) -> bool {
         self.built.contains(path) || self.entry_point.as_ref().is_some_and(|entry| path.starts_with(entry))
     }
 

@@ -186,3 +186,23 @@ fn the_command_gets_plain_variables_and_its_changes_are_named() {
     assert_eq!(files, "plain");
     assert_eq!(output.warnings, ["the build has changed committed files: plain"]);
 }
+
+#[test]
+fn state_ships_only_what_is_tracked_or_named() {
+    let fixture = Fixture::new(
+        "put a/media/logo a/media/thumbs/.gitkeep; commit; put a/media/upload a/media/wanted a.db a.db-wal",
+    );
+    let state = "state = { project_folders = ['./a/media/'], project_files = ['a.db'] }";
+    let (files, output) =
+        fixture.make(&format!("{state}\nbuild.files = ['.', 'a', './a/media/wanted']")).unwrap();
+    assert_eq!(files, ".swell-shipped/a/media/logo .swell-shipped/a/media/wanted a.db a/media");
+    assert!(output.warnings[0].contains("ships a/media/logo"));
+    assert!(output.warnings[1].contains("a/media/upload"));
+
+    fixture.shell("ln -s a link");
+    for key in
+        ["project_files = ['a']", "project_folders = ['a/media/logo']", "project_folders = ['link/media']"]
+    {
+        assert!(fixture.make(&format!("state.{key}")).is_err(), "{key}");
+    }
+}

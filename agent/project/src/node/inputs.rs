@@ -86,6 +86,9 @@ pub(super) fn key(installer: &Installer<'_>) -> Result<Key, CliError> {
     key.add(env!("CARGO_PKG_VERSION"));
     key.add(installer.context.project.as_os_str().as_encoded_bytes());
     key.add(version_of(Path::new("node"), &workspace.top.folder).unwrap_or_default());
+    if let Some(runtime) = installer.context.runtime {
+        key.add(format!("{:?}", runtime.version));
+    }
 
     let mut read = files(workspace)?;
     for folder in copied_packages(installer)? {

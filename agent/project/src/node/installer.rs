@@ -16,6 +16,7 @@ use super::{native, paths, refusal, versions};
 use crate::cache::{self, Key};
 use crate::context::{Context, Variables};
 use crate::files;
+use crate::runtime::Runtime;
 use crate::tools::Tools;
 
 const PROGRAMS: &str = "node_modules/.bin";
@@ -119,6 +120,9 @@ impl<'a> Installer<'a> {
         let program = self.program()?;
         if program.is_fetched {
             folders.extend(program.path.parent().map(Path::to_owned));
+        }
+        if let Some(node) = self.context.runtime.and_then(Runtime::local_program) {
+            folders.extend(node.parent().map(Path::to_owned));
         }
         let inside = folder.ancestors().take_while(|above| above.starts_with(&self.workspace.top.folder));
         folders.extend(inside.map(|above| above.join(PROGRAMS)));

@@ -63,7 +63,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
     let workspace = Workspace::find(context.project)?;
     let mut warnings = Manager::of(&workspace)?.warnings(&workspace);
     if !matches!(context.definition.runs, Runs::Folder(_)) {
-        warnings.extend(versions::check(&workspace, context.machines)?);
+        warnings.extend(versions::check(&workspace, context.machines, context.runtime_holder())?);
     }
     Ok(warnings)
 }

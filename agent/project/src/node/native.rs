@@ -14,30 +14,10 @@ use super::selection::Selection;
 use super::versions::major;
 use super::{paths, refusal};
 use crate::files::readable_entries;
+use crate::processors::known_processor;
 
 const BUILD_ELSEWHERE: &str =
     "deploy from a machine like those of the fleet, and to each kind by itself with --class";
-
-/// The names of a processor.
-struct Processor {
-    uname: &'static str,
-    npm: &'static str,
-    elf_machine: u8,
-}
-
-const PROCESSORS: [Processor; 7] = [
-    Processor { uname: "x86_64", npm: "x64", elf_machine: 62 },
-    Processor { uname: "aarch64", npm: "arm64", elf_machine: 183 },
-    Processor { uname: "armv7l", npm: "arm", elf_machine: 40 },
-    Processor { uname: "ppc64le", npm: "ppc64", elf_machine: 21 },
-    Processor { uname: "riscv64", npm: "riscv64", elf_machine: 243 },
-    Processor { uname: "armv6l", npm: "arm", elf_machine: 40 },
-    Processor { uname: "i686", npm: "ia32", elf_machine: 3 },
-];
-
-fn known_processor(machine: &Platform) -> Option<&'static Processor> {
-    PROCESSORS.iter().find(|processor| processor.uname == machine.processor)
-}
 
 pub(super) fn cpu(machine: &Platform) -> &str {
     known_processor(machine).map_or(machine.processor.as_str(), |processor| processor.npm)

@@ -100,7 +100,7 @@ fn ranges_mean_what_they_mean_to_npm() {
 
 #[test]
 fn engines_bind_and_a_version_file_warns() {
-    let check = |script: &str| versions::check(&Fixture::new(script).workspace(), &[machine()]);
+    let check = |script: &str| versions::check(&Fixture::new(script).workspace(), &[machine()], "a machine");
     assert!(check(r#"put web/package.json '{"engines":{"node":">=22"}}'"#).is_err());
     assert_eq!(check(r#"put web/package.json '{"engines":{"node":"20.9.0"}}'"#).unwrap().len(), 1);
     assert_eq!(check("put web/.nvmrc v22").unwrap().len(), 1);

@@ -10,6 +10,7 @@ use super::refusal;
 use super::workspace::Workspace;
 use crate::files::read_or_empty;
 use crate::missing_on_machines;
+use crate::runtime::HOW_TO_SHIP;
 
 /// The names of the releases with long-term support, from Node 4 in steps of two.
 const LTS_NAMES: [&str; 11] = [
@@ -26,7 +27,11 @@ struct Wish {
 }
 
 /// Refuses machines whose Node the project excludes. Returns warnings.
-pub(super) fn check(workspace: &Workspace, machines: &[Platform]) -> Result<Vec<String>, CliError> {
+pub(super) fn check(
+    workspace: &Workspace,
+    machines: &[Platform],
+    holder: &str,
+) -> Result<Vec<String>, CliError> {
     if machines.is_empty() || machines.iter().any(|machine| machine.node.is_none()) {
         return Err(missing_on_machines("node"));
     }
@@ -38,13 +43,13 @@ pub(super) fn check(workspace: &Workspace, machines: &[Platform]) -> Result<Vec<
             if fits == Some(true) {
                 continue;
             }
-            let why = format!("{source} asks for Node {range}, and a machine has {version}");
+            let why = format!("{source} asks for Node {range}, and {holder} has {version}");
             if fits.is_none() {
                 warnings.push(format!("{why}, which cannot be compared: write a version's number"));
                 continue;
             }
             let todo = format!(
-                "install that Node there, choose other machines with --class, deploy with a Dockerfile, or change {source}"
+                "{HOW_TO_SHIP}, install it on the machines, choose others with --class, deploy with a Dockerfile, or change {source}"
             );
             // Hosts that install Node take an exact version as an order, so it seldom means that no other works.
             let is_near_pin = Version::parse(&range).is_ok() && major(&range) == major(version);

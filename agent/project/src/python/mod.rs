@@ -58,7 +58,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
     let wishes = Wishes::read(&listing)?;
     let mut warnings = listing.warnings();
     for target in Target::of_machines(context.machines, &wishes)?.values() {
-        warnings.extend(wishes.compare(target.python)?);
+        warnings.extend(wishes.compare(target.python, context.runtime_holder())?);
     }
     warnings.dedup();
     Ok(warnings)
@@ -84,7 +84,7 @@ pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
 
 fn install_for_build(context: &Context<'_>, listing: &Listing) -> Result<Variables, CliError> {
     let wishes = Wishes::read(listing)?;
-    let programs = Programs::find(context.project, context.tools)?;
+    let programs = Programs::find(context)?;
     let theirs = context.machines.iter().find_map(|machine| machine.python.as_deref());
     let python = programs.python_for_build(theirs, &wishes)?;
     let target = Target::this_computer(&python);
@@ -130,7 +130,7 @@ pub(crate) fn install(
         return Ok(Vec::new());
     }
 
-    let programs = Programs::find(context.project, context.tools)?;
+    let programs = Programs::find(context)?;
     let copy_folder: CopyFolder<'_> = &|from, to| sources.copy_folder(from, to);
     let mut warnings = Vec::new();
     for (kind, target) in &targets {

@@ -15,6 +15,8 @@ use super::target::Target;
 use super::versions::{Version, Wishes, numbers};
 use super::{layout, pip, refusal};
 use crate::cache::{self, Key};
+use crate::context::Context;
+use crate::runtime::Runtime;
 use crate::tools::Tools;
 
 /// The versions of uv whose options are relied on.
@@ -49,7 +51,7 @@ pub(super) struct Manager {
 pub(super) struct Programs<'a> {
     pub project: &'a Path,
     pub tools: &'a Tools,
-    /// The user's `python3`.
+    /// The user's `python3`, or the shipped one if that runs here.
     pub python: Interpreter,
     pub pip_settings: Indexes,
     /// `None` if it is neither installed nor to be had, as on a computer without a network.
@@ -57,9 +59,14 @@ pub(super) struct Programs<'a> {
 }
 
 impl<'a> Programs<'a> {
-    pub(super) fn find(project: &'a Path, tools: &'a Tools) -> Result<Self, CliError> {
-        let mut programs = Self::without_uv(project, tools)?;
+    pub(super) fn find(context: &Context<'a>) -> Result<Self, CliError> {
+        let mut programs = Self::without_uv(context.project, context.tools)?;
         programs.uv = programs.find_uv();
+        if let Some(shipped) = context.runtime.and_then(Runtime::local_program)
+            && let Some(python) = Interpreter::at(&shipped.to_string_lossy(), context.project)
+        {
+            programs.python = python;
+        }
         Ok(programs)
     }
 

@@ -48,12 +48,23 @@ def forget_removed_releases(prefix: str, releases: str) -> None:
             shutil.rmtree(os.path.join(prefix + releases, name), ignore_errors=True)
 
 
+def use_machines_data() -> None:
+    """A shipped Python may look for certificates and time zones where it was first installed."""
+    for bundle in ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"):
+        if os.path.exists(bundle):
+            os.environ.setdefault("SSL_CERT_FILE", bundle)
+    os.environ.setdefault("PYTHONTZPATH", "/usr/share/zoneinfo")
+
+
 def main() -> None:
     here = os.path.dirname(os.path.realpath(__file__))
     for_build = os.path.join(here, "build")
     if os.path.isdir(for_build):
         add_packages(for_build)
         return
+
+    if os.path.basename(sys.prefix) == ".runtime":
+        use_machines_data()
 
     try:
         keep_bytecode(os.path.dirname(here))

@@ -8,6 +8,7 @@ use toml::Value;
 use super::listing::{Kind, Listing, PYPROJECT, entries, lookup, read, read_table};
 use super::refusal;
 use crate::UNBUILT;
+use crate::runtime::HOW_TO_SHIP;
 
 /// The major, minor and patch numbers.
 pub(super) type Version = [u32; 3];
@@ -110,12 +111,17 @@ impl Wishes {
     }
 
     /// Refuses a machine's version that the project excludes, and returns warnings if it only prefers another.
-    pub(super) fn compare(&self, version: Version) -> Result<Vec<String>, CliError> {
+    pub(super) fn compare(&self, version: Version, holder: &str) -> Result<Vec<String>, CliError> {
         if let Some(wish) = self.required.iter().find(|wish| !wish.allows(version)) {
-            return Err(CliError::new(Code::Refused, UNBUILT, wish.mismatch(version), wish.ways_out()));
+            return Err(CliError::new(
+                Code::Refused,
+                UNBUILT,
+                wish.mismatch(version, holder),
+                wish.ways_out(),
+            ));
         }
         let unmet = self.preferred.iter().filter(|wish| !wish.allows(version));
-        Ok(unmet.map(|wish| format!("{}: {}", wish.mismatch(version), wish.ways_out())).collect())
+        Ok(unmet.map(|wish| format!("{}: {}", wish.mismatch(version, holder), wish.ways_out())).collect())
     }
 }
 
@@ -124,14 +130,14 @@ impl Wish {
         is_in_range(version, &self.range) == Some(true)
     }
 
-    fn mismatch(&self, [major, minor, patch]: Version) -> String {
-        format!("{} asks for Python {}, and a machine has {major}.{minor}.{patch}", self.file, self.range)
+    fn mismatch(&self, [major, minor, patch]: Version, holder: &str) -> String {
+        format!("{} asks for Python {}, and {holder} has {major}.{minor}.{patch}", self.file, self.range)
     }
 
     fn ways_out(&self) -> String {
         format!(
-            "install that version as python3 there, choose other machines with --ring or --class, allow theirs in {}, or \
-             deploy a Dockerfile",
+            "{HOW_TO_SHIP}, install it as python3 on the machines, choose others with --ring or --class, \
+             allow theirs in {}, or deploy a Dockerfile",
             self.file
         )
     }
@@ -205,7 +211,7 @@ mod tests {
         wishes.prefer("runtime.txt", "python-3.12.1\n");
         wishes.prefer(".python-version", "shop\n3.11.9\n");
         assert_eq!(wishes.complete(3, 11), [3, 11, 4]);
-        assert_eq!(wishes.compare([3, 11, 4]).unwrap().len(), 1);
-        assert!(wishes.compare(wishes.complete(3, 12)).is_err());
+        assert_eq!(wishes.compare([3, 11, 4], "it").unwrap().len(), 1);
+        assert!(wishes.compare(wishes.complete(3, 12), "it").unwrap_err().todo.contains("`runtime`"));
     }
 }

@@ -10,10 +10,12 @@
 //! | `foreign` | recognises the languages that only a Dockerfile can build |
 //! | `shell` | takes a line for a shell apart, and puts it together |
 //! | `sources` | reads source files, and searches them for routes and for `PORT` |
+//! | `written_paths`, `expressions` | find where a program writes among its own files; work out such a path |
 //! | `template` | writes the definition |
 
 mod compiled;
 mod dockerfile;
+mod expressions;
 mod foreign;
 mod node;
 mod procfile;
@@ -23,6 +25,7 @@ mod sources;
 mod template;
 #[cfg(test)]
 mod tests;
+mod written_paths;
 
 use std::path::Path;
 
@@ -67,11 +70,20 @@ pub struct Recognised {
     build: BuildKeys,
     environment: Vec<(&'static str, String)>,
     migrate: Option<Vec<String>>,
+    /// What it writes to inside the project.
+    project_folders: Vec<String>,
+    project_files: Vec<String>,
+    /// A SQLite database is among those.
+    keeps_database: bool,
     /// A path that it seems to answer.
     live: Option<&'static str>,
 }
 
 impl Recognised {
+    fn has_state(&self) -> bool {
+        !self.project_folders.is_empty() || !self.project_files.is_empty()
+    }
+
     fn note(&mut self, text: impl Into<String>) {
         self.notes.push(text.into());
     }

@@ -119,11 +119,15 @@ impl Recognised {
         let has_proxy = !self.has_no_port && !opens_port;
         if has_proxy {
             text += TRUSTED;
+        }
+        // With state, the old version does not run during a trial.
+        if has_proxy && !self.has_state() {
             text += RETRY;
+            if self.serve.is_none() {
+                text += IN_TURN;
+            }
         }
-        if has_proxy && self.serve.is_none() {
-            text += IN_TURN;
-        }
+        text += &self.state_table();
 
         let build = self.build.lines();
         if !build.is_empty() {
@@ -153,6 +157,23 @@ impl Recognised {
                 text,
                 "\n# [live] # it is restarted when this fails, so name a path that needs no database\n# http = \"{path}\""
             );
+        }
+        text
+    }
+
+    fn state_table(&self) -> String {
+        if !self.has_state() {
+            return String::new();
+        }
+        let mut text =
+            "\n[state] # what it writes inside the project, which lasts across versions and is backed up\n"
+                .to_owned();
+        for (key, paths) in
+            [("project_folders", &self.project_folders), ("project_files", &self.project_files)]
+        {
+            if !paths.is_empty() {
+                let _ = writeln!(text, "{key} = {}", Value::from(paths.clone()));
+            }
         }
         text
     }

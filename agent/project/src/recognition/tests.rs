@@ -308,3 +308,17 @@ fn a_site_with_a_router_gets_a_fallback() {
         assert_eq!(text.contains("fallback = \"index.html\""), has_fallback, "{text}");
     }
 }
+
+#[test]
+fn django_keeps_its_uploads_and_migrates_its_sqlite_file() {
+    let settings = "'contrib.staticfiles'\nBASE_DIR = Path(__file__).parent.parent\nMEDIA_ROOT = BASE_DIR / 'media'\n'NAME': BASE_DIR / 'db.sqlite3'";
+    expect(
+        &[LIST, MANAGE, ("shop/wsgi.py", ""), ("shop/settings.py", settings)],
+        &[
+            "project_folders = [\"media\"]",
+            "project_files = [\"db.sqlite3\"]",
+            "\nmigrate = ",
+            "nothing serves the uploads",
+        ],
+    );
+}

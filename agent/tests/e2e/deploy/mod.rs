@@ -14,6 +14,7 @@ mod own_certificates;
 mod platforms;
 mod processes;
 mod project;
+mod project_state;
 mod purging;
 mod recovering;
 mod registries;

@@ -37,7 +37,7 @@ pub(super) fn apply(package: &Package<'_>, release: &[Step], found: &mut Recogni
             found.note("Prisma has no migrations here, so its tables must exist already");
         }
         if read_or_empty(package.folder, "prisma/schema.prisma").contains("\"sqlite\"") {
-            found.note("its SQLite file must be in ${STATE_DIRECTORY}, and only one machine's is migrated: use a database server");
+            found.note("its SQLite file would be read-only on the machines: name it in `project_files` of [state], or use a database server");
         }
     }
     if mentions(&build, &["migrate", "db push"]) {

@@ -15,7 +15,7 @@ use self::scripts::{MANAGERS, Resolved, interpreter, resolve, resolve_script, wr
 use super::procfile::Procfile;
 use super::shell::{self, Step, quote};
 use super::sources::{SourceFile, capture, health_route, mentions, port_note, read_sources};
-use super::{Candidate, Evidence, Recognised, refusal};
+use super::{Candidate, Evidence, Recognised, refusal, written_paths};
 use crate::files::read_or_empty;
 use crate::node::{build_line, library_steps};
 
@@ -162,6 +162,7 @@ fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, CliError> {
 
     let sources = read_sources(folder, &[".js", ".mjs", ".cjs", ".ts", "bin/www"]);
     found.live = health_route(&sources);
+    written_paths::apply(&sources, &mut found);
     let reads_port = framework.is_some_and(|framework| framework.reads_port)
         || mentions(&found.run.concat(), &["PORT", "remix-serve", "react-router-serve", ".output/"]);
     if !reads_port && !found.has_no_port {

@@ -4,12 +4,13 @@ use std::path::Path;
 
 use super::application::{Application, Server};
 use super::django_exposure;
+use super::django_modules::{module_file, pieces};
 use crate::files::read_or_empty;
 use crate::recognition::shell::quote;
 use crate::recognition::sources::{
     SourceFile, capture, captures, file_name, folder_of, mentions, read_sources, without_comments,
 };
-use crate::recognition::{Companion, Recognised};
+use crate::recognition::{Companion, Recognised, written_paths};
 
 const SETTINGS_VARIABLE: &str = "DJANGO_SETTINGS_MODULE";
 /// The module that adds WhiteNoise to a project's settings, and the folder that it collects into.
@@ -89,11 +90,15 @@ impl Django {
     }
 
     /// Adds migrations and static files, and notes on settings that will not work on the machines.
-    pub(super) fn apply(&self, found: &mut Recognised) {
+    pub(super) fn apply(&self, folder: &Path, sources: &[SourceFile], found: &mut Recognised) {
         // Its routes are patterns, and it refuses a probe's Host unless told otherwise.
         found.live = None;
+        // Other modules of settings are not for production.
+        let code = sources.iter().filter(|source| !source.path.contains("settings"));
+        written_paths::apply(self.files.iter().chain(code), found);
         self.apply_database(found);
         self.apply_static_files(found);
+        self.note_uploads(sources, found);
         if matches!(self.application.server, Server::Uvicorn) && self.settings.contains("channels") {
             found.build.add.push("websockets".to_owned());
         }
@@ -108,7 +113,7 @@ impl Django {
         } else if let Some(name) = capture(r#"["']([A-Z_]*ALLOWED_HOSTS)["']"#, &self.settings) {
             found.note(format!("it answers only to the names in {name}: give them with `swell env set`"));
         }
-        found.notes.extend(django_exposure::notes(&self.files));
+        found.notes.extend(django_exposure::notes(&pieces(folder, &self.application.root, &self.module)));
         let required = captures(
             r#"(?:environ\[|\b(?:env|env\.[a-z_]+|config)\()["']([A-Z0-9_]+)["'][\])]"#,
             &self.settings,
@@ -122,7 +127,7 @@ impl Django {
     pub(super) fn notes_for_image(&self, folder: &Path, dockerfile: &str) -> Vec<String> {
         let named = captures(r#"DJANGO_SETTINGS_MODULE[ =]+["']?([\w.]+)"#, dockerfile);
         let module = named.last().unwrap_or(&self.default_module);
-        django_exposure::notes(&read_settings(folder, &self.application.root, module))
+        django_exposure::notes(&pieces(folder, &self.application.root, module))
     }
 
     fn value_of(&self, name: &str) -> Option<String> {
@@ -134,16 +139,40 @@ impl Django {
             &self.settings,
             &["DATABASE_URL", "database_url", "env.db", "postgres", "mysql", "_heroku", "_ENGINE"],
         );
-        if self.settings.contains("sqlite3") && !has_other && !self.settings.contains("STATE_DIRECTORY") {
+        let lasts = found.keeps_database || self.settings.contains("STATE_DIRECTORY");
+        if self.settings.contains("sqlite3") && !has_other && !lasts {
             found.note(format!(
-                "its database lies beside the code, which is read-only on the machines: use a database server, and then \
-                 migrate = [\"python3\", \"{}\", \"migrate\"] in [hooks]",
+                "its database lies beside the code, which is read-only on the machines: name it in `project_files` of \
+                 [state] or use a database server, and then add migrate = [\"python3\", \"{}\", \"migrate\"] in [hooks]",
                 self.manage
             ));
             return;
         }
         found.migrate =
             Some(["python3", self.manage.as_str(), "migrate", "--noinput"].map(str::to_owned).to_vec());
+    }
+
+    /// Says where uploads go if that is not known, and whether they are served.
+    fn note_uploads(&self, sources: &[SourceFile], found: &mut Recognised) {
+        if self.value_of("MEDIA_ROOT").is_none() {
+            return;
+        }
+        if found.project_folders.is_empty() {
+            found.note("uploads to MEDIA_ROOT need a lasting place: name it in `project_folders` of [state], or in `folders` if it is absolute");
+        }
+        let mut own = sources.iter().filter(|source| !source.path.contains(WRAPPER));
+        let has_route = own.any(|source| {
+            source.text.contains("django.views.static")
+                && source.text.contains("MEDIA_ROOT")
+                && !source.text.contains("DEBUG")
+        });
+        if has_route {
+            found.note("it seems to serve its uploads itself");
+        } else if found.companion.is_some() {
+            found.note("with DEBUG off, nothing serves the uploads at MEDIA_URL: if anyone may read them, add SERVE_UPLOADS = \"1\" to [environment]");
+        } else {
+            found.note("with DEBUG off, nothing serves the uploads at MEDIA_URL: if anyone may read them, route that to django.views.static.serve");
+        }
     }
 
     fn apply_static_files(&self, found: &mut Recognised) {
@@ -160,7 +189,8 @@ impl Django {
         }
 
         let collected = match self.static_root() {
-            Some(root) if has_whitenoise => root,
+            // The wrapper can serve uploads too.
+            Some(root) if has_whitenoise && self.value_of("MEDIA_ROOT").is_none() => root,
             _ => self.wrap_settings(found),
         };
         found.build.files = Some(vec![".".to_owned(), collected]);
@@ -234,13 +264,6 @@ fn sibling(module: &str, name: &str) -> String {
         Some((package, _)) => format!("{package}.{name}"),
         None => name.to_owned(),
     }
-}
-
-fn module_file(folder: &Path, root: &str, module: &str) -> Option<String> {
-    let path = module.replace('.', "/");
-    [format!("{root}{path}.py"), format!("{root}{path}/__init__.py")]
-        .into_iter()
-        .find(|file| folder.join(file).is_file())
 }
 
 /// Returns the settings for production, if `named` is those for development or a package that does not choose.

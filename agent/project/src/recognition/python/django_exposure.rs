@@ -2,9 +2,9 @@
 //!
 //! The settings are read, never run. So debug mode counts as off only if it is written in a form that is known to be.
 
-use regex::Regex;
-
-use crate::recognition::sources::{SourceFile, capture, captures, mentions};
+use super::django_modules::Piece;
+use crate::recognition::expressions::{compile, expression};
+use crate::recognition::sources::{capture, captures, mentions};
 
 /// The values that are false while no variable is set, in lower case, without blanks, and with single quotes.
 const OFF_BY_DEFAULT: [&str; 5] = [
@@ -16,30 +16,38 @@ const OFF_BY_DEFAULT: [&str; 5] = [
     r"[\w.]*(get|getenv)\('\w+'(,'(false|0|no|off|)')?\)(\.lower\(\))?(==|in[(\[{])'(true|1|yes|on|dev\w*)'[\w',]*[)\]}]?",
 ];
 
-/// Returns a note for each unsafe setting. `files` has the settings' module first, and then those that it imports.
-pub(super) fn notes(files: &[SourceFile]) -> Vec<String> {
-    let debug = deciding("DEBUG", files).iter().find_map(debug_note);
-    let secret_key = deciding("SECRET_KEY", files).iter().find_map(secret_key_note);
-    debug.into_iter().chain(secret_key).collect()
+/// What may have the last word on a setting.
+#[derive(Default)]
+struct Setting<'a> {
+    assignments: Vec<Assignment<'a>>,
+    /// This describes settings that cannot be read, and may change it.
+    unread: Option<&'a str>,
 }
 
-/// Returns the files that may have the last word on a setting. Which of its imports a module takes may depend on anything.
-fn deciding<'a>(name: &str, files: &'a [SourceFile]) -> &'a [SourceFile] {
-    for (index, file) in files.iter().enumerate() {
-        if file.text.lines().any(|line| line.split([' ', ':', '=']).next() == Some(name)) {
-            return &files[..=index];
-        }
-        if file.text.matches("import *").count() > 1 || file.text.contains("split_settings") {
-            break;
-        }
-    }
-    files
+struct Assignment<'a> {
+    path: &'a str,
+    value: &'a str,
 }
 
-fn debug_note(file: &SourceFile) -> Option<String> {
-    let values = values_of("DEBUG", file);
-    let path = &file.path;
-    let value = values.iter().find(|value| !is_off_by_default(value))?;
+/// Returns a note for each setting that is unsafe, or not known to be safe.
+pub(super) fn notes(pieces: &[Piece]) -> Vec<String> {
+    let debug = follow("DEBUG", pieces);
+    let secret_key = follow("SECRET_KEY", pieces);
+    let unread = debug.unread.or(secret_key.unread).map(unread_note);
+    [debug_note(&debug.assignments), secret_key_note(&secret_key.assignments), unread]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+pub(super) fn unread_note(why: &str) -> String {
+    format!(
+        "{why}, so DEBUG may be on, or SECRET_KEY a committed one: see to both, as with `manage.py check --deploy`"
+    )
+}
+
+fn debug_note(assignments: &[Assignment<'_>]) -> Option<String> {
+    let Assignment { path, value } = assignments.iter().rfind(|one| !is_off_by_default(one.value))?;
     let todo = match variable_in(value) {
         Some(name) => format!("turn it off by giving {name} with `swell env set`"),
         None => "set it to False there".to_owned(),
@@ -47,13 +55,9 @@ fn debug_note(file: &SourceFile) -> Option<String> {
     Some(format!("{path} may turn DEBUG on, and then error pages show code and settings to anyone: {todo}"))
 }
 
-fn secret_key_note(file: &SourceFile) -> Option<String> {
-    let values = values_of("SECRET_KEY", file);
-    let path = &file.path;
-    if !values.iter().any(|value| has_literal_key(value)) {
-        return None;
-    }
-    let todo = match values.iter().find_map(|value| variable_in(value)) {
+fn secret_key_note(assignments: &[Assignment<'_>]) -> Option<String> {
+    let path = assignments.iter().find(|one| has_literal_key(one.value))?.path;
+    let todo = match assignments.iter().find_map(|one| variable_in(one.value)) {
         Some(name) => format!("give a random one as {name} with `swell env set`"),
         None => {
             "read it from os.environ[\"SECRET_KEY\"], and give a random one with `swell env set`".to_owned()
@@ -84,53 +88,74 @@ fn variable_in(value: &str) -> Option<String> {
     capture(r#"\w[(\[]\s*["']([A-Z][A-Z0-9_]*)["']"#, value)
 }
 
-/// Returns each value that a setting may have at the end of a file.
-fn values_of<'a>(name: &str, file: &'a SourceFile) -> Vec<&'a str> {
-    let pattern = format!(r"(?m)(^[ \t]*|Env\((?:.*,[ \t]*)?){name}[ \t]*(?::[^=\n]*)?=");
-    let assignment = Regex::new(&pattern).expect("BUG: a pattern is invalid");
-    let mut values = Vec::new();
-    for found in assignment.find_iter(&file.text) {
-        let value = expression(&file.text[found.end()..]);
-        let is_unconditional = found.as_str().starts_with(name);
-        // A value that names the setting may fall back on an earlier one, as with django-environ's defaults.
-        if is_unconditional && !value.contains(name) {
-            values.clear();
-        }
-        values.push(value);
-    }
-    values
-}
-
-/// Returns the Python expression with which `text` begins. Within brackets, it goes on over several lines.
-fn expression(text: &str) -> &str {
-    let mut depth = 0_usize;
-    let mut quote = None;
-    for (index, character) in text.char_indices() {
-        if let Some(opening) = quote {
-            if character == opening || character == '\n' {
-                quote = None;
+/// Finds each value that a setting may have once all pieces have run.
+fn follow<'a>(name: &str, pieces: &'a [Piece]) -> Setting<'a> {
+    let assignment =
+        compile(&format!(r"(?m)((?:^|[:;=])[ \t]*|Env\((?:.*,[ \t]*)?){name}[ \t]*(?::[^=\n]*)?==?"));
+    let mut setting = Setting::default();
+    for piece in pieces {
+        let (source, always_runs) = match piece {
+            Piece::Code { source, always_runs } => (source, *always_runs),
+            Piece::Unread(why) => {
+                setting.unread = Some(why);
+                continue;
             }
-            continue;
-        }
-        match character {
-            '"' | '\'' => quote = Some(character),
-            '\n' | '#' | ',' | ')' if depth == 0 => return text[..index].trim(),
-            '(' | '[' | '{' => depth += 1,
-            ')' | ']' | '}' => depth = depth.saturating_sub(1),
-            _ => {}
+        };
+        for found in assignment.find_iter(&source.text).filter(|found| !found.as_str().ends_with("==")) {
+            let value = expression(&source.text[found.end()..]);
+            if always_runs && found.as_str().starts_with(name) {
+                // A value that names the setting may fall back on an earlier one, as with django-environ's defaults.
+                let reads_earlier = value.split(['"', '\'']).step_by(2).any(|code| code.contains(name));
+                let may_be_default = |one: &Assignment<'_>| {
+                    value.contains(name) && (one.path == source.path || one.value.starts_with('('))
+                };
+                if !reads_earlier {
+                    setting.assignments.retain(may_be_default);
+                    setting.unread = None;
+                }
+            }
+            setting.assignments.push(Assignment { path: &source.path, value });
         }
     }
-    text.trim()
+    setting
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::django_modules::pieces;
     use super::*;
 
+    /// Takes the texts of the modules `settings`, `prod` and `dev`.
     fn said(texts: &[&str]) -> String {
-        let file = |text: &&str| SourceFile { path: "settings.py".to_owned(), text: (*text).to_owned() };
-        let files: Vec<SourceFile> = texts.iter().map(file).collect();
-        notes(&files).join("\n")
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in ["settings.py", "prod.py", "dev.py"].iter().zip(texts) {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        notes(&pieces(folder.path(), "", "settings")).join("\n")
+    }
+
+    #[test]
+    fn a_later_import_has_the_last_word() {
+        let after_off =
+            |text: &str| said(&[&format!("DEBUG = False\n{text}"), "from .dev import *", "DEBUG = True"]);
+        for text in [
+            "from .prod import *",
+            "try:\n  from dev import *",
+            "from .dev import (\n  A,\n  DEBUG)",
+            "if A: DEBUG = True",
+        ] {
+            assert!(after_off(text).contains("DEBUG on"), "{text}");
+        }
+        assert_eq!(after_off("try:\n  from .absent import *"), "");
+        assert!(said(&["DEBUG = True\nif A:\n  from .prod import *", "DEBUG = False"]).contains("DEBUG on"));
+    }
+
+    #[test]
+    fn settings_that_cannot_be_read_are_not_taken_for_safe() {
+        assert!(said(&[]).contains("DEBUG may be on"));
+        for text in ["from elsewhere import *", "exec(open(name).read())", "globals().update(more)"] {
+            assert!(said(&[&format!("DEBUG = False\n{text}")]).contains("DEBUG may be on"), "{text}");
+        }
     }
 
     #[test]
@@ -161,10 +186,13 @@ mod tests {
         ] {
             assert_eq!(said(&[text]), "", "{text}");
         }
-        assert_eq!(said(&["DEBUG = False", "DEBUG = True"]), "");
+        assert_eq!(said(&["from .prod import *\nDEBUG = False", "DEBUG = True"]), "");
         let choice = "if IS_HOSTED:\n  from .prod import *\nelse:\n  from .dev import *";
         assert!(said(&[choice, "DEBUG = False", "DEBUG = True"]).contains("DEBUG on"));
-        assert!(said(&["", "DEBUG = envbool('SHOP_DEBUG', 'True')"]).contains("giving SHOP_DEBUG"));
+        assert!(
+            said(&["from prod import *", "DEBUG = envbool('SHOP_DEBUG', 'True')"])
+                .contains("giving SHOP_DEBUG")
+        );
     }
 
     #[test]

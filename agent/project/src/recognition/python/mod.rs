@@ -3,6 +3,7 @@
 mod application;
 mod django;
 mod django_exposure;
+mod django_modules;
 mod listed;
 
 use std::path::Path;
@@ -13,7 +14,7 @@ use self::listed::{has_list, is_listed};
 use super::procfile::{Procfile, runs_beat};
 use super::shell::{self, Step, words};
 use super::sources::{SourceFile, file_name, folder_of, health_route, mentions, port_note, read_sources};
-use super::{Candidate, Evidence, Recognised, node, refusal};
+use super::{Candidate, Evidence, Recognised, node, refusal, written_paths};
 
 const SCRIPTS: [&str; 4] = ["app.py", "main.py", "server.py", "run.py"];
 
@@ -38,6 +39,8 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
     let obeys_procfile = !procfile.main.is_empty() && !procfile.runs_node();
     if candidates.is_empty() && (obeys_procfile || script.is_some()) {
         let mut found = project.base();
+        written_paths::apply(&project.sources, &mut found);
+        found.notes.extend(unfound_django_note(folder));
         if let Some(script) = script
             && !obeys_procfile
         {
@@ -72,8 +75,15 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
 /// Returns notes on the settings with which this Dockerfile would put a Django project online.
 pub(super) fn notes_for_image(folder: &Path, dockerfile: &str) -> Vec<String> {
     let sources = read_sources(folder, &[".py"]);
-    let Some(django) = Django::find(folder, &sources) else { return Vec::new() };
+    let Some(django) = Django::find(folder, &sources) else {
+        return Vec::from_iter(unfound_django_note(folder));
+    };
     django.notes_for_image(folder, dockerfile)
+}
+
+fn unfound_django_note(folder: &Path) -> Option<String> {
+    is_listed(folder, "django")
+        .then(|| django_exposure::unread_note("it uses Django, whose settings were not found"))
 }
 
 /// Returns whether a file is neither a test nor part of another project in the same repository.
@@ -104,7 +114,7 @@ impl Project<'_> {
         let mut candidates = Vec::new();
         if let Some(django) = Django::find(self.folder, &self.sources) {
             let mut found = self.serve(&django.application);
-            django.apply(&mut found);
+            django.apply(self.folder, &self.sources, &mut found);
             candidates.push(Candidate::new("python:django", Evidence::Framework, found));
         }
         for application in application::find(self.folder, &self.sources) {
@@ -114,8 +124,12 @@ impl Project<'_> {
                 found.environment.push(("FLASK_APP", format!("{}:{}", application.path, application.name)));
             }
             found.migrate = self.migration();
-            if self.mentions(&["sqlite:///", "sqlite3.connect"]) && !self.mentions(&["STATE_DIRECTORY"]) {
-                found.note("it may use SQLite, and its files are read-only on the machines: give it a database server, or a file in $STATE_DIRECTORY");
+            written_paths::apply(&self.sources, &mut found);
+            if !found.has_state()
+                && self.mentions(&["sqlite:///", "sqlite3.connect"])
+                && !self.mentions(&["STATE_DIRECTORY"])
+            {
+                found.note("it may use SQLite, and its files are read-only on the machines: give it a database server, or name the file in `project_files` of [state]");
             }
             candidates.push(Candidate::new(
                 format!("python:{}", application.path),
