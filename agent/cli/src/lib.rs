@@ -78,7 +78,6 @@
 
 mod access;
 mod agents;
-mod applications;
 mod backups;
 mod busy;
 mod catalog;

@@ -57,6 +57,11 @@ pub(crate) fn definition_of(manifest: &Manifest) -> Option<Definition> {
     Definition::parse(manifest.definition.as_deref()?).ok()
 }
 
+/// Returns the application, if the release is that of a further process.
+pub(crate) fn application_of(manifest: &Manifest) -> Option<ComponentName> {
+    definition_of(manifest)?.application
+}
+
 /// Whether a release takes its component off the machines.
 pub(crate) fn is_removal(manifest: &Manifest) -> bool {
     definition_of(manifest).is_some_and(|definition| definition.is_removal())

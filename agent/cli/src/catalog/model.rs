@@ -1,8 +1,7 @@
 //! Reads the model of the fleet's applications from an agent.
 
-use groundswell_application::{Fleet, Release, Stage, single_process};
-use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_application::{Fleet, Release, single_process};
+use groundswell_explain::model::releases::stage_of;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::PastRelease;
@@ -56,14 +55,4 @@ fn read_some(agent: Agent<'_>, is_wanted: impl Fn(&ComponentName) -> bool) -> Re
     // A machine that is being restored is in no environment yet.
     let machines = members.filter(|machine| machine.ring != RESTORING_RING).cloned().collect();
     Ok(Fleet::new(machines, releases))
-}
-
-fn stage_of(rollout: &RolloutStatus) -> Stage {
-    match rollout.ending {
-        Some(Ending::Done) => Stage::Done,
-        Some(Ending::Stopped | Ending::Superseded) => Stage::Abandoned,
-        None if rollout.stopped_why.is_some() => Stage::Abandoned,
-        None if rollout.open == 0 => Stage::Waiting,
-        None => Stage::UnderWay,
-    }
 }

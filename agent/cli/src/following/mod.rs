@@ -22,8 +22,7 @@ use self::progress::Progress;
 pub(crate) use self::report::{Followed, MACHINES_SHOWN};
 pub(crate) use self::verdict::{Outcome, has_only_failed, is_failing};
 use self::verdict::{Verdict, has_ended, has_version_before, judge};
-use crate::applications::application_of;
-use crate::catalog::tracked_rollout;
+use crate::catalog::{application_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 
