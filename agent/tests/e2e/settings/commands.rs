@@ -123,7 +123,10 @@ fn the_wait_outlasts_a_restart_and_the_trial_a_readers_delayed_probe() {
     fleet.until_ready();
     let output = waiting.wait_with_output().expect("an end");
     let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.code() == Some(1) && said.contains("site 2 was stopped"), "{said}");
+    assert!(
+        output.status.code() == Some(1) && said.contains("site 2 (for environment production) was stopped"),
+        "{said}"
+    );
     assert!(said.contains("the `delay` of web's [live] probe"), "{said}");
     assert_eq!(fleet.read("site/app.env"), "MODE=good\n");
 }
@@ -138,6 +141,6 @@ fn settings_that_are_called_stopped_cannot_go_live_later() {
     fleet.write_plan();
 
     let said = fleet.exits("config publish --wait --plan plan.toml", 1);
-    assert!(said.contains("site 1 was stopped"), "{said}");
+    assert!(said.contains("site 1 (for environment production) was stopped"), "{said}");
     fleet.until_rollout("1", |rollout| rollout.ending == Some(Ending::Stopped));
 }

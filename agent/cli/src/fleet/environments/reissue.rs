@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_application::{ReissueStep, Role};
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::placement::fit::check_labels;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::{Demand, GroupId};
 use groundswell_protocol::trust::left_out::MemberSet;
@@ -165,7 +166,14 @@ impl Reissuer<'_> {
         let (Some(before), Some(census)) = (&draft.release.manifest.placement, draft.fleet.census()) else {
             return Ok(None);
         };
-        let holders = BTreeSet::from_iter(draft.group.map(holders_of).unwrap_or_default());
+        let mut holders = BTreeSet::from_iter(draft.group.map(holders_of).unwrap_or_default());
+        if draft.group.is_some_and(|group| group.scaled_to == Some(0)) {
+            // A rollout needs a member, which then passes it without starting anything.
+            let mut candidates =
+                census.always_on().filter(|member| draft.step.audience.includes(census, member));
+            let fitting = candidates.find(|member| check_labels(&before.replicas, census, member).is_ok());
+            holders.extend(fitting.map(|member| member.node));
+        }
         let machines = self
             .survey
             .model
