@@ -6,6 +6,15 @@
 //! A [`Fleet`] holds the machines and the signed [`Release`]s. The command line fills it from an agent's answers, and an
 //! agent from its own core, so both come to the same [`Application`]s. A command that changes one asks for a [`plan`].
 //!
+//! | question | modules |
+//! |---|---|
+//! | Which releases does a command sign? | [`plan`], [`variables`], [`volumes`] |
+//! | Which environments are they for? | `audience` |
+//! | What may a limited key release? | [`keys`] |
+//! | What does a new `ring` label mean? | `relabelling` and `reissuing` for the command, [`moving`] for the machine |
+//! | Where does a name lead? | [`lookup`] for DNS, by the releases' [`origins`]; [`routes`] for HTTPS |
+//! | Since when are a task's runs owed? | [`schedules`] |
+//!
 //! # Invariants
 //!
 //! - Nothing here reads a clock, a disk or the network.

@@ -44,7 +44,6 @@
 //! |---|---|
 //! | [`context`] | the options of every command; the fleet directory, the agent and the keys |
 //! | [`daemon`], `remote` | blocking calls to an agent, on this machine or over ssh |
-//! | `applications` | the components that an application's name stands for |
 //! | `backups`, `copies` | where backups and copies of state are, and their keys |
 //! | `catalog` | the releases that exist already: their sequences, audiences and files |
 //! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
