@@ -138,22 +138,41 @@ impl Files<'_> {
             },
             _ => "several keys protect the fleet's secrets",
         };
-        let todo = "give --secrets-key the public key that `swell fleet key fleet/secrets.key` prints, or command:PROGRAM";
-        Err(CliError::new(Code::NotFound, UNCHANGED, why, todo))
+        Err(unknown_keeper(why))
     }
 
     /// Returns the keys that protect the secrets of other applications and environments.
     fn keepers_in_fleet(&self) -> Result<BTreeSet<String>, CliError> {
         let session = self.session;
+        let subject = Subject::new(&self.target.environment.rings, Some(&self.target.component));
+        let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject);
         let mut keepers = BTreeSet::new();
+        let mut has_others = false;
         for application in session.model.applications(&Select::default()).values() {
             for release in &application.variables {
                 let record = Record::read(release.component(), session.agent(), &session.fleet)?;
-                keepers.extend(keepers_of(&record.variables(release.audience())?));
+                let Some(current) = record.current(release.audience()) else { continue };
+                let found = keepers_of(&record.variables(release.audience())?);
+                // A key for staging must not choose who can read production's secrets.
+                if current.signed.signatures.iter().all(|signature| deployers.keys.contains(&signature.key)) {
+                    keepers.extend(found);
+                } else {
+                    has_others |= !found.is_empty();
+                }
             }
+        }
+        if keepers.is_empty() && has_others {
+            return Err(unknown_keeper(
+                "the fleet's other secrets were signed by keys that may not release here",
+            ));
         }
         Ok(keepers)
     }
+}
+
+fn unknown_keeper(why: &str) -> CliError {
+    let todo = "give --secrets-key the public key that `swell fleet key fleet/secrets.key` prints, or command:PROGRAM";
+    CliError::new(Code::NotFound, UNCHANGED, why, todo)
 }
 
 fn keepers_of(variables: &Variables) -> BTreeSet<String> {

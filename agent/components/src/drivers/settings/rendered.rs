@@ -56,9 +56,10 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
     let folder = blocking(move || Folder::read(&slot)).await?;
     let folder = folder.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
     let withheld_for = withheld_for(installed, &folder);
+    let are_closed = installed.keyring().is_closed(&installed.config().name);
     let (id, secrets) = match withheld_for {
-        Some(_) => (Digest::of_parts(WITHHELD, &[&id.0]), Secrets::default()),
-        None if installed.keyring().is_closed(&installed.config().name) => {
+        Some(_) => (Digest::of_parts(WITHHELD, &[&id.0]), Secrets { are_closed, ..Secrets::default() }),
+        None if are_closed => {
             remove_rendered(installed, &[]);
             (id, Secrets { are_closed: true, ..Secrets::default() })
         }
