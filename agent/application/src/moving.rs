@@ -6,7 +6,6 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::UNNAMED;
-use groundswell_release::audiences::UNNAMED;
 use groundswell_release::definition::{Definition, Host};
 use groundswell_settings::variables::read_by;
 
