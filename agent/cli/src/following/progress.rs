@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::jury;
 use groundswell_explain::describe::describe_waiting_after_name;
 use groundswell_explain::devices::machines_reached;
+use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -168,7 +169,11 @@ impl Progress {
             if before == Some(discriminant(&state)) {
                 continue;
             }
+            let is_unstarted = vote.numbers == HealthNumbers::UNSTARTED;
             let what = match state {
+                VoteState::Healthy | VoteState::Skip(_) if is_unstarted && self.names_machines(part) => {
+                    "takes it without a trial, and does not run it"
+                }
                 VoteState::Trying if self.names_machines(part) => "tries it",
                 VoteState::Healthy if self.names_machines(part) => &format!("has passed{time_left}"),
                 VoteState::Failed(_) if is_small(part) => "has failed",
