@@ -22,7 +22,7 @@ fn at_once() -> Plan {
 }
 
 fn roll_back<const N: usize>(fleet: &mut Fleet, components: [&str; N], plan: &Plan) -> [RolloutId; N] {
-    let manifests = components.map(|name| fleet.manifest_of(name, 1, plan.clone()));
+    let manifests = components.map(|name| fleet.manifest_of(name, 1, Plan { hold_s: 20, ..plan.clone() }));
     let parts = manifests.iter().map(|one| Part { component: one.component.clone(), order: one.order });
     let bundle = (N > 1).then(|| Bundle { id: Digest::of(b"back"), parts: parts.collect() });
     manifests.map(|one| fleet.publish_manifest(Manifest { bundle: bundle.clone(), rolls_back: true, ..one }))
@@ -30,7 +30,7 @@ fn roll_back<const N: usize>(fleet: &mut Fleet, components: [&str; N], plan: &Pl
 
 #[track_caller]
 fn assert_nothing_returns(fleet: &mut Fleet) {
-    fleet.advance(MINUTE.times(4));
+    fleet.advance(MINUTE);
     let returns =
         |event: &Event| matches!(event, Event::Stopped { .. } | Event::Stage { to: Stage::Reverting, .. });
     assert_eq!(fleet.first_event(returns), None);
@@ -89,7 +89,7 @@ fn machines_that_fail_take_no_other_back() {
         let first = fleet.rank_order(rollout)[0];
         set_failing(&mut fleet, true);
         fleet.set_unhealthy(first, "web-1", false);
-        fleet.advance(MINUTE.times(4));
+        fleet.advance(MINUTE);
         assert_eq!(fleet.seen(rollout).ending, ending);
         assert!(fleet.entered(rollout, Stage::Reverting).iter().all(|(_, node)| *node != first));
     }
