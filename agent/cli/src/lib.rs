@@ -190,7 +190,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
         Verb::Busy(args) => busy::run(&args, context)?,
         Verb::Reload(_) => reload::run(context)?,
         Verb::Maintenance(verb) => maintenance::run(verb, context)?,
-        Verb::Release(verb) => release::run(verb, context)?,
+        Verb::Release(verb) => release::run(verb, deploy::variables::deployment::try_sending_ahead, context)?,
         Verb::Status(args) => status::run(&args, context)?,
         Verb::Doctor(args) => doctor::run(&args, context)?,
         Verb::Rollout(verb) => return rollout::run(verb, context),

@@ -37,13 +37,17 @@ pub enum ReleaseVerb {
     Import(import::ImportArgs),
 }
 
-pub(crate) fn run(verb: ReleaseVerb, context: &Context) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(
+    verb: ReleaseVerb,
+    send_ahead: publish::SendAhead,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
     match verb {
         ReleaseVerb::Build(args) => build::run(&args, context),
         ReleaseVerb::Bundle(args) => bundle::run(&args, context),
         ReleaseVerb::Show(args) => show::run(&args, context),
         ReleaseVerb::Sign(args) => sign::run(&args, context),
-        ReleaseVerb::Publish(args) => publish::run(&args, context),
+        ReleaseVerb::Publish(args) => publish::run(&args, send_ahead, context),
         ReleaseVerb::Export(args) => export::run(&args, context),
         ReleaseVerb::Import(args) => import::run(&args, context),
         ReleaseVerb::Plan(args) => plan::run(&args, context),

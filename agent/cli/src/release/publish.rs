@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::transfer::egress::{PERMILLE_MAX, PERMILLE_MIN};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::pin::Pin;
@@ -19,7 +20,6 @@ use super::render_unwatched;
 use super::review::output;
 use crate::catalog::title_of;
 use crate::context::Context;
-use crate::deploy::variables::deployment::try_sending_ahead;
 use crate::publishing::obstacles::blocking_pins;
 use crate::publishing::{Publisher, UNPUBLISHED, procedure};
 use crate::secrets_key::SecretsKeyArgs;
@@ -81,7 +81,14 @@ struct PublishReport {
     warnings: Vec<String>,
 }
 
-pub(super) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput, CliError> {
+/// Sends an application's variables to the machines of its releases. It is passed in, since it builds on this module's parent.
+pub(crate) type SendAhead = fn(&ReleaseSet, &SecretsKeyArgs, &Status, &Context);
+
+pub(super) fn run(
+    args: &PublishArgs,
+    send_ahead: SendAhead,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
     let set = ReleaseSet::open(&args.release)?;
     reject_single_part(&set, args.force)?;
     let mut daemon = context.daemon()?;
@@ -93,7 +100,7 @@ pub(super) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput
     if let Some(permille) = args.egress {
         publication.limit_egress(permille);
     }
-    try_sending_ahead(publication.set(), &SecretsKeyArgs::default(), &status.node, context);
+    send_ahead(publication.set(), &SecretsKeyArgs::default(), &status.node, context);
     let summaries = publication.publish(&mut daemon)?;
 
     let set = publication.set();
