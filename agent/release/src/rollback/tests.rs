@@ -86,9 +86,10 @@ fn only_a_completed_release_goes_back_at_once() {
     assert_eq!((quick.tree, quick.order.sequence), (Digest::of(b"1"), 3));
     assert_eq!((quick.plan.targets(3), quick.plan.trial_s, quick.plan.bake_s), (vec![3], 10, 0));
     fleet.archive[0].completed = false;
-    assert_eq!(fleet.back_to("1", false).plan, Plan::default());
+    let in_waves = Plan { hold_s: HOLD_S, ..Plan::default() };
+    assert_eq!(fleet.back_to("1", false).plan, in_waves);
     fleet.add(quick);
-    assert_eq!(fleet.back_to("1", true).plan, Plan::default(), "not the plan of the earlier rollback");
+    assert_eq!(fleet.back_to("1", true).plan, in_waves, "not the plan of the earlier rollback");
 }
 
 #[test]
@@ -98,7 +99,7 @@ fn a_kernel_never_goes_back_on_all_machines_at_once() {
     let definition = Some("boot.kernel = 'vmlinuz'".to_owned());
     fleet.add(Manifest { kind, definition, needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
     fleet.add(fleet.draft("2"));
-    assert_eq!(fleet.back_to("1", false).plan, Plan { lane: Lane::High, ..Plan::default() });
+    assert_eq!(fleet.back_to("1", false).plan, Plan { lane: Lane::High, hold_s: HOLD_S, ..Plan::default() });
 }
 
 #[test]

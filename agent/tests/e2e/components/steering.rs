@@ -9,10 +9,9 @@ use groundswell_api::logs::LogRequest;
 use groundswell_protocol::trust::names::ComponentName;
 use serde_json::Value;
 
-use crate::support::{Fleet, block_on, component, set_mode, until, write};
+use crate::support::{Fleet, block_on, component, free_address, set_mode, until, write};
 
-const DEFINITION: &str =
-    "kind = 'application'\nrun = ['./server']\ninstances = { min = 1, max = 3 }\nports.http = '127.0.0.1:0'";
+const DEFINITION: &str = "kind = 'application'\nrun = ['./server']\ninstances = { min = 1, max = 3 }";
 
 fn begin() -> Fleet {
     let mut fleet = Fleet::running(1, &(component("web") + "keep.versions = 2"));
@@ -29,7 +28,11 @@ fn put(fleet: &Fleet, path: &str, content: &str, mode: u32) {
 
 /// Publishes version `NUMBER.0`, which prints one line in colour.
 fn publish(fleet: &Fleet, number: u32) {
-    put(fleet, "component.toml", DEFINITION, 0o644);
+    publish_with(fleet, number, DEFINITION);
+}
+
+fn publish_with(fleet: &Fleet, number: u32, definition: &str) {
+    put(fleet, "component.toml", definition, 0o644);
     put(fleet, "server", &format!("#!/bin/sh\nprintf '\\033[31mhello {number}\\n'\nexec sleep 600\n"), 0o755);
     fleet.write_plan();
     fleet.ok(&format!(
@@ -68,7 +71,8 @@ fn a_component_is_scaled_restarted_and_stopped_and_its_release_waits() {
     fleet.exits("component stop web", 0);
     assert!(pids().is_empty());
 
-    publish(&fleet, 2);
+    // Without a port it would be a worker, which takes releases while it is stopped.
+    publish_with(&fleet, 2, &format!("{DEFINITION}\nports.http = '{}'", free_address()));
     fleet.until_output("rollout show 2.0", |text| text.contains("skips"));
     let error = fleet.json("rollout show 2.0")["local_error"]["what"].clone();
     let reason = error.as_str().expect("a reason");
