@@ -66,9 +66,11 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
         prompt::confirm("Sign it and roll it out?", UNDEPLOYED)?;
     }
 
+    // A key that may not sign this must be refused before anything is sent.
+    let signatures = publication.sign(&publisher.keys()?)?;
     parts.takeover.give_orders(session)?;
     send_ahead(publication.set(), &parts.secrets_key, session)?;
-    if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
+    if let Signatures::Lacking(signatures) = signatures {
         return save_for_signers(publication.set(), &signatures, report, screen);
     }
     publication.publish(&mut context.daemon()?).map_err(with_retry_hint)?;
