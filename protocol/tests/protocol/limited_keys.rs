@@ -181,6 +181,7 @@ fn it_neither_crowds_out_another_environment_nor_uses_up_the_sequences() {
         let mut staging = manifest(&fleet, "web", sequence, &["staging"]);
         staging.select.zones = vec!["z".to_owned(), format!("z{sequence}")];
         let (rollout, _) = release(&mut fleet, staging, &[&key("ci")]);
+        fleet.checker.record_command(rollout, Instruction::Promote(2));
         assert_eq!(command(&mut fleet, rollout, Instruction::Promote(2)), ACCEPTED);
     }
     fleet.advance(MINUTE);
