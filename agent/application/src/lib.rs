@@ -33,6 +33,7 @@ mod relabelling;
 mod release;
 pub mod routes;
 pub mod schedules;
+pub mod scopes;
 #[cfg(test)]
 mod testing;
 pub mod variables;

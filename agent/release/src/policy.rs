@@ -2,6 +2,8 @@
 //!
 //! A policy says which keys hold each role, and how many of them must sign. To rotate it is to sign its next version.
 
+mod named_keys;
+
 use std::sync::Arc;
 
 use groundswell_protocol::bounds::ROLE_KEYS_MAX;
@@ -16,7 +18,7 @@ use groundswell_protocol::trust::policy::{EndedRollout, Policy, Role, RoleName, 
 use groundswell_protocol::version::AgentVersion;
 
 use crate::bundle::FleetBundle;
-use crate::holders::{self, Holder};
+use crate::holders::Holder;
 use crate::keys::{self, Signer};
 use crate::limits::check_approvers;
 use crate::problem::Problem;
@@ -208,7 +210,7 @@ pub fn rotate<S: Signer>(
     };
 
     let mut plans = rotated_roles(&before, rotation)?;
-    let named_keys = holders::next_named_keys(&before, rotation, &mut plans)?;
+    let named_keys = named_keys::next_named_keys(&before, rotation, &mut plans)?;
     let mut policy = Policy {
         version,
         epoch,
@@ -221,7 +223,7 @@ pub fn rotate<S: Signer>(
         named_keys,
         limits: with_emergency(rotation.limits.clone().unwrap_or_else(|| before.limits.clone()), &plans)?,
     };
-    holders::complete(&mut policy, &before)?;
+    named_keys::complete(&mut policy, &before)?;
     check_approvers(&policy, "cannot rotate the policy")?;
 
     let is_root_key = |policy: &Policy, key: &S| policy.role(RoleName::Root).keys.contains(&key.public());

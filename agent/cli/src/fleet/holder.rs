@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use clap::Args;
-use groundswell_application::keys::{add_deployed, add_implied};
+use groundswell_application::scopes::{add_deployed, add_implied};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::trust::policy::Policy;
