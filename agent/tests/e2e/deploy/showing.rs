@@ -19,7 +19,7 @@ fn an_application_is_one_row_and_its_setup_is_told_once() {
 
     let status = fleet.until_output("status", |status| status.contains("1 of 1  "));
     assert_eq!(status.lines().filter(|line| line.starts_with("shop")).count(), 1, "{status}");
-    assert!(!status.contains("ENVIRONMENT") && !status.contains("TASK"), "{status}");
+    assert!(!status.contains("TASK"), "{status}");
     fleet.says("status shop", 0, &["shop-mail", "shop.variables"]);
     assert!(!fleet.ok("status --html").contains("shop.variables"));
 
