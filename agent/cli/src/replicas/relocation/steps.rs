@@ -18,6 +18,7 @@ use crate::copies::{FoundCopy, Survey, newest};
 use crate::members::Machine;
 use crate::orders;
 use crate::replicas::directive::DirectiveRequest;
+use crate::replicas::homes::definition_of_group;
 
 const HOLDERS_ASKED: usize = 16;
 /// A problem that its machine shows for so long is not that of an earlier copy.
@@ -40,18 +41,37 @@ fn insist<T>(mut step: impl FnMut() -> Result<T, CliError>) -> Result<T, CliErro
 impl Relocation<'_> {
     /// Returns for each of the party when the state that was transferred had been saved.
     pub(super) fn carry_out(&self, cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
+        let followers = self.followers();
         let mut stopped = Vec::new();
         if cargos.iter().any(|cargo| matches!(cargo, Cargo::Live)) {
             self.wait_for_trials()?;
             // One that has no version there yet cannot be stopped, and writes nothing.
             let report = self.report_of_source()?;
             let runs = |one: &&Bound<'_>| one.has_process() && report.component(one.name()).is_some();
-            stopped.extend(self.party.iter().filter(runs));
+            stopped.extend(self.party.iter().chain(&followers).filter(runs));
         }
         self.stop_and_move(&stopped, cargos).map_err(|mut error| {
             error.todo += &self.recover(&stopped, cargos);
             error
         })
+    }
+
+    /// Returns the processes with replicas that share the party's state. The fleet places them beside it again, but what
+    /// they wrote after the last snapshot would stay behind.
+    fn followers(&self) -> Vec<Bound<'_>> {
+        let Request { agent, fleet, .. } = self.request;
+        let mut followers = Vec::new();
+        for group in &agent.node.placement.groups {
+            let is_on_source = group.replicas.iter().any(|replica| replica.node == self.from.node);
+            if group.fixed.is_some() || !is_on_source {
+                continue;
+            }
+            let Some(definition) = definition_of_group(group, *agent, fleet) else { continue };
+            if self.party.iter().any(|one| definition.state_owner() == Some(one.name())) {
+                followers.push(Bound { group, definition: Some(definition) });
+            }
+        }
+        followers
     }
 
     fn stop_and_move(&self, to_stop: &[&Bound<'_>], cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
