@@ -48,9 +48,9 @@ fn a_drained_machine_takes_state_and_is_bound_once_that_is_lifted() {
     let fleet = Fleet::joined(&["a"]);
     fleet.ok("fleet drain a --yes @a");
     write_web(&fleet, "");
-    fleet.ok(&format!("{DEPLOY} @a"));
+    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine is there"]);
     fleet.ok("fleet drain a --lift @a");
-    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine starts it", "no other machine is there"]);
+    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine starts it"]);
 }
 
 #[test]
