@@ -11,7 +11,11 @@ fn move_to(fleet: &Fleet, machine: &str, environment: &str) {
 }
 
 fn begin(lines: &str) -> Fleet {
-    let fleet = Fleet::joined(&["a", "b"]);
+    let mut fleet = Fleet::founded();
+    for name in ["a", "b"] {
+        fleet.join(name, "--component web.variables");
+    }
+    fleet.admit(&["a", "b"]);
     move_to(&fleet, "a", "production");
     move_to(&fleet, "b", "staging");
     fleet.write("plan.toml", PLAN);

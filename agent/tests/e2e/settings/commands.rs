@@ -6,7 +6,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 
 use super::steps::begin;
-use crate::support::{SLEEPS, read, until};
+use crate::support::{Fleet, SLEEPS, read, until};
 
 #[test]
 fn bad_input_and_a_second_operator_change_nothing_unseen() {
@@ -66,20 +66,20 @@ fn each_folder_keeps_its_audience_and_none_is_guessed() {
     assert!(said.contains("3 for environment staging; 1 for environments production, staging"), "{said}");
 }
 
-#[test]
-fn a_machine_with_other_labels_takes_their_code_only_with_their_settings() {
+/// Gives the first machine `staging` as this label, for which there are other code and an overlay.
+fn relabelled_to_staging(label: &str) -> Fleet {
     let fleet = begin(2);
     let relabel = |machine: usize| {
-        fleet.change_census(&format!("enrol {} --ring staging", fleet.machine(machine).node()));
+        fleet.change_census(&format!("enrol {} --{label} staging", fleet.machine(machine).node()));
     };
     relabel(1);
     fleet.write("site/component.toml", "kind = 'config'");
     fleet.write("site/db.txt", "production");
-    fleet.write("site/overlays/environment/staging/db.txt", "staging");
+    fleet.write(&format!("site/overlays/{label}/staging/db.txt"), "staging");
     fleet.ok("config publish --wait");
     fleet.write_plan();
     fleet.write("web/component.toml", "run = ['sh', 'server']\nconfig = ['site']");
-    for (version, audience) in [("1", ""), ("2", " --ring staging")] {
+    for (version, audience) in [("1", String::new()), ("2", format!(" --{label} staging"))] {
         let notes =
             format!("echo {version} $(cat $SWELL_CONFIG_SITE/db.txt) >> $STATE_DIRECTORY/starts\n{SLEEPS}");
         fleet.write("web/server", &notes);
@@ -92,10 +92,25 @@ fn a_machine_with_other_labels_takes_their_code_only_with_their_settings() {
         });
     }
     relabel(0);
+    fleet
+}
+
+#[test]
+fn a_machine_that_moves_to_another_environment_takes_its_overlay_at_once() {
+    until_staging_runs_with_its_settings(&relabelled_to_staging("ring"));
+}
+
+#[test]
+fn a_machine_with_other_labels_takes_their_code_only_with_their_settings() {
+    let fleet = relabelled_to_staging("class");
     until("the reason", || {
         fleet.ok("status").contains("lacks web 2: it cannot take it (site 1 was made for")
     });
     fleet.ok("config publish --wait");
+    until_staging_runs_with_its_settings(&fleet);
+}
+
+fn until_staging_runs_with_its_settings(fleet: &Fleet) {
     let starts = || read(fleet.machine(0).data("state/web/starts"));
     until("staging's code", || starts().ends_with("2 staging\n"));
     assert!(!starts().contains("2 production"), "{}", starts());
