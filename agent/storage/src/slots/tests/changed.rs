@@ -226,6 +226,6 @@ fn the_link_to_the_state_is_no_change_and_is_never_followed() {
     assert!(component.scan_for_changes()[0].1.is_empty());
     component.verify(&one.digest).unwrap();
 
-    open(&dir).remove_unused(&[], std::time::Instant::now()).unwrap();
+    open(&dir).remove_unused(&[], Instant::now()).unwrap();
     assert!(!slot.exists() && state.path().join("upload").exists());
 }
