@@ -28,6 +28,7 @@ VERBS = {
     "rename": 1, "remove": 1, "purge": 1, "fault": 3,
 }
 MACHINES_MAX = 5
+COMPONENTS = "db,db.variables,shop,shop-worker,shop.variables,blue.test.certificate,green.test.certificate"
 RUN = f'["{PYTHON}", "-IS", "marked_app.py", "%s"]'
 DATABASE = """replicas = "all"
 ports.http = { address = 8086, opened_by = "proxy" }
@@ -178,7 +179,7 @@ class EnvironmentSoak:
         fleet = self.fleet
         members = fleet.all()
         machine = BareMachine(next(fleet.machine_numbers), fleet.program)
-        machine.join_options = []
+        machine.components = COMPONENTS
         machine.boot()
         machine.join(self.token, [word for member in members for word in ("--peer", member.address)])
         machine.start_agent()

@@ -84,7 +84,7 @@ class Machine(ABC):
         self.socket = f"{self.name}/data/agent.sock"
         self.config = Path(self.name, "agent.toml")
         self.log = Path(self.name, "log")
-        self.join_options = ["--component", COMPONENTS]
+        self.components = COMPONENTS
         # The first process of the machine, while it is on.
         self.init: int | None = None
         # Held by the fault that hits it.
@@ -260,7 +260,7 @@ class BareMachine(Machine):
 
     def join(self, token: str, peers: list[str]) -> None:
         config = f"{OWN_FOLDER}/agent.toml"
-        words = ["--config", config, "--name", self.name, *self.join_options, *JOIN_OPTIONS, *peers]
+        words = ["--config", config, "--name", self.name, "--component", self.components, *JOIN_OPTIONS, *peers]
         subprocess.run(self.inside("join", token, *words), check=True, capture_output=True)
         assert not re.search(r"^dns", self.config.read_text(), re.MULTILINE), "it would change this host's resolv.conf"
 
@@ -339,7 +339,7 @@ class SystemdMachine(Machine):
         self.call("machine_stop")
 
     def join(self, token: str, peers: list[str]) -> None:
-        words = ["--name", self.name, *self.join_options, *JOIN_OPTIONS, *peers]
+        words = ["--name", self.name, "--component", self.components, *JOIN_OPTIONS, *peers]
         self.call("machine_run", "swell", "join", token, *words)
 
     def start_agent(self) -> None:
