@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from fleet import Fleet
-from machines import OWN_FOLDER, Json, Machine
+from machines import Json, Machine
 
 
 @dataclass
@@ -52,8 +52,8 @@ def visit(machine: Machine, environment: Environment) -> Json:
 def readable_secrets(machine: Machine) -> set[str]:
     """The marks of the decrypted tokens and TLS keys that it has."""
     marks = set()
-    for top in (f"{OWN_FOLDER}/data/memory", "/dev/shm"):
-        for folder, _, files in os.walk(f"/proc/{machine.init}/root{top}"):
+    for top in Path(f"/proc/{machine.init}/root/run").glob("swell-secrets-*"):
+        for folder, _, files in os.walk(top):
             if "TOKEN" in files:
                 with suppress(FileNotFoundError):
                     marks.add(Path(folder, "TOKEN").read_text().partition("-")[0])
