@@ -117,7 +117,10 @@ class Boundary:
         if should_work is not None and has_worker != should_work:
             found.append("runs a worker" if has_worker else "runs no worker")
 
-        for instance in (machine.api("/v1/instances/db") or {}).get("instances", []):
+        instances = (machine.api("/v1/instances/db") or {}).get("instances", [])
+        if environment.versions and all(instance["machine"] != machine.name for instance in instances):
+            found.append("runs no db")
+        for instance in instances:
             self.fleet.counts["checked"]["instance"] += 1
             # A service without a twin may be shared.
             if self.environment_of(instance["machine"]) is not environment and environment.versions:

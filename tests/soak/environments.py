@@ -220,6 +220,16 @@ class EnvironmentSoak:
         if self.dice.random() < 0.3:
             faults.inject(self.fleet, "power", str(machine.number), "1")
         self.until_all_know(machine, other)
+        self.give_up_data(machine)
+
+    def give_up_data(self, machine: Machine) -> None:
+        """Does what the status advises, once the new environment's database has refused the former one's data."""
+        deadline = time.time() + 120
+        while "data is from another environment" not in self.fleet.swell("status", machine.name, via=machine)[1]:
+            assert time.time() < deadline, f"{machine.name} does not report its former environment's data"
+            time.sleep(3)
+        (machine.data / "state/db/mark").unlink()
+        self.must("component", "start", "db", "--as-is", "--machine", machine.name, "--yes")
 
     def rename(self, environment: Environment) -> None:
         machines = self.boundary.machines_in(environment)
