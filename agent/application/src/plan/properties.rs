@@ -163,7 +163,7 @@ impl World {
         let hosts = self.hosts(audience);
         match operation {
             Operation::Deploy { workers, host } => {
-                self.deploy(audience, workers, &format!("{ring}{host}.test"))
+                self.deploy(audience, workers, &format!("{ring}{host}.test"));
             }
             Operation::SetVariable => self.publish(vec![manifest("shop.variables", audience, SETTINGS)]),
             Operation::RemoveUnusedCertificate(host) => {

@@ -231,10 +231,7 @@ impl Fleet for Datasets {
         from: &'a str,
     ) -> BoxFuture<'a, io::Result<bool>> {
         Box::pin(async move {
-            Ok(self
-                .mailbox
-                .ask(|answer| Request::CarriesState(component.clone(), from.to_owned(), answer))
-                .await?)
+            self.mailbox.ask(|answer| Request::CarriesState(component.clone(), from.to_owned(), answer)).await
         })
     }
 

@@ -149,7 +149,7 @@ impl Evaluator<'_> {
             "cwd" | "getcwd" => return Some(TOP.to_owned()),
             "dirname" => return Some(join(&self.value(parts.first()?, file), "..")),
             "resolve" | "absolute" | "as_posix" if object != "path" && !object.is_empty() => {
-                parts = vec![object]
+                parts = vec![object];
             }
             "joinpath" => parts.insert(0, object),
             "get" | "getenv" | "env" | "config" => parts = vec![parts.get(1)?.trim_start_matches("default=")],

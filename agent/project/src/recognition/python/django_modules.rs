@@ -100,7 +100,7 @@ impl Reader<'_> {
             // An optional module of the project that is missing here is missing in the release too.
             None if levels > 0 && !always_runs => {}
             None => {
-                self.pieces.push(Piece::Unread(format!("{importer} imports {module}, which was not found")))
+                self.pieces.push(Piece::Unread(format!("{importer} imports {module}, which was not found")));
             }
         }
     }
