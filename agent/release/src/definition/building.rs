@@ -26,8 +26,8 @@ pub struct Build {
     /// Packages to install in addition to the project's own, such as a server. It needs `dependencies`.
     pub add: Vec<String>,
     /// A directory with `bin/python3` or `bin/node`, which is [shipped](../building.md#ship-python-or-node) and used
-    /// instead of the machines' own. `${SWELL_PLATFORM}` in it stands for each platform. It needs `dependencies`, and
-    /// agent 0.5.0.
+    /// instead of the machines' own. `${SWELL_PLATFORM}` in it stands for each platform. It needs `dependencies`.
+    /// Needs agent 0.5.0.
     pub runtime: Option<String>,
     /// Platforms to build for in addition to those of the current machines: `amd64`, `arm64`, `arm/v7`, `arm/v6`,
     /// `386`, `riscv64`, `ppc64le`, `s390x` or `loong64`.
