@@ -3,6 +3,7 @@
 from PROJECT_SETTINGS import *  # noqa: F403
 
 import os
+import typing
 
 STATIC_ROOT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "COLLECTED_FOLDER")
 
@@ -13,12 +14,14 @@ if not any("whitenoise" in name.lower() for name in MIDDLEWARE):
     MIDDLEWARE.insert(_place, "whitenoise.middleware.WhiteNoiseMiddleware")
 
 
-def serve_uploads(get_response):
+def serve_uploads(get_response: typing.Callable) -> typing.Callable:
     """Lets anyone download what is in MEDIA_ROOT. An uploaded page cannot run scripts on the site."""
     from django.conf import settings
+    from django.http import HttpRequest
+    from django.http.response import HttpResponseBase
     from django.views.static import serve
 
-    def middleware(request):
+    def middleware(request: HttpRequest) -> HttpResponseBase:
         response = get_response(request)
         if response.status_code != 404 or not settings.MEDIA_ROOT or not request.path.startswith(settings.MEDIA_URL):
             return response
