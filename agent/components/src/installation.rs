@@ -266,7 +266,14 @@ impl Installation {
         if self.record.healed.is_some() {
             return None;
         }
-        self.version_before(tree)
+        self.version_before(tree).filter(|before| !self.is_from_other_environment(*before))
+    }
+
+    /// Whether this machine has moved since it installed the version, which may then be only for its former environment.
+    fn is_from_other_environment(&self, tree: Digest) -> bool {
+        let labels = self.record.version(tree).and_then(|version| version.labels.as_ref());
+        let Some(then) = labels else { return false };
+        self.keyring().labels().is_some_and(|now| now.ring != then.ring)
     }
 
     /// Says why an older version runs in place of the installed one, if one does.

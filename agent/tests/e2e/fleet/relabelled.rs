@@ -56,3 +56,21 @@ fn data_outlasts_the_other_environments_purge_and_is_used_again_after_moving_bac
     move_to(&fleet, "b", "staging");
     until_started_with(&fleet, &["[]", "[staging]"]);
 }
+
+#[test]
+fn healing_does_not_return_to_the_former_environments_version() {
+    let fleet = begin("");
+    fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    let frail = "run = ['sh', '-c', 'until test -e $CACHE_DIRECTORY/broken; do sleep 0.1; done; exit 7']";
+    let heal = "heal = { restarts = 1, then = ['previous', 'stop'] }";
+    fleet.write("web/component.toml", format!("name = 'web'\n{frail}\n{heal}"));
+    fleet.ok("deploy web --yes --plan plan.toml --everywhere @a");
+
+    move_to(&fleet, "b", "production");
+    until("the move", || read(fleet.path("b/data/environment.json")).contains("production"));
+    fleet.write("b/data/cache/web/broken", "");
+    let has_stopped = || fleet.read("b/data/services/web/component.json").contains("is left stopped");
+    let starts = || fleet.read("b/data/cache/web/starts").lines().count();
+    until("the healing", || has_stopped() || starts() > 1);
+    assert_eq!(starts(), 1, "staging's version has started in production");
+}
