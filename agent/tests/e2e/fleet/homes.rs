@@ -285,3 +285,25 @@ fn a_drill_ignores_the_age_of_what_a_move_or_a_removal_has_left() {
     back_up_until("a no longer copies web");
     fleet.says("fleet drill saved --scratch .", 0, &["the age of the backup"]);
 }
+
+#[test]
+fn a_move_takes_along_the_last_write_of_a_replica_that_shares_the_state() {
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--component web-jobs");
+    fleet.admit(&["a"]);
+    fleet.write_plan();
+    fleet.write("web/jobs.sh", "trap 'echo last > media/job; exit' TERM; while true; do sleep 0.1; done");
+    fleet.write(
+        "web/component.toml",
+        "name = 'web'\nrun = ['sleep', '600']\nstate.project_folders = ['media']\n\
+         processes.jobs = { run = ['sh', 'jobs.sh'], replicas = 1 }",
+    );
+    fleet.ok(&format!("{DEPLOY} @a"));
+    fleet.join("b", "--component web-jobs");
+    fleet.admit(&["b"]);
+    fleet.write("a/data/state/web/media/job", "first");
+
+    fleet.ok("component move web --to b --yes @a");
+    until("the state", || fleet.path("b/data/state/web/media/job").exists());
+    assert_eq!(fleet.read("b/data/state/web/media/job"), "last\n");
+}
