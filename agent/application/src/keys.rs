@@ -175,15 +175,15 @@ fn check_user(scope: &Scope, manifest: &Manifest, definition: &Definition) -> Re
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
     use crate::environment;
     use crate::testing::{name, release};
 
-    pub(crate) const PROGRAM: &str = "run = ['web']\nuser = 'swell-shop'";
+    const PROGRAM: &str = "run = ['web']\nuser = 'swell-shop'";
     const CONTAINER: &str = "image = 'nginx:1'\ncontainer.expose = [8080]";
 
-    pub(crate) fn shop() -> Scope {
+    fn shop() -> Scope {
         Scope {
             environments: vec!["staging".to_owned()],
             applications: vec![name("shop")],
@@ -191,7 +191,7 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn check(scope: &Scope, definition: &str) -> Result<(), Overreach> {
+    fn check(scope: &Scope, definition: &str) -> Result<(), Overreach> {
         check_release(scope, &release("shop", 1, &environment("staging"), definition).manifest)
     }
 

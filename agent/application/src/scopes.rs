@@ -80,8 +80,10 @@ mod tests {
 
     use super::*;
     use crate::environment;
-    use crate::keys::tests::{PROGRAM, check, shop};
+    use crate::keys::check_release;
     use crate::testing::{fleet, name, release};
+
+    const PROGRAM: &str = "run = ['web']\nuser = 'swell-shop'";
 
     proptest! {
         #[test]
@@ -100,13 +102,18 @@ mod tests {
                 fleet.insert(release("blog", 1, &staging, "run = ['blog']\nconfig = ['tuning']"));
             }
 
-            let mut scope = shop();
+            let mut scope = Scope {
+                environments: vec!["staging".to_owned()],
+                applications: vec![name("shop")],
+                ..Scope::default()
+            };
             add_deployed(&mut scope, &fleet);
             add_implied(&mut scope);
             prop_assert!(scope.has_component(&name("shop.variables")));
             prop_assert_eq!(scope.has_component(&name("shop-db")), is_process);
             prop_assert_eq!(scope.has_component(&name("a.test.certificate")), !shares_host);
-            prop_assert_eq!(check(&scope, &web).is_ok(), !shares_host && !shares_settings);
+            let next = release("shop", 3, &staging, &web);
+            prop_assert_eq!(check_release(&scope, &next.manifest).is_ok(), !shares_host && !shares_settings);
         }
     }
 }
