@@ -81,7 +81,8 @@ pub(crate) async fn check<'a>(
 
 /// A rollback runs the hooks of the version that it leaves, and restores data if that version says so.
 fn can_switch_while_stopped(installed: &Installation, version: &Version, rolls_back: bool) -> bool {
-    let leaving = installed.current().filter(|_| rolls_back).map(|tree| installed.definition_of(tree));
+    let leaving = if rolls_back { installed.current() } else { None };
+    let leaving = leaving.map(|tree| installed.definition_of(tree));
     leaving
         .iter()
         .chain([&version.definition])

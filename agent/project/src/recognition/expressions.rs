@@ -189,8 +189,11 @@ impl Evaluator<'_> {
         let assignment = compile(&format!(
             r#"(?m)(?:^[ \t]*|const |let |var |global\.|config\[["']){name}(?:["']\]|: [A-Za-z]+)? *="#
         ));
-        let others = self.sources.iter().filter(|_| is_constant);
-        for source in [file].into_iter().chain(others) {
+        let mut sources = vec![file];
+        if is_constant {
+            sources.extend(self.sources.iter());
+        }
+        for source in sources {
             let values = expressions_after(&assignment, &source.text);
             if let Some(value) = values.iter().find(|value| value.rsplit('.').next() != Some(name)) {
                 return Some(self.value(value, source));

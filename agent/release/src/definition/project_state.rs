@@ -44,7 +44,10 @@ impl Definition {
 
     /// Returns the main process, if this is a further one whose files lead into the state of that.
     pub fn state_owner(&self) -> Option<&ComponentName> {
-        self.application.as_ref().filter(|_| self.shares_state)
+        if !self.shares_state {
+            return None;
+        }
+        self.application.as_ref()
     }
 
     /// Returns a path of its state for which `tree` has no link.
@@ -53,7 +56,10 @@ impl Definition {
     }
 
     pub(super) fn bad_project_state(&self) -> Vec<Mistake> {
-        let Some(state) = self.state.as_ref().filter(|_| self.has_project_state()) else { return Vec::new() };
+        if !self.has_project_state() {
+            return Vec::new();
+        }
+        let Some(state) = &self.state else { return Vec::new() };
         let is_program =
             self.runs.command().is_some() && self.image().is_none() && self.installs == Installs::Files;
         let mut found = mistakes_if(&[

@@ -131,7 +131,10 @@ fn releases_in(set: &ReleaseSet) -> Vec<Release> {
 
 /// Returns the application, if the release is that of one of its processes.
 fn program_of(release: &Release) -> Option<ComponentName> {
-    release.application().filter(|_| matches!(release.role(), Role::Main | Role::ProcessOf(_)))
+    if !matches!(release.role(), Role::Main | Role::ProcessOf(_)) {
+        return None;
+    }
+    release.application()
 }
 
 /// Returns the variables that these releases read.

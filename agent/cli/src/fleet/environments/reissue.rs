@@ -196,7 +196,10 @@ impl Reissuer<'_> {
     fn carry_over_scale(&self, step: &ReissueStep<'_>, groups: &[GroupStatus]) -> Result<(), CliError> {
         let Some(old) = group_of(step, groups) else { return Ok(()) };
         let group = GroupId::of(&old.component, &step.audience);
-        let Some(replicas) = old.scaled_to.filter(|_| group != old.id) else { return Ok(()) };
+        if group == old.id {
+            return Ok(());
+        }
+        let Some(replicas) = old.scaled_to else { return Ok(()) };
         let demand = Demand::Scale { group, component: old.component.clone(), replicas };
         let request = DirectiveRequest { demand, is_lifted: false, reason: "as before" };
         request.submit(self.survey.daemon, &LocalBundleArgs::default(), self.what, self.context)?;

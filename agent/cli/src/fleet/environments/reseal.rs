@@ -42,7 +42,10 @@ impl Reissuer<'_> {
             return Ok(plain);
         }
         let is_settings = definition_of(manifest).is_some_and(|definition| definition.is_settings());
-        let Some(census) = fleet.census().filter(|_| is_settings) else { return Ok(plain) };
+        if !is_settings {
+            return Ok(plain);
+        }
+        let Some(census) = fleet.census() else { return Ok(plain) };
         let folder = holders
             .open(release)
             .and_then(|files| folder_of(&files.tree, |chunks| files.read_chunks(chunks)));
