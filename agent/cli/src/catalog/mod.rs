@@ -19,7 +19,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
 use groundswell_protocol::node::status::{MemberStatus, RolloutStatus};
 use groundswell_protocol::node::{DocumentName, Status};
-use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
@@ -98,23 +98,16 @@ pub(crate) fn known_releases(
     node: &Status,
     component: &ComponentName,
 ) -> impl Iterator<Item = (ReleaseOrder, RolloutId)> {
-    let tracked =
-        rollouts_of(node, component).map(|rollout| (rollout.order, rollout.rollout, rollout.ending));
+    let tracked = rollouts_of(node, component).map(|rollout| (rollout.order, rollout.rollout));
     let retired = node
         .ended
         .iter()
         .filter(|ended| ended.component == *component)
-        .map(|ended| (ended.order, ended.rollout, Some(ended.ending)));
+        .map(|ended| (ended.order, ended.rollout));
 
-    let mut releases = Vec::new();
-    let mut highest_done = ReleaseOrder::default();
-    for (order, rollout, ending) in tracked.chain(retired) {
-        releases.push((order, rollout));
-        if ending == Some(Ending::Done) {
-            highest_done = highest_done.max(order);
-        }
-    }
-    releases.retain(|(order, _)| !is_too_far_ahead(*order, highest_done));
+    let mut releases: Vec<_> = tracked.chain(retired).collect();
+    let done = highest_done(node, component);
+    releases.retain(|(order, _)| lead(*order, done) < SEQUENCE_LEAD_MAX);
 
     // The agent is too old to read these, but knows their names.
     for document in &node.needs_agent {
@@ -130,10 +123,42 @@ pub(crate) fn known_releases(
     releases.into_iter()
 }
 
-fn is_too_far_ahead(order: ReleaseOrder, highest_done: ReleaseOrder) -> bool {
-    let base = if highest_done.epoch == order.epoch { highest_done.sequence } else { 0 };
-    // The last sequence that jurors accept would leave none for another environment.
-    order > highest_done && order.sequence >= base.saturating_add(SEQUENCE_LEAD_MAX)
+/// Returns the orders that a new release for this audience is numbered after. Another audience's unfinished release counts
+/// only in the first half of what jurors accept, so that staging cannot use up production's sequences.
+pub(crate) fn orders_to_exceed(
+    node: &Status,
+    component: &ComponentName,
+    audience: &Select,
+) -> Vec<ReleaseOrder> {
+    let done = highest_done(node, component);
+    let mut orders = Vec::new();
+    for (order, id) in known_releases(node, component) {
+        let is_rival = match tracked_rollout(node, id) {
+            Some(rollout) => rollout.select.overlaps(audience),
+            None => node.ended.iter().all(|ended| ended.rollout != id),
+        };
+        if is_rival || lead(order, done) < SEQUENCE_LEAD_MAX / 2 {
+            orders.push(order);
+        }
+    }
+    orders
+}
+
+fn highest_done(node: &Status, component: &ComponentName) -> ReleaseOrder {
+    let tracked = rollouts_of(node, component).filter(|rollout| rollout.ending == Some(Ending::Done));
+    let retired =
+        node.ended.iter().filter(|ended| ended.component == *component && ended.ending == Ending::Done);
+    let orders = tracked.map(|rollout| rollout.order).chain(retired.map(|ended| ended.order));
+    orders.max().unwrap_or_default()
+}
+
+/// Returns how far a sequence is ahead of the highest done one.
+fn lead(order: ReleaseOrder, done: ReleaseOrder) -> u64 {
+    if order <= done {
+        return 0;
+    }
+    let base = if done.epoch == order.epoch { done.sequence } else { 0 };
+    order.sequence - base
 }
 
 fn slots(installed: &Installed) -> impl Iterator<Item = &SlotRecord> {
@@ -171,6 +196,7 @@ pub(crate) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) ->
 
 #[cfg(test)]
 mod tests {
+    use groundswell_application::environment;
     use groundswell_release::sample::{rollout, status};
 
     use super::*;
@@ -183,5 +209,17 @@ mod tests {
         assert_eq!(highest(&node), Some(60_000));
         node.rollouts[0].ending = Some(Ending::Done);
         assert_eq!(highest(&node), Some(100_000));
+    }
+
+    #[test]
+    fn a_sequence_near_the_bound_numbers_only_its_own_environment() {
+        let mut node = status(vec![rollout("web", 7), rollout("web", SEQUENCE_LEAD_MAX - 1)]);
+        for rollout in &mut node.rollouts {
+            rollout.select = environment("staging");
+        }
+        let web = &node.rollouts[0].component;
+        let highest = |name| orders_to_exceed(&node, web, &environment(name)).into_iter().max().unwrap();
+        assert_eq!(highest("production").sequence, 7);
+        assert_eq!(highest("staging").sequence, SEQUENCE_LEAD_MAX - 1);
     }
 }

@@ -25,7 +25,7 @@ use groundswell_units::clock::unix_seconds;
 use super::component::Component;
 use super::{Fleet, RollbackArgs, UNSIGNED};
 use crate::agents::OutdatedAgents;
-use crate::catalog::{Agent, definition_of, is_removal, known_releases};
+use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
 use crate::daemon::Daemon;
 use crate::datasets::Traces;
 use crate::publishing::obstacles;
@@ -100,7 +100,7 @@ impl<'a> Step<'a> {
     /// Writes the unsigned release into `out`. The whole rollback has `step_count` steps.
     pub(super) fn draft(&self, step_count: usize, out: &Path) -> Result<ReleaseDirectory, CliError> {
         let Component { name, args, fleet, node, history } = &self.component;
-        let mut known_orders: Vec<_> = known_releases(node, name).map(|(order, _)| order).collect();
+        let mut known_orders = orders_to_exceed(node, name, &self.audience);
         known_orders.extend(fleet.context.directory.exported(name)?);
         let old = OutdatedAgents::for_release(node, AgentVersion::EXTENSIBLE);
         let mut rollback = Rollback {

@@ -193,7 +193,10 @@ impl Rollback<'_> {
         let highest_in_epoch = |highest: u64, order: ReleaseOrder| {
             if order.epoch == epoch { highest.max(order.sequence) } else { highest }
         };
-        let signed_orders = self.past.releases.iter().map(|release| release.manifest.order);
+        // Another environment's unfinished release may have any sequence, even one that jurors ignore.
+        let counts =
+            |release: &&PastRelease| release.completed || release.manifest.select.overlaps(self.audience);
+        let signed_orders = self.past.releases.iter().filter(counts).map(|release| release.manifest.order);
         let signed = signed_orders.fold(self.target.manifest.order.sequence, highest_in_epoch);
         let claimed = self.known_orders.iter().copied().fold(signed, highest_in_epoch);
 

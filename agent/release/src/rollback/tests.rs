@@ -196,6 +196,18 @@ fn a_version_used_twice_is_named_by_its_id() {
 }
 
 #[test]
+fn an_unfinished_release_of_another_environment_does_not_number_it() {
+    let only = |ring: &str| Select { rings: vec![ring.to_owned()], ..Select::default() };
+    let mut fleet = Fleet::with(&["1", "2"]);
+    let order = ReleaseOrder { epoch: 0, sequence: u64::MAX };
+    fleet.add(Manifest { order, select: only("staging"), ..fleet.draft("3") });
+    fleet.archive[2].completed = false;
+    let audience = &only("production");
+    let order = fleet.rollback("1", |rollback| Rollback { audience, ..rollback }.next_order());
+    assert_eq!(order.unwrap().sequence, 3);
+}
+
+#[test]
 fn the_agents_word_is_not_enough() {
     let mut fleet = Fleet::with(&["1"]);
     fleet.add(Manifest { component: ComponentName::new("other").unwrap(), ..fleet.draft("2") });

@@ -27,7 +27,7 @@ use super::files::Files;
 use super::targets::Target;
 use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::variables::Record;
-use crate::catalog::{Agent, known_releases, rollouts_of, tracked_rollout};
+use crate::catalog::{Agent, orders_to_exceed, rollouts_of, tracked_rollout};
 use crate::context::path_word;
 use crate::deploy::session::Session;
 use crate::following::{Followed, Outcome, has_only_failed, is_failing};
@@ -177,7 +177,10 @@ impl<'a> Releaser<'a> {
     ) -> Result<Progress, CliError> {
         // It is numbered by the status that the variables were read from. So a colleague's change in between has the
         // same number, and this one is refused instead of undoing that.
-        let mut orders: Vec<_> = known_releases(node, &target.component).map(|(order, _)| order).collect();
+        let mut orders = Vec::new();
+        for step in &plan.steps {
+            orders.extend(orders_to_exceed(node, &target.component, &step.audience));
+        }
         orders.extend(self.session.context.directory.exported(&target.component)?);
         let mut highest = orders.iter().map(|order| order.sequence).max().unwrap_or(0);
 

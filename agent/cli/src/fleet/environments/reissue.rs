@@ -23,7 +23,7 @@ use groundswell_terminal::clock;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::Survey;
-use crate::catalog::{check_agent_knows_all_releases, known_releases, tracked_rollout};
+use crate::catalog::{check_agent_knows_all_releases, orders_to_exceed, tracked_rollout};
 use crate::context::{Context, other_fleet, path_word};
 use crate::following::Outcome;
 use crate::local_bundle::LocalBundleArgs;
@@ -140,7 +140,7 @@ impl Reissuer<'_> {
         out: &Path,
     ) -> Result<ReleaseDirectory, CliError> {
         let component = draft.step.release.component();
-        orders.extend(known_releases(&self.survey.node, component).map(|(order, _)| order));
+        orders.extend(orders_to_exceed(&self.survey.node, component, &draft.step.audience));
         orders.extend(self.context.directory.exported(component)?);
         let archived = match self.survey.daemon.request(async |client| client.releases(component).await) {
             Err(error) if error.code == Code::NotFound => Vec::new(),

@@ -16,7 +16,7 @@ use groundswell_terminal::failure::{CliError, Code};
 
 use super::UNBUILT;
 use crate::catalog::surroundings::Surroundings;
-use crate::catalog::{Agent, check_agent_knows_all_releases, file_stem, known_releases};
+use crate::catalog::{Agent, check_agent_knows_all_releases, file_stem, orders_to_exceed};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::publishing::component_checks::{
@@ -106,7 +106,7 @@ impl<'a> Inputs<'a> {
         let component = &self.args.component;
         let mut orders = Vec::from_iter(self.context.directory.exported(component)?);
         if let Some(node) = &self.node {
-            orders.extend(known_releases(node, component).map(|(order, _)| order));
+            orders.extend(orders_to_exceed(node, component, &self.select));
         }
         Ok(orders.iter().map(|order| order.sequence).max())
     }

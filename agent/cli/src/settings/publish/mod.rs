@@ -25,7 +25,7 @@ pub(super) use self::edit::{Edit, EditedFile, SaveArgs, exceptions};
 use self::report::{PublishReport, print_exceptions};
 use super::folder::Settings;
 use crate::catalog::predecessors::{Encrypted, Predecessors};
-use crate::catalog::{Agent, file_stem, known_releases, model, newest_documents, title_of};
+use crate::catalog::{Agent, file_stem, model, newest_documents, orders_to_exceed, title_of};
 use crate::options::{AudienceArgs, parse_note};
 use crate::publishing::{Publisher, Signatures, procedure};
 use crate::release::build::build_release;
@@ -140,7 +140,7 @@ impl BuildPlanner<'_> {
             check_base(last.as_ref(), self.agent, self.component, &audience, "--replace")?;
         }
 
-        let sequence = self.choose_sequence(last.as_ref())?;
+        let sequence = self.choose_sequence(&audience, last.as_ref())?;
         let version = args.release_version.clone().unwrap_or_else(|| sequence.unwrap_or(0).to_string());
         Ok(BuildArgs {
             plan: args.plan.clone(),
@@ -208,9 +208,8 @@ impl BuildPlanner<'_> {
         CliError::new(Code::Refused, UNPUBLISHED, why, todo)
     }
 
-    fn choose_sequence(&self, last: Option<&Published>) -> Result<Option<u64>, CliError> {
-        let mut orders: Vec<_> =
-            known_releases(self.agent.node, self.component).map(|(order, _)| order).collect();
+    fn choose_sequence(&self, audience: &Select, last: Option<&Published>) -> Result<Option<u64>, CliError> {
+        let mut orders = orders_to_exceed(self.agent.node, self.component, audience);
         orders.extend(self.settings.context.directory.exported(self.component)?);
         if !self.args.replace
             && let Some(last) = last
