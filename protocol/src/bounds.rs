@@ -68,6 +68,8 @@ pub const EXTENSIONS_MAX: usize = 64;
 pub const SIGNATURES_MAX: usize = 16;
 pub const ROLE_KEYS_MAX: usize = 16;
 pub const LIMITED_KEYS_MAX: u16 = 64;
+/// Components that one limited key may have releases of, so that it cannot fill the fleet.
+pub const COMPONENTS_OF_KEY_MAX: usize = COMPONENTS_MAX / 2;
 /// Environments of a limited key. Checking a bundle tries all their combinations.
 pub const SCOPE_ENVIRONMENTS_MAX: usize = 8;
 /// The highest sequence that a limited key can promote, so that it cannot use up a component's numbers.

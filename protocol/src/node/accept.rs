@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::Node;
 use super::event::Refusal;
 use super::withdrawn::Ruling;
-use crate::bounds::{COMPONENTS_MAX, POLICIES_MAX};
+use crate::bounds::{COMPONENTS_MAX, COMPONENTS_OF_KEY_MAX, POLICIES_MAX};
 use crate::facts::{BadFact, BallotValue, Fact, Key, SignedFact, Statement, StopReason};
-use crate::identity::NodeId;
+use crate::identity::{NodeId, PublicKey};
 use crate::marks::mark;
 use crate::rollout::roster::Roster;
 use crate::trust::command::{Command, CommandKind, Instruction, Waiver};
@@ -173,6 +173,9 @@ impl Node {
             return Err(Refusal::Full);
         }
         self.signed_by(fact, policy, RoleName::Release)?;
+        if !self.has_signers_with_room(fact, manifest, policy) {
+            return Err(Refusal::Full);
+        }
         // Signatures are not part of a fact's id, so a copy stripped of approvals would shut out the complete one.
         let is_signed = |role: &Role| fact.role_signed_if(role, |one| self.reader.is_signed(fact, one));
         let is_approved = policy.approvals().iter().all(|approval| is_signed(&approval.role()));
@@ -181,6 +184,34 @@ impl Node {
         } else {
             Err(Refusal::Unsigned)
         }
+    }
+
+    /// Whether the threshold is met without the limited keys that have used up their share of the components.
+    fn has_signers_with_room(&self, fact: &Arc<Fact>, manifest: &Manifest, policy: &Policy) -> bool {
+        if policy.limited_keys().next().is_none() {
+            return true;
+        }
+        let role = policy.role_for(RoleName::Release, Subject::release(manifest));
+        fact.role_signed_if(&role, |one| {
+            let is_limited = policy.limit_of(&one.key).is_some();
+            if is_limited && self.other_components_signed_by(one.key, manifest) >= COMPONENTS_OF_KEY_MAX {
+                return false;
+            }
+            self.reader.is_signed(fact, one)
+        })
+    }
+
+    fn other_components_signed_by(&self, key: PublicKey, manifest: &Manifest) -> usize {
+        let mut components = BTreeSet::new();
+        for rollout in self.rollouts.iter() {
+            let is_limited =
+                self.trust.policy(rollout.manifest.policy).is_some_and(|then| then.limit_of(&key).is_some());
+            if is_limited && self.release_signers(rollout).iter().any(|signer| signer.key == key) {
+                components.insert(&rollout.manifest.component);
+            }
+        }
+        components.remove(&manifest.component);
+        components.len()
     }
 
     fn check_command(&self, fact: &Arc<Fact>, command: &Command) -> Result<(), Refusal> {

@@ -108,7 +108,9 @@ impl Refusal {
             Self::StalePolicy => {
                 "its keys were removed, or it names a policy older than its rollout's: sign it again under the newest policy"
             }
-            Self::Full => "the limit on documents of its type is reached",
+            Self::Full => {
+                "the limit on documents of its type is reached, such as 256 components, or 128 for a limited key"
+            }
             Self::NewerFrame => "the frame is of a later version than this agent speaks: update this agent",
             Self::NeedsAgent => {
                 "it needs a later agent than this one: update this agent, or submit it to a later one"

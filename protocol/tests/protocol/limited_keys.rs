@@ -1,6 +1,6 @@
 //! A key that is limited to `web` and `base` in staging has no effect on anything else.
 
-use groundswell_protocol::bounds::{AUDIENCES_MAX, PINS_MAX};
+use groundswell_protocol::bounds::{AUDIENCES_MAX, COMPONENTS_OF_KEY_MAX, PINS_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::KeyPair;
@@ -190,4 +190,20 @@ fn it_neither_crowds_out_another_environment_nor_uses_up_the_sequences() {
     let last = manifest(&fleet, "web", u64::MAX, &["staging"]);
     let (last, _) = release(&mut fleet, last, &[&key("ci")]);
     assert_eq!(command(&mut fleet, last, Instruction::Promote(2)), UNSIGNED);
+}
+
+#[test]
+fn an_environments_key_leaves_room_for_the_components_of_others() {
+    let mut fleet =
+        fleet_with(|policy| policy.named_keys[0].limit.as_mut().unwrap().scope.applications.clear());
+    let mut publish = |component: &str, sequence, signer| {
+        let manifest = manifest(&fleet, component, sequence, &["staging"]);
+        release(&mut fleet, manifest, &[&key(signer)]).1
+    };
+    for number in 0..COMPONENTS_OF_KEY_MAX {
+        assert_eq!(publish(&format!("c{number}"), 1, "ci"), ACCEPTED);
+    }
+    assert_eq!(publish("more", 1, "ci"), InputVerdict::Refused(Refusal::Full));
+    assert_eq!(publish("c0", 2, "ci"), ACCEPTED);
+    assert_eq!(publish("more", 1, "release"), ACCEPTED);
 }
