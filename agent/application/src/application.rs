@@ -87,11 +87,21 @@ impl<'a> Application<'a> {
     }
 }
 
+/// Returns the application whose main process a typed name means, provided that no component has that name.
+pub fn main_process_named(typed: &str) -> Option<&str> {
+    typed.strip_suffix(MAIN_PROCESS)?.strip_suffix('-')
+}
+
+/// Whether a component's definition is worth fetching in a search for an application's processes. Only that decides.
+pub fn may_be_process_of(component: &ComponentName, application: &ComponentName) -> bool {
+    component != application && component.as_str().starts_with(application.as_str())
+}
+
 /// Returns the component that a typed name means as one process: `shop-main` is the main process of `shop`.
 pub fn single_process(name: &ComponentName, node: &Status) -> ComponentName {
     let is_known = |name: &ComponentName| node.rollouts.iter().any(|rollout| rollout.component == *name);
     if !is_known(name)
-        && let Some((application, MAIN_PROCESS)) = name.as_str().rsplit_once('-')
+        && let Some(application) = main_process_named(name.as_str())
         && let Ok(application) = ComponentName::new(application)
         && is_known(&application)
     {

@@ -8,8 +8,10 @@
 //!
 //! | question | modules |
 //! |---|---|
-//! | Which releases does a command sign? | [`plan`], [`variables`], [`volumes`] |
+//! | Which releases does a command sign? | [`plan`], [`variables`], [`volumes`], [`certificates`], [`compose`], [`promotion`] |
 //! | Which environments are they for? | `audience` |
+//! | Which machine keeps the state? | [`homes`] |
+//! | May a release claim its hosts? | [`hosts`] |
 //! | What may a limited key release? | [`keys`] |
 //! | What does a new `ring` label mean? | `relabelling` and `reissuing` for the command, [`moving`] for the machine |
 //! | Where does a name lead? | [`lookup`] for DNS, by the releases' [`origins`]; [`routes`] for HTTPS |
@@ -22,12 +24,17 @@
 
 mod application;
 mod audience;
+pub mod certificates;
+pub mod compose;
 mod fleet;
+pub mod homes;
+pub mod hosts;
 pub mod keys;
 pub mod lookup;
 pub mod moving;
 pub mod origins;
 pub mod plan;
+pub mod promotion;
 mod reissuing;
 mod relabelling;
 mod release;
@@ -39,7 +46,7 @@ mod testing;
 pub mod variables;
 pub mod volumes;
 
-pub use application::{Application, single_process};
+pub use application::{Application, main_process_named, may_be_process_of, single_process};
 pub use audience::{AudienceChoice, UnclearAudience};
 pub use fleet::{Fleet, environment};
 /// Returns the component that holds an operator's certificate for a host name.

@@ -63,7 +63,7 @@ pub struct Release {
 
 impl Release {
     pub fn new(rollout: RolloutId, manifest: Arc<Manifest>, stage: Stage) -> Self {
-        let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+        let definition = definition_of(&manifest);
         Self { rollout, manifest, definition: Arc::new(definition.unwrap_or_default()), stage }
     }
 
@@ -97,4 +97,8 @@ impl Release {
             Role::Certificate => None,
         }
     }
+}
+
+pub(crate) fn definition_of(manifest: &Manifest) -> Option<Definition> {
+    Definition::parse(manifest.definition.as_deref()?).ok()
 }

@@ -31,6 +31,12 @@ pub fn borrowed(definition: &Definition) -> Vec<(&ComponentName, &String)> {
     found
 }
 
+/// Whether a machine lets `user` mount a volume of `owner`: their names must begin with the same word. That only catches
+/// mistakes. A limited key is held to [its own components](crate::keys).
+pub fn may_share(owner: &str, user: &str) -> bool {
+    owner.split('-').next() == user.split('-').next()
+}
+
 pub fn how_to_move(owner: &ComponentName, volume: &str, user: &ComponentName) -> String {
     format!(
         "move the data: run `swell snapshot export {owner} {volume}.tar --volume {volume}`, deploy {user} with a volume of a NEW name \

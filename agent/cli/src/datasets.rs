@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use groundswell_api::calls::{CallErrorKind, request};
+use groundswell_application::homes::location::Owners;
 use groundswell_explain::Wording;
 use groundswell_explain::health::member;
 use groundswell_protocol::committee::Committee;
@@ -30,17 +31,6 @@ pub(crate) struct Datasets {
     claims: Vec<Claim>,
     /// The machines whose agents are too old to claim the data that they have.
     without_claims: BTreeSet<NodeId>,
-}
-
-/// The owners of the datasets that concern an audience.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Owners {
-    /// Its members.
-    pub(crate) within: BTreeSet<NodeId>,
-    /// Other members, whose data is of one of its environments.
-    pub(crate) outside: BTreeSet<NodeId>,
-    /// Machines of its environments that have left the fleet.
-    pub(crate) retired: BTreeSet<NodeId>,
 }
 
 impl Datasets {

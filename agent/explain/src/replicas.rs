@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+pub use groundswell_application::homes::yields;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::{Obstacle, Obstacles};
@@ -20,12 +21,6 @@ const REPLICAS_SHOWN: usize = 8;
 /// Names a group, as in `web` or `web for ring staging`.
 pub fn name(group: &GroupStatus) -> String {
     format!("{}{}", group.component, audiences::suffix(&group.audience))
-}
-
-/// Whether a later release for another audience has taken this machine from the group.
-pub fn yields(group: &GroupStatus, node: &NodeId, status: &Status) -> bool {
-    member(status, node)
-        .is_some_and(|member| group.yields_to.iter().any(|later| later.selects(&member.enrolment)))
 }
 
 /// Whether later releases have taken all of the group's machines. It remains only for machines that may join.

@@ -1,6 +1,6 @@
 //! Reads the model of the fleet's applications from an agent.
 
-use groundswell_application::{Fleet, Release, single_process};
+use groundswell_application::{Fleet, Release, may_be_process_of, single_process};
 use groundswell_explain::model::releases::stage_of;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -33,7 +33,7 @@ pub(crate) fn resolve(
     agent: Agent<'_>,
 ) -> Result<Vec<ComponentName>, CliError> {
     let mut components = vec![single_process(name, agent.node)];
-    let fleet = read_some(agent, |other| other != name && other.as_str().starts_with(name.as_str()))?;
+    let fleet = read_some(agent, |other| may_be_process_of(other, name))?;
     components.extend(fleet.application(name, audience).running_processes().into_iter().cloned());
     Ok(components)
 }

@@ -3,23 +3,21 @@
 //! Each is a release of settings for the fronts of one name. Its version says what it holds, so a deployment that has
 //! nothing to send needs no key.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 
-use groundswell_application::routes::Claim;
+use groundswell_application::certificates::{
+    Issued, OnFronts, Renewal, Wanted, has_other_root, is_supplied, wanted_for,
+};
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
-use groundswell_release::definition::Authority;
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_settings::certificates::{Certified, SECRET, component_of};
-use groundswell_settings::own_root::LIFETIME_S;
+use groundswell_settings::certificates::{Certified, SECRET};
 use groundswell_settings::secrets::{self, Stored};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
@@ -30,57 +28,21 @@ use super::UNDEPLOYED;
 use super::hosts::claims_of;
 use super::parts::Parts;
 use super::values::write_file;
-use crate::catalog::is_removal;
 use crate::catalog::predecessors::Predecessors;
 use crate::certificates::root::{RootFiles, id_of};
 use crate::certificates::secret::{CertificateSecret, missing};
 use crate::release::build_args::{BuildArgs, Purpose};
 use crate::settings::secret::about;
 
-/// A name whose certificate the operator supplies.
-struct Wanted {
-    name: String,
-    component: ComponentName,
-    /// One of the components that have the name.
-    application: ComponentName,
-    /// Without a secret, the operator's root issues it.
-    secret: Option<String>,
-    /// The application runs on these machines.
-    audience: Select,
-    fronts: Select,
-}
-
-/// The version of a certificate under one's own root.
-struct Issued<'a> {
-    root: &'a str,
-    unix_s: u64,
-}
-
-impl<'a> Issued<'a> {
-    fn parse(version: &'a str) -> Option<Self> {
-        let (root, time) = version.strip_prefix("root-")?.split_once('-')?;
-        Some(Self { root, unix_s: time.parse().ok()? })
-    }
-
-    /// One from the future was made by a wrong clock, so it is replaced too.
-    fn is_fresh(&self, now: u64) -> bool {
-        const CLOCK_TOLERANCE_S: u64 = 3_600;
-        self.unix_s <= now + CLOCK_TOLERANCE_S && now.saturating_sub(self.unix_s) < LIFETIME_S / 2
-    }
-}
-
-impl fmt::Display for Issued<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "root-{}-{}", self.root, self.unix_s)
-    }
-}
-
 impl Parts<'_> {
     /// Puts the certificates that are new or due before all other parts, whether or not their application has changed.
     pub(super) fn add_certificates(&mut self, project: &Path) -> Result<(), CliError> {
         let audience = self.audience.clone();
         let others = self.built.len();
-        for wanted in self.wanted_certificates()?.values() {
+        let all = wanted_for(claims_of(self), &audience).map_err(|error| {
+            CliError::new(Code::BadInput, UNDEPLOYED, error.to_string(), "give them the same `fronts`")
+        })?;
+        for wanted in &all {
             if self.built.len() >= MANIFEST_LIST_MAX {
                 self.warnings.push(format!("a deployment has at most {MANIFEST_LIST_MAX} parts: deploy again for the certificates from {} on", wanted.name));
                 break;
@@ -113,22 +75,12 @@ impl Parts<'_> {
         Ok(())
     }
 
-    fn wanted_certificates(&self) -> Result<BTreeMap<String, Wanted>, CliError> {
-        let mut wanted = BTreeMap::new();
-        for claim in claims_of(self) {
-            add_name(&mut wanted, claim, &self.audience)?;
-        }
-        Ok(wanted)
-    }
-
     fn add_supplied(&mut self, wanted: &Wanted, secret: &str, project: &Path) -> Result<(), CliError> {
         let Wanted { name, component, .. } = wanted;
         let session = self.session;
         let before = session.predecessors(component, &wanted.fronts);
         let Some(found) = CertificateSecret::find(secret, &wanted.audience, project, &session.context)?
         else {
-            let is_supplied =
-                |other: &Manifest| !is_removal(other) && Issued::parse(&other.version).is_none();
             if !self.fleet_already_has(component, &before, is_supplied) {
                 return Err(missing(secret, project).into());
             }
@@ -170,22 +122,24 @@ impl Parts<'_> {
         let files = RootFiles::of(name, &session.context.directory);
         let before = session.predecessors(component, fronts);
 
-        let is_fresh =
-            |other: &Manifest| Issued::parse(&other.version).is_some_and(|issued| issued.is_fresh(now));
-        let has_leaked =
-            before.in_force.iter().any(|release| self.is_sealed_beyond(fronts, release, &before));
-        if !self.args.force && !has_leaked && self.fleet_already_has(component, &before, is_fresh) {
-            self.note_running_rollouts(component);
-            print_trust(name, &files);
-            return Ok(());
-        }
-
-        // A pipeline without the root must still be able to deploy a fix.
-        let is_issued = |other: &Manifest| Issued::parse(&other.version).is_some();
-        if !files.private.exists() && self.fleet_already_has(component, &before, is_issued) {
-            self.warnings
-                .push(format!("the certificate of {name} is not renewed: deploy where its root's key is"));
-            return Ok(());
+        let on_fronts = OnFronts {
+            versions: before.in_force.iter().map(|release| release.manifest.version.as_str()).collect(),
+            is_complete: self.fleet_already_has(component, &before, |_| true),
+            has_leaked: before.in_force.iter().any(|release| self.is_sealed_beyond(fronts, release, &before)),
+        };
+        match on_fronts.renewal(now, files.private.exists(), self.args.force) {
+            Renewal::NotDue => {
+                self.note_running_rollouts(component);
+                print_trust(name, &files);
+                return Ok(());
+            }
+            Renewal::Postponed => {
+                self.warnings.push(format!(
+                    "the certificate of {name} is not renewed: deploy where its root's key is"
+                ));
+                return Ok(());
+            }
+            Renewal::Due => {}
         }
         if session.has_no_directory() {
             let why = format!(
@@ -223,9 +177,7 @@ impl Parts<'_> {
         let existing = files.open(key)?;
         let id = existing.as_ref().map(id_of);
         for release in self.session.predecessors(component, &Select::default()).in_force {
-            if Issued::parse(&release.manifest.version)
-                .is_some_and(|issued| Some(issued.root) != id.as_deref())
-            {
+            if has_other_root(&release.manifest.version, id.as_deref()) {
                 let why = format!("the clients of {name} trust a root that is not in {path}");
                 let todo = format!(
                     "copy that file from whoever has it; if it is lost, run `swell component remove {component}` first"
@@ -287,71 +239,8 @@ impl Parts<'_> {
     }
 }
 
-/// Adds the claim's name, unless an ACME authority serves it.
-fn add_name(all: &mut BTreeMap<String, Wanted>, claim: Claim, deployed: &Select) -> Result<(), CliError> {
-    let Claim { component, site, .. } = claim;
-    let secret = &site.https.certificate;
-    if secret.is_none() && site.https.authority != Authority::Own {
-        return Ok(());
-    }
-    let name = site.host.name;
-    let wanted = all.entry(name.clone()).or_insert_with(|| Wanted {
-        name: name.clone(),
-        component: component_of(&name),
-        application: component,
-        secret: secret.clone(),
-        audience: site.audience.clone(),
-        fronts: site.fronts.clone(),
-    });
-    wanted.audience = union(&wanted.audience, &site.audience).unwrap_or_else(|| deployed.clone());
-    wanted.fronts = union(&wanted.fronts, &site.fronts).ok_or_else(|| {
-        let why = format!("the services of {name} have different fronts, and share one certificate");
-        CliError::new(Code::BadInput, UNDEPLOYED, why, "give them the same `fronts`")
-    })?;
-    Ok(())
-}
-
-/// Returns the audience of exactly the machines of both, if there is one.
-fn union(first: &Select, second: &Select) -> Option<Select> {
-    if first.covers(second) {
-        return Some(first.clone());
-    }
-    if second.covers(first) {
-        return Some(second.clone());
-    }
-    let mut both = Select { rings: second.rings.clone(), ..first.clone() };
-    if !both.is_same_as(second) {
-        return None;
-    }
-    both.rings.extend(first.rings.iter().filter(|ring| !second.rings.contains(ring)).cloned());
-    Some(both)
-}
-
 fn print_trust(name: &str, files: &RootFiles) {
     if files.public.exists() {
         print_note(&format!("clients of {name} must trust {}", files.public.display()));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_certificate_is_due_after_half_its_lifetime_or_if_it_is_from_the_future() {
-        let start = 1_800_000_000;
-        let version = Issued { root: "0a1b2c3d", unix_s: start }.to_string();
-        let issued = Issued::parse(&version).unwrap();
-        assert!(issued.is_fresh(start - 60) && issued.is_fresh(start + LIFETIME_S / 2 - 1));
-        assert!(!issued.is_fresh(start + LIFETIME_S / 2) && !issued.is_fresh(start - 86_400));
-    }
-
-    #[test]
-    fn fronts_are_joined_only_where_that_adds_no_machine() {
-        let ring = |name: &str| Select { rings: vec![name.to_owned()], ..Select::default() };
-        let edge = Select { classes: vec!["edge".to_owned()], ..ring("a") };
-        assert_eq!(union(&ring("a"), &ring("b")).unwrap().rings, ["b", "a"]);
-        assert_eq!(union(&edge, &ring("a")), Some(ring("a")));
-        assert_eq!(union(&edge, &ring("b")), None);
     }
 }

@@ -174,7 +174,7 @@ impl<'a> Parts<'a> {
             processes.keys().chain([component]).filter(|part| self.is_due(part)).collect();
         let home = self.choose_home(component, definition)?;
         let binds_process = self.share_home(component, definition, home)?;
-        if binds_process || self.changes_home(component, home) {
+        if binds_process || home.needs_release(&self.session.node, component, &self.audience) {
             due.insert(component);
         }
         let mut builds = Vec::new();

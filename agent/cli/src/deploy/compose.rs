@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
-use std::sync::Arc;
 
+use groundswell_application::Release;
+use groundswell_application::compose::{Deployed, Leftover, audience_of_project, volume_owners};
+use groundswell_application::homes::project::ProjectHomes;
 use groundswell_application::volumes::{borrowed, how_to_move};
 use groundswell_project::BuildOutput;
 use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
@@ -12,31 +14,22 @@ use groundswell_project::image::{CachedImage, Images};
 use groundswell_project::tools::Tools;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::definition::{Definition, Source, Volume};
-use groundswell_release::rollback::PastRelease;
+use groundswell_release::definition::Definition;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 
-use super::homes::ProjectHomes;
 use super::parts::Parts;
 use super::present_images::PresentImage;
 use super::publication::roll_out;
-use super::session::{ScratchLocation, Session, several_audiences};
+use super::session::{ScratchLocation, Session, unclear_audience};
 use super::shared_volumes::lasting_owner;
 use super::takeover::Candidate;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
-use crate::replicas::homes::holders;
-
-/// A release of one of the project's services that is in force.
-struct Deployed {
-    manifest: Arc<Manifest>,
-    mark: Mark,
-}
 
 /// A Compose project, and the machines that its services go to.
 struct Deployment<'a> {
@@ -48,7 +41,7 @@ struct Deployment<'a> {
     /// This is the project's audience, which each service may narrow.
     audience: Select,
     audience_by_service: BTreeMap<&'a str, Select>,
-    homes: ProjectHomes<'a>,
+    homes: ProjectHomes,
 }
 
 /// A service with its image, and the definition that follows from both.
@@ -67,7 +60,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     let owners = volume_owners(&deployed);
     let component_by_service = deployed
         .iter()
-        .map(|release| (release.mark.service.clone(), release.manifest.component.clone()))
+        .map(|present| (present.service.clone(), present.release.component().clone()))
         .collect();
     project.keep_components(&component_by_service, &owners);
 
@@ -86,7 +79,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     deployment.refuse_absent_needs(&rough)?;
 
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, deployment.audience.clone());
-    deployment.homes.assign(&mut parts, &deployment.chosen, &rough);
+    deployment.assign_homes(&mut parts, &rough);
     match &args.same_as {
         Some(environment) => {
             deployment.look_for_same(&mut parts, environment)?;
@@ -108,16 +101,21 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
 
 /// Finds the project's releases in the fleet. Refuses to take a component's name from something else.
 fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Vec<Deployed>, CliError> {
-    let prefix = format!("{}-", project.name);
+    let own_mark = |release: &Release| {
+        Mark::parse(release.manifest.definition.as_deref()?).filter(|mark| mark.project == project.name)
+    };
     let mut deployed = Vec::new();
-    for name in session.components().into_iter().filter(|name| name.as_str().starts_with(&prefix)) {
+    for name in session.components() {
         let is_wanted = project.services.iter().any(|service| service.component == *name);
-        for PastRelease { manifest, .. } in session.predecessors(name, &Select::default()).in_force {
-            if let Some(mark) = manifest.definition.as_deref().and_then(Mark::parse)
-                && mark.project == project.name
-            {
-                deployed.push(Deployed { manifest, mark });
-            } else if is_wanted && !force && !is_removal(&manifest) {
+        if !is_wanted && session.model.releases(name).iter().all(|release| own_mark(release).is_none()) {
+            continue;
+        }
+        for release in session.in_force(name, &Select::default()) {
+            if let Some(Mark { service, placed_by, .. }) = own_mark(&release) {
+                let project_audience = placement::without(release.audience().clone(), &placed_by);
+                let names_environment = placed_by.iter().any(|key| key == "ring");
+                deployed.push(Deployed { release, service, project_audience, names_environment });
+            } else if is_wanted && !force && !release.is_removal() {
                 let why = format!("the fleet has a component {name} that is not a service of this project");
                 let todo = "name the project with --component, or replace that one with --force";
                 return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
@@ -125,13 +123,6 @@ fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Ve
         }
     }
     Ok(deployed)
-}
-
-impl Deployed {
-    /// Returns its audience without what the service's own constraints have added.
-    fn project_audience(&self) -> Select {
-        placement::without(self.manifest.select.clone(), &self.mark.placed_by)
-    }
 }
 
 /// Returns the audience that the options name, or else the one that the project has.
@@ -144,20 +135,8 @@ fn project_audience(
     if args.names_audience() || deployed.is_empty() {
         return session.audience(args, &project.services[0].component);
     }
-    let mut current: Vec<Select> = Vec::new();
-    // A service that names its own environment does not show which ones the project has.
-    let names_ring = |service: &Deployed| service.mark.placed_by.iter().any(|key| key == "ring");
-    let all_do = deployed.iter().all(names_ring);
-    let telling = deployed.iter().filter(|service| all_do || !names_ring(service));
-    for audience in telling.map(Deployed::project_audience) {
-        if !current.contains(&audience) {
-            current.push(audience);
-        }
-    }
-    match &current[..] {
-        [only] => session.require_members(only.clone()),
-        several => Err(several_audiences(&project.name, several.iter())),
-    }
+    let audience = audience_of_project(&project.name, deployed).map_err(|error| unclear_audience(&error))?;
+    session.require_members(audience)
 }
 
 fn service_audience(service: &Service, whole: &Select, session: &Session) -> Result<Select, CliError> {
@@ -169,26 +148,6 @@ fn service_audience(service: &Service, whole: &Select, session: &Session) -> Res
     session
         .require_members(audience)
         .map_err(|error| CliError { why: format!("{} has no machine: {}", service.name, error.why), ..error })
-}
-
-/// Returns the component that holds each named volume. Data stays where it is, whoever mounts it later.
-fn volume_owners(deployed: &[Deployed]) -> BTreeMap<String, ComponentName> {
-    let mut owners = BTreeMap::new();
-    for Deployed { manifest, .. } in deployed {
-        let Some(definition) = definition_of(manifest) else { continue };
-        let Some(container) = definition.container() else { continue };
-        for volume in &container.volumes {
-            if volume.source == Volume::unnamed(&volume.target).source {
-                continue;
-            }
-            match &volume.source {
-                Source::Own(name) => owners.insert(name.clone(), manifest.component.clone()),
-                Source::Shared(owner, name) => owners.insert(name.clone(), owner.clone()),
-                _ => continue,
-            };
-        }
-    }
-    owners
 }
 
 impl<'a> Deployment<'a> {
@@ -204,11 +163,7 @@ impl<'a> Deployment<'a> {
             audience_by_service.insert(service.name.as_str(), service_audience(service, &audience, session)?);
         }
         let chosen = project.choose_services(&args.service)?;
-        let services = project
-            .services
-            .iter()
-            .map(|service| (service, audience_by_service[service.name.as_str()].clone()));
-        let homes = ProjectHomes::find(session, services.collect());
+        let homes = session.project_homes(&project.services, &audience_by_service);
         Ok(Self { args, session, project, chosen, audience, audience_by_service, homes })
     }
 
@@ -217,7 +172,19 @@ impl<'a> Deployment<'a> {
     }
 
     fn machines(&self, service: &str) -> BTreeSet<NodeId> {
-        self.homes.machines(service, self.audience_of(service))
+        let Some(own) = self.project.services.iter().find(|other| other.name == service) else {
+            return BTreeSet::new();
+        };
+        self.homes.machines(&self.session.resident(&own.component, self.audience_of(service)))
+    }
+
+    fn assign_homes(&self, parts: &mut Parts<'_>, rough: &[Translated]) {
+        let mut services = Vec::new();
+        for service in &self.project.services {
+            let index = self.chosen.iter().position(|chosen| chosen.name == service.name);
+            services.push((service, self.audience_of(&service.name), index.map(|index| &rough[index])));
+        }
+        parts.assign_homes(&self.homes, &services);
     }
 
     /// Returns whether `service` runs on every machine on which `other` does.
@@ -354,7 +321,7 @@ impl<'a> Deployment<'a> {
                 needed.insert(owner.clone());
             }
         }
-        let others = deployed.iter().filter(|release| !needed.contains(&release.manifest.component));
+        let others = deployed.iter().filter(|present| !needed.contains(present.release.component()));
         warnings.extend(others.filter_map(|release| self.describe_leftover(release)));
         warnings
     }
@@ -508,38 +475,28 @@ impl<'a> Deployment<'a> {
 
     /// Warns if a release keeps running where the project no longer wants it. Nothing is removed unasked.
     fn describe_leftover(&self, deployed: &Deployed) -> Option<String> {
-        let is_left_out =
-            self.left_out().iter().any(|service| service.component == deployed.manifest.component);
-        if is_left_out || deployed.project_audience() != self.audience {
+        let Deployed { release, service: name, .. } = deployed;
+        let component = release.component();
+        if self.left_out().iter().any(|service| service.component == *component) {
             return None;
         }
-        let Deployed { manifest, mark } = deployed;
-        let service = self.project.services.iter().find(|service| service.component == manifest.component);
-        let Some(service) = service else {
-            let definition = definition_of(manifest).unwrap_or_default();
-            let values = definition.config.first().map(|name| format!("; then remove {name}"));
-            return Some(format!(
-                "{} keeps running, although the project has no such service now. Once this is done, `swell \
-                 component remove {}{}` removes it{}",
-                mark.service,
-                manifest.component,
-                audiences::options(&audiences::as_named(&self.session.node, &manifest.select)),
-                values.unwrap_or_default()
-            ));
-        };
-
-        let staying = self.audience_of(&service.name);
-        let is_bound_within = !holders(&self.session.node, &service.component, staying).is_empty();
-        if is_bound_within
-            || audiences::members(&self.session.node, &manifest.select).all(|member| staying.selects(member))
-        {
-            return None;
-        }
-        Some(format!(
-            "{} also keeps running on the other machines of {}, until it is removed there",
-            mark.service,
-            describe(&manifest.select)
-        ))
+        let service = self.project.services.iter().find(|service| service.component == *component);
+        let wanted = service.map(|service| self.audience_of(&service.name));
+        Some(match deployed.leftover(&self.audience, wanted, &self.session.node)? {
+            Leftover::Service => {
+                let values = release.definition.config.first().map(|name| format!("; then remove {name}"));
+                format!(
+                    "{name} keeps running, although the project has no such service now. Once this is done, \
+                     `swell component remove {component}{}` removes it{}",
+                    audiences::options(&audiences::as_named(&self.session.node, release.audience())),
+                    values.unwrap_or_default()
+                )
+            }
+            Leftover::Machines => format!(
+                "{name} also keeps running on the other machines of {}, until it is removed there",
+                describe(release.audience())
+            ),
+        })
     }
 }
 

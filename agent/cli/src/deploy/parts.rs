@@ -12,7 +12,6 @@ use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
-use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
@@ -23,7 +22,7 @@ use super::session::Session;
 use super::takeover::Takeover;
 use super::{FleetArgs, UNDEPLOYED};
 use crate::catalog::predecessors::{Encrypted, Predecessors};
-use crate::catalog::{definition_of, is_removal, tracked_rollout};
+use crate::catalog::{is_removal, tracked_rollout};
 use crate::following::{has_only_failed, is_failing};
 use crate::options::AudienceArgs;
 use crate::release::build::build_release;
@@ -196,11 +195,6 @@ impl<'a> Parts<'a> {
              with --force"
         );
         Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
-    }
-
-    pub(super) fn definitions_in_force(&self, component: &ComponentName) -> Vec<Definition> {
-        let in_force = self.session.predecessors(component, &self.audience).in_force;
-        in_force.iter().filter_map(|release| definition_of(&release.manifest)).collect()
     }
 
     /// Returns the rollouts that the audience runs, or is on its way to.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use groundswell_application::promotion::{NoOriginal, original_rollout};
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::node::Status;
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -73,7 +72,8 @@ impl<'a> Parts<'a> {
     ) -> Result<Original<'a>, CliError> {
         let session = self.session;
         let there = Select { rings: vec![environment.to_owned()], ..self.audience.clone() };
-        let rollout = done_rollout(&session.node, component, &there, environment)?;
+        let rollout = original_rollout(&session.node, component, &there, is_failing)
+            .map_err(|reason| no_original(reason, component, &there, environment))?;
         for newest in audiences::newest_for_members(&session.node, component, &there, |_| true) {
             if newest.rollout != rollout {
                 self.warnings.push(format!(
@@ -126,27 +126,19 @@ impl<'a> Original<'a> {
     }
 }
 
-/// Returns the one rollout that the machines `there` have, which must have ended well.
-fn done_rollout(
-    node: &Status,
-    component: &ComponentName,
-    there: &Select,
-    environment: &str,
-) -> Result<RolloutId, CliError> {
-    match audiences::present(node, component, there)[..] {
-        [only] if only.ending == Some(Ending::Done) && !is_failing(only) => Ok(only.rollout),
-        [only] => {
-            let why = format!("{component} {} is not done in {environment}", only.version);
-            Err(refused(why, "see `swell rollout wait`"))
+fn no_original(reason: NoOriginal, component: &ComponentName, there: &Select, environment: &str) -> CliError {
+    match reason {
+        NoOriginal::NotDone { version } => {
+            refused(format!("{component} {version} is not done in {environment}"), "see `swell rollout wait`")
         }
-        [] => {
-            let why = format!("{component} has no release for {}", audiences::describe(there));
-            Err(refused(why, "deploy it there first"))
-        }
-        _ => {
-            let why = format!("{component} has several versions in {environment}");
-            Err(refused(why, "narrow it with --zone or --class"))
-        }
+        NoOriginal::Undeployed => refused(
+            format!("{component} has no release for {}", audiences::describe(there)),
+            "deploy it there first",
+        ),
+        NoOriginal::Several => refused(
+            format!("{component} has several versions in {environment}"),
+            "narrow it with --zone or --class",
+        ),
     }
 }
 

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Platform, request};
-use groundswell_application::{AudienceChoice, Fleet, UnclearAudience};
+use groundswell_application::{AudienceChoice, Fleet, Release, Stage, UnclearAudience};
 use groundswell_project::Targets;
 use groundswell_project::image::{WantedPlatforms, cache};
 use groundswell_protocol::node::Status;
@@ -166,6 +166,15 @@ impl Session {
         Predecessors::at(self.agent(), component, audience, &self.fleet)
     }
 
+    pub(super) fn in_force(&self, component: &ComponentName, audience: &Select) -> Vec<Release> {
+        let mut releases = Vec::new();
+        for past in self.predecessors(component, audience).in_force {
+            let stage = if past.completed { Stage::Done } else { Stage::UnderWay };
+            releases.push(Release::new(past.rollout, past.manifest, stage));
+        }
+        releases
+    }
+
     /// Returns the audience that the options name, or else the one that the component has.
     pub(super) fn audience(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, CliError> {
         let choice = if args.everywhere {
@@ -300,15 +309,7 @@ fn with_project_directory(context: &Context, project: &Path) -> Context {
     }
 }
 
-/// Returns the error for a component or project with several audiences, of which the options name none.
-pub(super) fn several_audiences<'a>(name: &str, audiences: impl Iterator<Item = &'a Select>) -> CliError {
-    unclear_audience(&UnclearAudience::Several {
-        name: name.to_owned(),
-        audiences: audiences.cloned().collect(),
-    })
-}
-
-fn unclear_audience(error: &UnclearAudience) -> CliError {
+pub(super) fn unclear_audience(error: &UnclearAudience) -> CliError {
     let todo = match error {
         UnclearAudience::New { .. } | UnclearAudience::Several { .. } => {
             "choose with --ring, --zone, --class or --label, or add --everywhere"

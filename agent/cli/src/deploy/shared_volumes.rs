@@ -1,21 +1,14 @@
 //! A volume that several containers mount is in the snapshots of its owner alone, which must therefore outlast the others.
 
+use groundswell_application::compose::is_better_owner;
 use groundswell_application::volumes::mounted;
 use groundswell_project::compose::Service;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Completes, Definition, Source, SwitchMode};
+use groundswell_release::definition::{Definition, Source};
 
 use super::session::Session;
 use crate::catalog::definition_of;
 use crate::catalog::predecessors::Predecessors;
-
-fn lifetime_rank(definition: &Definition) -> u8 {
-    match definition.container().map(|container| container.completes) {
-        Some(Completes::Must) => 0,
-        Some(Completes::May) => 1,
-        _ => 2,
-    }
-}
 
 /// Finds a service that outlasts `owner`, and can hold its new volume instead.
 pub(super) fn lasting_owner<'a>(
@@ -27,10 +20,7 @@ pub(super) fn lasting_owner<'a>(
     let (first, definition) = services.iter().find(|(service, _)| service.component == *owner)?;
     let shared = Source::Shared(owner.clone(), name.to_owned());
     let (lasting, _) = services.iter().find(|(service, other)| {
-        // State would cost the others their updates without downtime.
-        let writes = mounted(other).any(|volume| volume.source == shared && !volume.is_read_only);
-        let can_hold = writes && other.switch_mode() == SwitchMode::InTurn;
-        can_hold && lifetime_rank(other) > lifetime_rank(definition) && service.placement == first.placement
+        service.placement == first.placement && is_better_owner(other, definition, &shared)
     })?;
 
     // A project that was removed has left its data with the owner of that time.

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_application::homes::location::{takes_in_home, would_spread};
 use groundswell_explain::Wording;
 use groundswell_project::compose::Mark;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_release::audiences;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_terminal::failure::{CliError, Code};
 
 use crate::catalog::{Agent, definition_of};
-use crate::replicas::homes::holders;
 use crate::replicas::location::Search;
 
 pub(super) fn check(release: &ReleaseDirectory, agent: Agent<'_>, what: &str) -> Result<(), CliError> {
@@ -50,19 +49,11 @@ fn check_unplaced(manifest: &Manifest, search: Search<'_>, what: &str) -> Result
         return Ok(());
     }
     let Search { agent, component, audience, .. } = search;
-    let has_same_machines =
-        |other| audiences::members(agent.node, other).eq(audiences::members(agent.node, audience));
-    let mut groups = agent.node.placement.groups.iter().filter(|group| group.component == *component);
-    let is_bound = groups.any(|group| group.fixed.is_some() && has_same_machines(&group.audience));
-    // A wider audience may take in a machine that it is bound to.
-    if !is_bound && !holders(agent.node, component, audience).is_empty() {
+    if takes_in_home(agent.node, component, audience) {
         return Ok(());
     }
-
     let homes = search.run(&mut Vec::new())?;
-    // It starts nowhere else, and `swell fleet admit` refuses a second machine for unbound state.
-    let members = audiences::members(agent.node, audience).map(|member| member.node);
-    if homes.is_empty() || (homes.len() == 1 && members.eq(homes)) {
+    if !would_spread(agent.node, audience, &homes) {
         return Ok(());
     }
     let why = format!("{component} stays with its state, and this release would start it on every machine");

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_application::homes::location::{Doubt, Evidence};
 use groundswell_explain::Wording;
 use groundswell_explain::health::environment_of;
 use groundswell_protocol::identity::NodeId;
@@ -16,7 +17,7 @@ use groundswell_units::formatting::count;
 use super::homes::{all_holders, check_state_is_within, holders, is_drained};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, is_removal};
-use crate::datasets::{Datasets, Owners, Traces, has_old_agent};
+use crate::datasets::{Datasets, Traces, has_old_agent};
 
 /// A release with state that is to be placed.
 #[derive(Clone, Copy)]
@@ -26,50 +27,6 @@ pub(crate) struct Search<'a> {
     pub(crate) audience: &'a Select,
     /// Its number of replicas, or `None` if it has a home instead.
     pub(crate) replicas: Option<usize>,
-}
-
-/// What is known of the machines of a release with state.
-struct Evidence {
-    /// The machines that placement names.
-    placed: BTreeSet<NodeId>,
-    /// Without those outside the audience that have a release of their own.
-    owners: Owners,
-    wanted: usize,
-}
-
-/// Why a release cannot be placed without a guess.
-#[derive(Debug, PartialEq, Eq)]
-enum Doubt {
-    /// More machines have data than are to run it.
-    Several(Vec<NodeId>),
-    /// This owner is not in the audience.
-    Outside(NodeId),
-}
-
-impl Evidence {
-    /// Keeps the placed machines, but puts owners in the place of those that own nothing. Data that is left from a
-    /// larger number of replicas is outdated, so its owner gets no place that is merely new.
-    fn machines(&self) -> Result<BTreeSet<NodeId>, Doubt> {
-        let Self { placed, owners, wanted } = self;
-        let without_data: Vec<NodeId> = placed.difference(&owners.within).copied().collect();
-        let places = if placed.is_empty() { *wanted } else { without_data.len() };
-        if places == 0 {
-            return Ok(placed.clone());
-        }
-
-        let idle: Vec<NodeId> = owners.within.difference(placed).copied().collect();
-        if idle.len() > places {
-            return Err(Doubt::Several(idle));
-        }
-        if idle.len() < places
-            && let Some(owner) = owners.outside.first()
-        {
-            return Err(Doubt::Outside(*owner));
-        }
-        let mut machines = owners.within.clone();
-        machines.extend(without_data.into_iter().skip(idle.len()));
-        Ok(machines)
-    }
 }
 
 impl Search<'_> {
@@ -237,54 +194,4 @@ pub(super) fn unfit_owner(component: &ComponentName, owner: &str, why: &str, rem
          without that data with `swell component start {component} --as-is --machine MACHINE`, and then repeat this"
     );
     CliError::new(Code::Refused, format!("{component} would start without its data on {owner}"), why, todo)
-}
-
-#[cfg(test)]
-mod tests {
-    use groundswell_release::sample::node;
-
-    use super::*;
-
-    fn nodes(numbers: &[u8]) -> BTreeSet<NodeId> {
-        numbers.iter().copied().map(node).collect()
-    }
-
-    fn machines(
-        placed: &[u8],
-        within: &[u8],
-        outside: &[u8],
-        wanted: usize,
-    ) -> Result<BTreeSet<NodeId>, Doubt> {
-        let owners = Owners { within: nodes(within), outside: nodes(outside), retired: nodes(&[9]) };
-        Evidence { placed: nodes(placed), owners, wanted }.machines()
-    }
-
-    #[test]
-    fn after_a_removal_it_returns_to_its_owners() {
-        assert_eq!(machines(&[], &[2], &[], 1), Ok(nodes(&[2])));
-        assert_eq!(machines(&[], &[2, 3], &[], 3), Ok(nodes(&[2, 3])));
-        assert_eq!(machines(&[], &[], &[], 1), Ok(nodes(&[])));
-    }
-
-    #[test]
-    fn an_owner_takes_the_place_of_a_machine_that_its_data_has_left() {
-        assert_eq!(machines(&[1], &[2], &[], 1), Ok(nodes(&[2])));
-        assert_eq!(machines(&[1, 3], &[2, 3], &[], 2), Ok(nodes(&[2, 3])));
-    }
-
-    #[test]
-    fn a_placed_machine_stays_unless_an_owner_needs_its_place() {
-        assert_eq!(machines(&[1], &[], &[], 1), Ok(nodes(&[1])));
-        // The others are left from a larger number of replicas.
-        assert_eq!(machines(&[1], &[1, 2], &[3], 2), Ok(nodes(&[1])));
-    }
-
-    #[test]
-    fn it_refuses_to_choose_between_datasets_or_to_leave_one_behind() {
-        assert_eq!(machines(&[], &[1, 2], &[], 1), Err(Doubt::Several(vec![node(1), node(2)])));
-        assert_eq!(machines(&[], &[], &[2], 1), Err(Doubt::Outside(node(2))));
-        assert_eq!(machines(&[1], &[], &[2], 1), Err(Doubt::Outside(node(2))));
-        assert_eq!(machines(&[], &[1], &[2], 2), Err(Doubt::Outside(node(2))));
-        assert_eq!(machines(&[], &[1], &[2], 1), Ok(nodes(&[1])));
-    }
 }

@@ -25,12 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, MachineReport, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_application::Fleet;
+use groundswell_application::{Fleet, main_process_named};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_release::definition::MAIN_PROCESS;
 
 use self::applications::{ApplicationRow, Applications};
 use self::releases::{Accessories, Releases};
@@ -155,7 +154,7 @@ impl<'a> FleetModel<'a> {
             let processes: BTreeSet<&str> = rows.map(|row| row.component.as_str()).chain([name]).collect();
             return Some(self.detail(name, &processes));
         }
-        if let Some((application, MAIN_PROCESS)) = name.rsplit_once('-')
+        if let Some(application) = main_process_named(name)
             && self.is_known(application)
         {
             return Some(self.detail(application, &BTreeSet::from([application])));

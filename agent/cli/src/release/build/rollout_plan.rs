@@ -1,14 +1,15 @@
 //! Chooses the plan of a new release, and fits it to the lane, the definition and the machines.
 
+use groundswell_application::Role;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_release::audiences::members_of;
 use groundswell_release::definition::Definition;
 use groundswell_release::plan_file::{self, Fleet};
 use groundswell_release::{lanes, limits};
-use groundswell_settings::certificates::is_certificate;
 use groundswell_terminal::clock;
 use groundswell_terminal::failure::CliError;
 use groundswell_units::clock::unix_seconds;
@@ -75,7 +76,8 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
             plan.judge = plan_file::measured_plan().judge;
         }
         let runs_nothing = inputs.is_settings() || inputs.definition().is_some_and(Definition::is_removal);
-        if runs_nothing && is_certificate(&inputs.args.component) {
+        if runs_nothing && Role::of(&inputs.args.component, ComponentKind::Config, None) == Role::Certificate
+        {
             // The plan's tests are for the application, which a front may not run.
             plan.probes.clear();
             plan.rules.clear();

@@ -9,6 +9,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use groundswell_application::volumes::may_share;
 use groundswell_release::definition::{Source, Volume};
 use groundswell_release::unfinished;
 use groundswell_storage::access::{VOLUMES, create_private};
@@ -96,11 +97,7 @@ pub fn open_volumes(data: &Path, owner: &str) -> io::Result<Handle> {
 fn named_volume<'a>(setup: &'a Setup, volume: &'a Volume) -> io::Result<Option<(&'a str, &'a str)>> {
     let (owner, name) = match &volume.source {
         Source::Own(name) => (setup.component.as_str(), name),
-        Source::Shared(owner, name)
-            if owner.as_str().split('-').next() == setup.component.split('-').next() =>
-        {
-            (owner.as_str(), name)
-        }
+        Source::Shared(owner, name) if may_share(owner.as_str(), &setup.component) => (owner.as_str(), name),
         Source::Shared(owner, _) => {
             return Err(io::Error::other(format!(
                 "it shares no volume with {owner}: their names must begin with the same word"
