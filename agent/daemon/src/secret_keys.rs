@@ -25,6 +25,7 @@ pub(crate) async fn grant(
 ) -> io::Result<String> {
     let key = membership.keyring.grant(&caller, header, sealed).ok_or_else(|| refusal(REFUSAL))?;
     if let Some(owner) = Binding::parse(header).and_then(|binding| owner_of(&binding.header))
+        && variables::has_readers(&owner)
         && !mailbox.ask(|answer| Request::MayRead(owner, caller, answer)).await?
     {
         return Err(refusal(REFUSAL));

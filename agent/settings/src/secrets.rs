@@ -115,16 +115,7 @@ impl Stored {
 }
 
 /// The entry of an envelope's `about` that names its settings. Those of 0.4.0 and earlier have none.
-const SETTINGS: &str = "settings";
-
-/// Returns a secret that was sealed for other settings. Anybody can copy one into a release of their own.
-pub fn find_foreign<'a>(folder: &'a Folder, component: &ComponentName) -> Option<&'a str> {
-    folder.files().find_map(|(_, path, file)| {
-        let name = name_of(path)?;
-        let about = Envelope::parse(&file.bytes)?.binding.header.about;
-        (about.get(SETTINGS)?.as_str() != Some(component.as_str())).then_some(name)
-    })
-}
+pub(crate) const OWNER: &str = "component";
 
 /// The release that secrets are sealed for.
 pub struct Sealing<'a> {
@@ -160,7 +151,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
             let key = DataKey::generate()?;
             values.insert(file.origin.clone(), value.clone());
             let mut about = serde_json::to_value(&stored.about).expect("BUG: plain data");
-            about[SETTINGS] = how.component.as_str().into();
+            about[OWNER] = how.component.as_str().into();
             let header = Header {
                 fleet: how.fleet,
                 census: how.census.version,

@@ -169,7 +169,7 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
     let fleet = FleetId(Digest([0; 32]));
     let census = &census();
     let select = &Select::default();
-    let [own, other] = ["shop", "blog"].map(|name| ComponentName::new(name).unwrap());
+    let own = ComponentName::new("shop").unwrap();
     let how = Sealing {
         component: &own,
         fleet,
@@ -179,10 +179,9 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
         sealed: &|| {},
     };
     secrets::seal(&mut sealed, &how).unwrap();
-    assert_eq!(secrets::find_foreign(&sealed, &own), None);
-    assert!(secrets::find_foreign(&sealed, &other).is_some());
     let (.., file) = sealed.files().next().unwrap();
     let envelope = Envelope::parse(&file.bytes).unwrap();
+    assert_eq!(crate::variables::sealing::owner_of(&envelope.binding.header).as_ref(), Some(&own));
     let opened = [1, 2].map(|number| secrets::open(&envelope, &envelope.open(&key(number))?));
     assert_eq!(opened, [None, Some(b"hunter2".to_vec())]);
     assert_eq!(diff::diff(&source, &sealed), []);

@@ -21,12 +21,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Readers, base_file, put_file};
 use crate::folder::Folder;
-use crate::secrets::{self, About, PIECE};
+use crate::secrets::{self, About, OWNER, PIECE};
 
-const OWNER: &str = "component";
 const HELD_PIECE: &[u8] = b"held envelope";
 
-/// Returns the variables that a secret was sealed for. No other component may use it.
+/// Returns the settings or variables that a secret was sealed for. No other component may use it.
 pub fn owner_of(header: &Header) -> Option<ComponentName> {
     ComponentName::new(header.about.get(OWNER)?.as_str()?).ok()
 }

@@ -119,9 +119,6 @@ struct Paths {
 impl Renderer {
     fn run(self) -> Result<Offer, WorkError> {
         let failed = |why: String| WorkError::Failed(mask::mask(&why).into_owned());
-        if let Some(name) = secrets::find_foreign(&self.folder, &self.component) {
-            return Err(failed(format!("the secret {name} was sealed for other settings")));
-        }
         let files = render::render(&self.folder, &self.machine, Some(&self.secrets.values))
             .map_err(|mistakes| failed(mistakes[0].to_string()))?;
 
