@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use clap::Args;
-use groundswell_protocol::identity::KeyPair;
-use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource};
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_release::encryption::DataKey;
+use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource, WrappedKey};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::prompt;
@@ -23,6 +24,36 @@ pub(crate) struct SecretsKeyArgs {
     /// A dry run keeps a new key here, and writes it nowhere.
     #[arg(skip)]
     unsaved: Option<Arc<OnceLock<KeyPair>>>,
+    #[arg(skip)]
+    handover: Option<Arc<Handover>>,
+}
+
+/// Opens what this process has encrypted for itself, and encrypts for the operators' key. So a build can seal values that
+/// are at hand, with only the public half of that key.
+#[derive(Clone, Debug)]
+pub(crate) struct Handover {
+    pub(crate) temporary: KeyPair,
+    pub(crate) keeper: PublicKey,
+}
+
+impl KeySource for Handover {
+    fn id(&self) -> String {
+        self.keeper.to_string()
+    }
+
+    fn wrap(&self, key: &DataKey) -> Result<WrappedKey, Problem> {
+        FileSource::of_public(self.keeper).wrap(key)
+    }
+
+    fn unwrap(&self, wrapped: &WrappedKey) -> Result<DataKey, Problem> {
+        FileSource::of_key(self.temporary.clone()).unwrap(wrapped)
+    }
+}
+
+impl From<Handover> for SecretsKeyArgs {
+    fn from(handover: Handover) -> Self {
+        Self { handover: Some(Arc::new(handover)), ..Self::default() }
+    }
 }
 
 /// Opens a key as the operator wrote it: a file's path, a public key that only encrypts, or `command:PROGRAM`.
@@ -48,11 +79,14 @@ pub(crate) fn make(path: &Path) -> Result<(), Problem> {
 impl SecretsKeyArgs {
     /// Returns the option for one run of a command that has `--dry-run`.
     pub(crate) fn for_run(&self, is_dry: bool) -> Self {
-        Self { secrets_key: self.secrets_key.clone(), unsaved: is_dry.then(Arc::default) }
+        Self { unsaved: is_dry.then(Arc::default), ..self.clone() }
     }
 
     /// Opens the key that the option or the variable names, else that of the fleet directory, if there is one.
     pub(crate) fn existing(&self, context: &Context) -> Result<Option<Box<dyn KeySource>>, Problem> {
+        if let Some(handover) = &self.handover {
+            return Ok(Some(Box::new(Handover::clone(handover))));
+        }
         if let Some(named) = &self.secrets_key {
             return open(named, context).map(Some);
         }

@@ -207,7 +207,7 @@ impl DeployArgs {
         let session = parts.session;
         if project.definition.is_settings() {
             let settings = FolderArgs::at(&self.folder, Some(name.clone())).open(&session.context)?;
-            return parts.add_settings(&settings);
+            return parts.add_settings(&settings, parts.secrets_key.clone());
         }
 
         parts.refuse_taken(name, &project.definition)?;

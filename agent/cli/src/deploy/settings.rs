@@ -11,6 +11,8 @@ use super::DeployArgs;
 use super::parts::Parts;
 use crate::catalog::rollouts_of;
 use crate::certificates::secret::holds_certificate;
+use crate::release::build_args::BuildArgs;
+use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::{FolderArgs, Settings};
 use crate::settings::publish::{Published, check_base};
 
@@ -40,7 +42,7 @@ impl Parts<'_> {
             }
 
             let parts_before = self.built.len();
-            self.add_settings(&settings)?;
+            self.add_settings(&settings, self.secrets_key.clone())?;
             let has_changed = self.built.len() > parts_before;
             if has_changed && let Some(environment) = &args.same_as {
                 let version = version_of(&settings);
@@ -55,7 +57,11 @@ impl Parts<'_> {
     }
 
     /// Adds a folder of settings, if it has changed.
-    pub(super) fn add_settings(&mut self, settings: &Settings) -> Result<(), CliError> {
+    pub(super) fn add_settings(
+        &mut self,
+        settings: &Settings,
+        secrets_key: SecretsKeyArgs,
+    ) -> Result<(), CliError> {
         let session = self.session;
         let component = settings.component()?;
         let version = version_of(settings);
@@ -73,7 +79,7 @@ impl Parts<'_> {
             check_base(base.as_ref(), session.agent(), &component, &self.audience, "--force")?;
         }
 
-        let args = self.build_args(&component, version, &settings.path, &before);
+        let args = BuildArgs { secrets_key, ..self.build_args(&component, version, &settings.path, &before) };
         let part = self.build(&args, &before)?;
         part.published_note = Some(settings.published_path());
         Ok(())

@@ -1,28 +1,38 @@
 //! The sealed values of a Compose service, as settings that exist only while they are deployed.
 //!
 //! Their definition holds their digest, so that any checkout can tell whether they have changed. It is encrypted for the
-//! operators' key, since a plain one would let every member try passwords.
+//! operators' key, since a plain one would let every member try passwords. Somebody who has only the public half of that key
+//! encrypts it for their own release keys too, and for no others, whose holders may not know the values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use groundswell_application::SEALED_VALUES_MARK;
+use groundswell_application::{Role, SEALED_VALUES_MARK};
 use groundswell_project::compose::Sealed;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::disk::parent;
-use groundswell_release::encryption::source::KeySource;
+use groundswell_release::encryption::source::{FileSource, KeySource};
+use groundswell_release::keys;
 use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::secrets::{self, About, Stored};
+use groundswell_settings::variables::Value;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_units::clock::unix_seconds;
 
 use super::UNDEPLOYED;
 use super::parts::Parts;
+use super::session::Session;
+use crate::catalog::variables::Record;
+use crate::secrets_key::Handover;
 use crate::settings::folder::FolderArgs;
+use crate::settings::secret::about;
 
 impl Parts<'_> {
     /// Adds a service's sealed values as the settings `component`, if they have changed.
@@ -32,28 +42,131 @@ impl Parts<'_> {
         values: &BTreeMap<String, Sealed>,
     ) -> Result<(), CliError> {
         let session = self.session;
-        // A new key would be lost with the scratch folder.
-        if session.has_no_directory() && self.secrets_key.existing(&session.context)?.is_none() {
-            let why = "values of the Compose project are sealed, and there is no key for secrets here";
-            let todo = "name secrets.key of the fleet directory with --secrets-key";
-            return Err(CliError::new(Code::NotFound, UNDEPLOYED, why, todo));
+        let before = session.predecessors(component, &self.audience);
+        let subject = Subject::new(&self.audience.rings, Some(component));
+        let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys;
+        let keeper = self.keeper_of_values(&before.in_force, &deployers)?;
+        let own_keys = if keeper.can_unwrap() { Vec::new() } else { release_keys(session, &deployers)? };
+        let mut readers: Vec<&dyn KeySource> = vec![keeper.as_ref()];
+        for key in &own_keys {
+            readers.push(key);
         }
-        let key = self.secrets_key.existing_or_new(&session.context)?;
 
         let digest = digest_of_values(values);
-        let before = session.predecessors(component, &self.audience);
-        let is_same =
-            |manifest: &Manifest| digest_in(manifest, key.as_ref()).is_some_and(|other| other == digest.0);
+        let is_same = |manifest: &Manifest| {
+            keeper_of(manifest) == Some(keeper.id())
+                && digest_in(manifest, &readers).is_some_and(|other| other == digest.0)
+        };
         if !self.args.force && self.fleet_already_has(component, &before, is_same) {
             self.note_running_rollouts(component);
             return Ok(());
         }
+        let is_unreadable =
+            |manifest: &Manifest| keeper_of(manifest).is_some() && digest_in(manifest, &readers).is_none();
+        if before.in_force.iter().any(|release| is_unreadable(&release.manifest)) {
+            self.warnings.push(format!(
+                "no key here can tell whether {component} has changed, so it is released again"
+            ));
+        }
 
         let folder = session.path(&format!("{component}.values"));
-        write_settings(&folder, values, digest, key.as_ref())?;
+        write_definition(&folder, digest, &readers)?;
+        let mut build_key = self.secrets_key.clone();
+        if !keeper.can_unwrap()
+            && let Ok(keeper) = keeper.id().parse()
+        {
+            let temporary = keys::generate()?;
+            write_secrets(&folder, values, &FileSource::of_key(temporary.clone()))?;
+            build_key = Handover { temporary, keeper }.into();
+        } else {
+            write_secrets(&folder, values, keeper.as_ref())?;
+        }
         let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
-        self.add_settings(&settings)
+        self.add_settings(&settings, build_key)
     }
+
+    /// Returns the operators' key, of which the public half may be all that is known.
+    fn keeper_of_values(
+        &self,
+        before: &[PastRelease],
+        deployers: &[PublicKey],
+    ) -> Result<Box<dyn KeySource>, CliError> {
+        let session = self.session;
+        if let Some(own) = self.secrets_key.existing(&session.context)? {
+            return Ok(own);
+        }
+        let mut keepers = Keepers::default();
+        for release in before {
+            keepers.add(release, keeper_of(&release.manifest), deployers);
+        }
+        if keepers.trusted.is_empty() {
+            keepers.add_fleet(session, deployers)?;
+        }
+
+        let why = match &Vec::from_iter(keepers.trusted)[..] {
+            [] if keepers.has_others => "the fleet's secrets were signed by keys that may not release here",
+            // A new key would be lost with the scratch folder.
+            [] if session.has_no_directory() => "there is no key for secrets here",
+            [] => return Ok(self.secrets_key.existing_or_new(&session.context)?),
+            [only] => match only.parse() {
+                Ok(public) => return Ok(Box::new(FileSource::of_public(public))),
+                Err(_) => "a key service protects the secrets",
+            },
+            _ => "several keys protect the fleet's secrets",
+        };
+        let why = format!("values of the Compose project are sealed, and {why}");
+        let todo = "give --secrets-key the public key that `swell fleet key fleet/secrets.key` prints, or command:PROGRAM";
+        Err(CliError::new(Code::NotFound, UNDEPLOYED, why, todo))
+    }
+}
+
+/// The keys that protect released secrets.
+#[derive(Default)]
+struct Keepers {
+    trusted: BTreeSet<String>,
+    has_others: bool,
+}
+
+impl Keepers {
+    /// Only releases by `deployers` count, since a key for staging must not choose who can read production's secrets.
+    fn add(&mut self, release: &PastRelease, keeper: Option<String>, deployers: &[PublicKey]) {
+        if release.signed.signatures.iter().all(|signature| deployers.contains(&signature.key)) {
+            self.trusted.extend(keeper);
+        } else {
+            self.has_others |= keeper.is_some();
+        }
+    }
+
+    /// Adds those of all variables and sealed values.
+    fn add_fleet(&mut self, session: &Session, deployers: &[PublicKey]) -> Result<(), CliError> {
+        let all = Select::default();
+        for release in session.model.components().flat_map(|component| session.model.done(component, &all)) {
+            let are_variables = matches!(release.role(), Role::VariablesOf(_));
+            if !are_variables && !release.is_sealed_values() {
+                continue;
+            }
+            let record = Record::read(release.component(), session.agent(), &session.fleet)?;
+            let Some(current) = record.current(release.audience()) else { continue };
+            if !are_variables {
+                self.add(current, keeper_of(&current.manifest), deployers);
+                continue;
+            }
+            for value in record.variables(release.audience())?.into_values() {
+                if let Value::Secret(stored) = value {
+                    self.add(current, Some(stored.key.by), deployers);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A signing program cannot decrypt, so only files count.
+fn release_keys(session: &Session, deployers: &[PublicKey]) -> Result<Vec<FileSource>, Problem> {
+    let passphrases = session.context.passphrases()?;
+    let files = session.context.key_files(RoleName::Release).unwrap_or_default();
+    let opened = files.iter().filter_map(|path| FileSource::open(path, &passphrases).ok());
+    Ok(opened.filter(|key| deployers.iter().any(|deployer| deployer.to_string() == key.id())).collect())
 }
 
 fn digest_of_values(values: &BTreeMap<String, Sealed>) -> Digest {
@@ -64,42 +177,42 @@ fn digest_of_values(values: &BTreeMap<String, Sealed>) -> Digest {
     Digest::of_parts("groundswell values", &[&digests])
 }
 
-/// Decrypts the digest in the definition of released values.
-fn digest_in(manifest: &Manifest, key: &dyn KeySource) -> Option<Vec<u8>> {
-    let line =
-        manifest.definition.as_deref()?.lines().find_map(|line| line.strip_prefix(SEALED_VALUES_MARK))?;
-    let stored: Stored = serde_json::from_str(line).ok()?;
-    stored.value("", key).ok()
+/// Returns the encrypted copies of the digest of released values. The first is for the operators' key.
+fn stored_digests(manifest: &Manifest) -> impl Iterator<Item = Stored> {
+    let lines = manifest.definition.as_deref().unwrap_or_default().lines();
+    lines.filter_map(|line| serde_json::from_str(line.strip_prefix(SEALED_VALUES_MARK)?).ok())
 }
 
-/// Writes a folder of settings with one secret for each value.
-fn write_settings(
+fn keeper_of(manifest: &Manifest) -> Option<String> {
+    Some(stored_digests(manifest).next()?.key.by)
+}
+
+fn digest_in(manifest: &Manifest, readers: &[&dyn KeySource]) -> Option<Vec<u8>> {
+    stored_digests(manifest).find_map(|stored| readers.iter().find_map(|key| stored.value("", *key).ok()))
+}
+
+fn write_definition(folder: &Path, digest: Digest, readers: &[&dyn KeySource]) -> Result<(), Problem> {
+    let mut definition = String::new();
+    for key in readers {
+        let stored = Stored::new(digest.0.to_vec(), about(None, false)?, *key)?;
+        let line = serde_json::to_string(&stored).expect("BUG: a secret is plain data");
+        definition += &format!("{SEALED_VALUES_MARK}{line}\n");
+    }
+    definition += "kind = \"config\"\n";
+    write_file(&folder.join(DEFINITION_FILE), definition.as_bytes())
+}
+
+fn write_secrets(
     folder: &Path,
     values: &BTreeMap<String, Sealed>,
-    digest: Digest,
     key: &dyn KeySource,
 ) -> Result<(), Problem> {
-    let stored_digest = Stored::new(digest.0.to_vec(), new_metadata()?, key)?;
-    let line = serde_json::to_string(&stored_digest).expect("BUG: a secret is plain data");
-    let definition = format!("{SEALED_VALUES_MARK}{line}\nkind = \"config\"\n");
-    write_file(&folder.join(DEFINITION_FILE), definition.as_bytes())?;
-
     for (name, sealed) in values {
-        let about = About { is_unmasked: sealed.is_unmasked, ..new_metadata()? };
+        let about = About { is_unmasked: sealed.is_unmasked, ..about(None, false)? };
         let stored = Stored::new(sealed.value.clone(), about, key)?;
         write_file(&folder.join(secrets::path_of(name)), &stored.to_bytes())?;
     }
     Ok(())
-}
-
-fn new_metadata() -> Result<About, Problem> {
-    Ok(About {
-        id: secrets::generate()?,
-        set_unix_s: unix_seconds(),
-        rotate_every_s: None,
-        is_generated: false,
-        is_unmasked: false,
-    })
 }
 
 pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Problem> {

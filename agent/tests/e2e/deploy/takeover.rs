@@ -88,6 +88,18 @@ fn a_failed_takeover_brings_compose_back_and_the_next_has_its_newer_data() {
     assert_eq!(read(fleet.data(ROWS)), "second flushed");
     assert_eq!(fleet.read("old/data/rows"), "second flushed");
     assert!(deploy(&fleet, "", true).contains("nothing has changed"));
+
+    // A pipeline changes the password without the key for secrets. Both it and that key's holder know the result.
+    let secrets_key = fleet.directory().secrets_key_path();
+    fs::rename(&secrets_key, fleet.path("away.key")).unwrap();
+    let ci = fleet.ok("fleet key --new ci.key");
+    fleet.ok(&format!("fleet rotate --add release={} --name ci --environment default @n01", ci.trim()));
+    fleet.write("shop/compose.yaml", fleet.read("shop/compose.yaml").replace("hunter2", "hunter3").as_str());
+    assert!(deploy(&fleet, "--key ci.key", true).contains("shop-db-values"));
+    assert!(!secrets_key.exists());
+    for options in ["--key ci.key", "--secrets-key away.key"] {
+        assert!(deploy(&fleet, options, true).contains("nothing has changed"));
+    }
 }
 
 #[test]
