@@ -65,11 +65,15 @@ impl Fleet {
         self.releases(component).iter().filter(|release| release.stage != Stage::Abandoned)
     }
 
+    /// Returns the renamings that releases were signed for.
+    pub(crate) fn renamings(&self) -> impl Iterator<Item = Renaming> {
+        let releases = self.components().flat_map(|component| self.releases(component));
+        releases.filter_map(|release| ReissueNote::of(&release.manifest)?.renaming)
+    }
+
     /// Returns the names that environments have given up. Whoever joins under one must not get what they run.
     fn former_names(&self) -> BTreeSet<String> {
-        let releases = self.components().flat_map(|component| self.releases(component));
-        let renamings = releases.filter_map(|release| ReissueNote::of(&release.manifest)?.renaming);
-        let mut names: BTreeSet<_> = renamings.map(|renaming| renaming.from).collect();
+        let mut names: BTreeSet<_> = self.renamings().map(|renaming| renaming.from).collect();
         names.insert(UNNAMED.to_owned());
         names.retain(|name| self.machines(&environment(name)).next().is_none());
         names

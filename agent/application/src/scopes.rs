@@ -1,5 +1,7 @@
 //! Lists the components and hosts that belong to a limited key.
 
+pub mod stale;
+
 use std::collections::BTreeSet;
 
 use groundswell_protocol::trust::manifest::Select;

@@ -120,6 +120,7 @@ mod rollout;
 mod secrets_key;
 mod settings;
 mod snapshot;
+mod stale_limits;
 pub mod status;
 pub mod web;
 

@@ -112,7 +112,7 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     details += &describe_own_labels(&named, &names.with_names_of(&named));
     let survey = handover.daemon.as_ref().map(Survey::read).transpose()?;
     let mut notes = match &survey {
-        Some(survey) => args.relabel.prepare(&named, survey, context)?,
+        Some(survey) => args.relabel.prepare(&named, bundle.newest_policy(), survey, context)?,
         None => args.relabel.prepare_without_agent(&named, &members_before)?,
     };
     census_change::save(&bundle, &handover, context)?;

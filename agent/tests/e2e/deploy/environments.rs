@@ -45,12 +45,19 @@ fn the_unnamed_environment_gets_its_name_machine_by_machine_and_can_still_roll_b
     deploy(&fleet, "2", "");
     until_all_releases_are_for(&fleet, "default");
 
+    let key = fleet.ok("fleet key --new ci.key");
+    let key = key.split_whitespace().next().expect("a public key");
+    fleet.ok(&format!("fleet rotate --add release={key} --name ci --environment default"));
+    let correction = "fleet rotate --name ci --environment production";
+
     let before = starts(&fleet);
     fleet.says(&enrol(&fleet, 0, "ring=blue"), 6, &["would stop jobs 2", "--applications keep"]);
-    fleet.says(&enrol(&fleet, 0, "ring=production"), 0, &["gets the name production"]);
+    fleet.says(&enrol(&fleet, 0, "ring=production"), 0, &["gets the name production", correction]);
     assert_eq!(starts(&fleet), before);
-    fleet.says(&enrol(&fleet, 1, "ring=production"), 0, &["no longer get"]);
+    fleet.says(&enrol(&fleet, 1, "ring=production"), 0, &["no longer get", correction]);
     until_all_releases_are_for(&fleet, "production");
+    fleet.until_prints("doctor", "the key ci is limited to default");
+    fleet.ok(correction);
 
     fleet.ok("rollback jobs --yes");
     until("the version before runs", || starts(&fleet).ends_with("1 of-production\n"));

@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use groundswell_application::{Relabelling, environment};
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::policy::Policy;
 use groundswell_release::audiences::UNNAMED;
 use groundswell_release::rollback::Renaming;
 use groundswell_terminal::failure::{CliError, Code};
@@ -15,6 +16,7 @@ use super::{Survey, refusal};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::secrets_key::SecretsKeyArgs;
+use crate::stale_limits;
 
 const UNCHANGED: &str = "the members were not changed";
 
@@ -41,12 +43,21 @@ impl RelabelArgs {
     pub(in crate::fleet) fn prepare(
         &self,
         coming: &[Enrolment],
+        policy: &Policy,
         survey: &Survey<'_>,
         context: &Context,
     ) -> Result<Vec<String>, CliError> {
-        let Some(renaming) = self.renaming(coming, survey)? else {
-            let notes = survey.describe_inheritance(coming, &context.names());
-            if survey.model.inheritance(coming).may_surprise() && !notes.is_empty() {
+        let renaming = self.renaming(coming, survey)?;
+        let mut key_notes = Vec::new();
+        for limit in survey.model.stale_limits(&policy.named_keys, coming, renaming.as_ref()) {
+            key_notes.push(format!("{}: {}", stale_limits::describe(&limit), stale_limits::remedy(&limit)));
+        }
+
+        let Some(renaming) = renaming else {
+            let may_surprise = survey.model.inheritance(coming).may_surprise() || !key_notes.is_empty();
+            let mut notes = survey.describe_inheritance(coming, &context.names());
+            notes.extend(key_notes);
+            if may_surprise && !notes.is_empty() {
                 self.confirm(&notes, context)?;
             }
             return Ok(notes);
@@ -65,6 +76,7 @@ impl RelabelArgs {
             "the environment {from} gets the name {to}, and keeps its applications, variables and state"
         )];
         notes.extend(reissuer.describe_restarts(&steps));
+        notes.extend(key_notes);
         self.confirm(&notes, context)?;
         notes.extend(reissuer.run(&steps)?);
         notes.extend(Survey::read(survey.daemon)?.describe_inheritance(coming, &context.names()));
@@ -135,6 +147,7 @@ impl RelabelArgs {
         if !members.iter().any(leaves) {
             return Ok(Vec::new());
         }
+        // Scripts prepare a census this way, and no machine learns of it before `swell fleet sync`.
         let note = "a machine stops what was deployed only to its former environment. To rename an environment instead, \
                     repeat this with --agent before any `swell fleet sync`";
         Ok(vec![note.to_owned()])
