@@ -230,6 +230,11 @@ class EnvironmentSoak:
             time.sleep(3)
         (machine.data / "state/db/mark").unlink()
         self.must("component", "start", "db", "--as-is", "--machine", machine.name, "--yes")
+        # A renaming is refused for as long as the machine reports it.
+        deadline = time.time() + 120
+        while "data is from another environment" in self.fleet.swell("status", machine.name, via=machine)[1]:
+            assert time.time() < deadline, f"{machine.name} still reports its former environment's data"
+            time.sleep(1)
 
     def rename(self, environment: Environment) -> None:
         machines = self.boundary.machines_in(environment)

@@ -74,3 +74,17 @@ fn healing_does_not_return_to_the_former_environments_version() {
     until("the healing", || has_stopped() || starts() > 1);
     assert_eq!(starts(), 1, "staging's version has started in production");
 }
+
+#[test]
+fn a_renaming_is_refused_while_a_service_may_not_start_on_its_data() {
+    let fleet = begin("replicas = 'all'\n[state]");
+    fleet.ok("deploy web --yes --plan plan.toml --ring production @a");
+    fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    fleet.write("b/data/state/web/mark", "staging");
+    move_to(&fleet, "b", "production");
+    fleet.until_prints("status @a", "its data is from another environment");
+
+    let rename = "fleet enrol a b --labels ring=live --applications keep @a";
+    fleet.says(rename, 6, &["web is down on b", "--as-is"]);
+    assert!(fleet.status("a").node.rollouts.iter().all(|rollout| rollout.select.rings.len() == 1));
+}

@@ -5,8 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use groundswell_api::causes::Obstacle;
+use groundswell_api::reports::TroubleKind;
 use groundswell_application::{ReissueStep, Role};
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::placement::fit::check_labels;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::{Demand, GroupId};
@@ -78,6 +81,7 @@ impl Reissuer<'_> {
         let publisher = Publisher { procedure: &procedure::REISSUE, context, fleet: &fleet, force: false };
         let keys = self.keys(publisher)?;
         let groups = informed_status(survey.daemon, what, context)?.placement.groups;
+        self.refuse_held_data(steps, &groups)?;
 
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         let mut notes = Vec::new();
@@ -104,6 +108,37 @@ impl Reissuer<'_> {
             self.roll_out(releases, publisher, &keys)?;
         }
         Ok(notes)
+    }
+
+    /// A service that may not start on its data would hold its rollout, with other components signed already.
+    fn refuse_held_data(&self, steps: &[ReissueStep<'_>], groups: &[GroupStatus]) -> Result<(), CliError> {
+        let health = self.survey.daemon.fleet_status(self.context.screen)?.health;
+        for trouble in &health.troubles {
+            let is_held =
+                trouble.kind == TroubleKind::Unhealthy && trouble.obstacle == Some(Obstacle::DataHeld);
+            if !is_held || health.is_unanswered(&trouble.node) {
+                continue;
+            }
+            let mut own =
+                steps.iter().filter(|step| trouble.component.as_ref() == Some(step.release.component()));
+            if let Some(step) = own.find(|step| self.runs_on(step, trouble.node, groups)) {
+                let machine = self.context.wording(&self.survey.node).machine(&trouble.node);
+                let why = format!("{} is down on {machine}: {}", step.release.component(), trouble.why);
+                let todo = "do that first, and repeat this command once it runs";
+                return Err(CliError::new(Code::Refused, self.what, why, todo));
+            }
+        }
+        Ok(())
+    }
+
+    fn runs_on(&self, step: &ReissueStep<'_>, node: NodeId, groups: &[GroupStatus]) -> bool {
+        if step.release.is_removal() {
+            return false;
+        }
+        match group_of(step, groups) {
+            Some(group) => holders_of(group).contains(&node),
+            None => self.survey.model.machines(&step.audience).any(|machine| machine.node == node),
+        }
     }
 
     /// The command line may name the keys of other roles too, which a release would refuse.
