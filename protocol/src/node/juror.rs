@@ -369,7 +369,8 @@ impl Rollout {
         };
         let defers = deferrals.is_some() || self.view.has_deferred();
         let strongest = defers.then(|| self.view.defer(open.min(roster.count()), cause)).flatten();
-        let context = ViewContext { roster, plan: &self.manifest.plan, me, open, now };
+        let context =
+            ViewContext { roster, plan: &self.manifest.plan, me, open, unstarted: &self.unstarted, now };
         self.tally = self.view.tally(&context, open);
         if defers && self.view.resume(room(roster, &self.derived, &self.tally)) {
             self.tally = self.view.tally(&context, open);

@@ -193,7 +193,14 @@ impl Rollout {
     }
 
     pub(super) fn view_context(&self, me: NodeId, now: Time) -> ViewContext<'_> {
-        ViewContext { roster: &self.roster, plan: &self.manifest.plan, me, open: self.derived.open, now }
+        ViewContext {
+            roster: &self.roster,
+            plan: &self.manifest.plan,
+            me,
+            open: self.derived.open,
+            unstarted: &self.unstarted,
+            now,
+        }
     }
 
     pub(super) fn ended(&self) -> bool {

@@ -35,10 +35,17 @@ pub struct ViewContext<'a> {
     pub me: NodeId,
     /// How many ranks are open.
     pub open: u32,
+    /// The ranks that have taken the release and run nothing.
+    pub unstarted: &'a BTreeSet<u32>,
     pub now: Time,
 }
 
 impl ViewContext<'_> {
+    /// Counts the always-on members below `end` that run nothing. They cannot fail, so they must not dilute failures.
+    fn unstarted_below(&self, end: u32) -> u32 {
+        self.unstarted.range(..end).map(|rank| u32::from(!self.roster.is_device(*rank))).sum()
+    }
+
     fn member_period(&self) -> Span {
         self.roster.member_period(self.plan, self.open)
     }
@@ -251,8 +258,9 @@ impl View {
         }
         let Counts { waiting, overdue, blocked, good, bad, silent, deferred, pinned, .. } = self.counts;
         let (first, earlier) = self.earlier;
+        let members = context.roster.count();
         // No second machine can confirm it, and the rollout would stall until it is stopped anyway.
-        let has_only_member_failed = context.roster.count() == 1 && bad > 0;
+        let has_only_member_failed = bad > 0 && members - context.unstarted_below(members) == 1;
         let band = |permille: u16, of: u32| {
             let share = (u64::from(of) * u64::from(permille)).div_ceil(1000);
             if context.roster.quorum.faulty == 0 || has_only_member_failed {
@@ -262,7 +270,8 @@ impl View {
             }
         };
         // A large ring that went well must not hide the failures of a small one.
-        let [counted, first] = [counted, first].map(|end| context.roster.always_on_below(end));
+        let [counted, first] =
+            [counted, first].map(|end| context.roster.always_on_below(end) - context.unstarted_below(end));
         let limit = |permille, earlier: u32| {
             band(permille, counted).min(earlier + band(permille, counted.saturating_sub(first)))
         };

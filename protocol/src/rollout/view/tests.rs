@@ -149,7 +149,14 @@ fn the_incremental_tally_equals_a_full_recount() {
                     if turn % 100 > 10 {
                         (0..7).for_each(|seat| view.jurors().record(seat, now));
                     }
-                    let context = ViewContext { roster: &roster, plan: &plan, me: members[3], open, now };
+                    let context = ViewContext {
+                        roster: &roster,
+                        plan: &plan,
+                        me: members[3],
+                        open,
+                        unstarted: &BTreeSet::new(),
+                        now,
+                    };
                     let tally = view.tally(&context, open);
                     let counted = (tally.good, tally.bad, tally.doubt, tally.lost, tally.next);
                     assert_eq!(
@@ -178,7 +185,17 @@ fn a_late_juror_does_not_count_a_silent_baked_member_as_bad() {
         let tally_at = |view: &mut View, second: u64| {
             let now = Time(second * 1_000);
             (0..8).for_each(|seat| view.jurors().record(seat, now));
-            view.tally(&ViewContext { roster: &roster, plan: &plan, me: members[0], open: 2, now }, 2)
+            view.tally(
+                &ViewContext {
+                    roster: &roster,
+                    plan: &plan,
+                    me: members[0],
+                    open: 2,
+                    unstarted: &BTreeSet::new(),
+                    now,
+                },
+                2,
+            )
         };
         view.record_vote(1, 1, VoteState::Healthy, false);
         view.record_beacon(1, Time(1_000));
@@ -199,7 +216,18 @@ fn only_a_member_that_is_heard_in_its_turn_gets_time_to_stage() {
     let lost_at = |view: &mut View, second: u64| {
         let now = Time(second * 1_000);
         (0..8).for_each(|seat| view.jurors().record(seat, now));
-        view.tally(&ViewContext { roster: &roster, plan: &plan, me: members[7], open: 2, now }, 2).lost
+        view.tally(
+            &ViewContext {
+                roster: &roster,
+                plan: &plan,
+                me: members[7],
+                open: 2,
+                unstarted: &BTreeSet::new(),
+                now,
+            },
+            2,
+        )
+        .lost
     };
     let mut view = View::default();
     view.record_beacon(0, Time(9_000));
@@ -212,4 +240,25 @@ fn only_a_member_that_is_heard_in_its_turn_gets_time_to_stage() {
     view.record_beacon(0, Time(80_000));
     assert_eq!(lost_at(&mut view, 80), 0, "it is back");
     assert_eq!(lost_at(&mut view, 610), 2);
+}
+
+#[test]
+fn members_that_run_nothing_do_not_dilute_failures() {
+    let members: Vec<NodeId> = (0..40).map(|number| PublicKey([number; 32])).collect();
+    let roster = Roster::of(members.clone(), members.clone());
+    let plan = Plan::default();
+    for (running, stop_at) in [(40, 6), (3, 2), (1, 1)] {
+        let unstarted = BTreeSet::from_iter(running..40);
+        let mut view = View::default();
+        view.record_vote(0, 1, VoteState::Failed(Failure::Recovered), false);
+        let context = ViewContext {
+            roster: &roster,
+            plan: &plan,
+            me: members[0],
+            open: 40,
+            unstarted: &unstarted,
+            now: Time(0),
+        };
+        assert_eq!(view.tally(&context, 40).stop_at, stop_at);
+    }
 }
