@@ -36,6 +36,8 @@ pub struct Release {
     pub is_trial: bool,
     /// If these are settings on trial, the components that get them only with their next version.
     pub keepers: Vec<ComponentName>,
+    /// These are the variables of a deployed application, so only a machine that runs it can vouch for them.
+    pub needs_reader: bool,
     /// This is cancelled when the fleet stops the rollout.
     pub stopped: CancellationToken,
 }

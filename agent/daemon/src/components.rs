@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
 use groundswell_api::messages::ServiceView;
+use groundswell_application::Role;
 use groundswell_components::admission::admit;
 use groundswell_components::custody::Fleet;
 use groundswell_components::flags::Flags;
@@ -201,6 +202,7 @@ impl Components {
         if let Some(trial) = node.installed(component).and_then(|installed| installed.trial.as_ref()) {
             self.trials.insert(component.clone(), (trial.rollout, release.stopped.clone()));
             release.keepers = node.keeps_settings(trial.rollout, now);
+            release.needs_reader = are_variables_in_use(node, component, trial.rollout);
         }
         self.update_demand(node, component);
         self.enqueue(component, Job::Activate { release });
@@ -327,6 +329,7 @@ impl Components {
             manifest: Some(Box::new(manifest.clone())),
             is_trial: true,
             keepers: Vec::new(),
+            needs_reader: false,
             stopped: lease.stop,
         });
         self.update_limits(node);
@@ -483,6 +486,7 @@ fn release_in_slot(
         manifest: manifest.cloned().map(Box::new),
         is_trial: false,
         keepers: Vec::new(),
+        needs_reader: false,
         stopped: CancellationToken::new(),
     }
 }
@@ -538,4 +542,13 @@ async fn stop_unconfigured(configured: Statuses, data: PathBuf) {
 /// Returns the error for a call about a component that this machine does not have.
 pub(crate) fn not_configured(component: &ComponentName) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("that machine does not have {component}"))
+}
+
+/// Whether this release holds the variables of an application that is deployed to some of its machines.
+fn are_variables_in_use(node: &Node, component: &ComponentName, rollout: RolloutId) -> bool {
+    let Some(manifest) = find_manifest(node, component, rollout) else { return false };
+    let Role::VariablesOf(application) = Role::of(component, manifest.kind, None) else { return false };
+    let Some(census) = node.census_of(rollout) else { return false };
+    let model = groundswell_application::Fleet::of_node(node, census, [&application]);
+    model.done(&application, &manifest.select).iter().any(|release| !release.is_removal())
 }

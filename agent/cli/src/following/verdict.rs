@@ -50,7 +50,9 @@ pub(super) fn passed(part: &RolloutStatus) -> u32 {
 
 /// Whether a machine has failed with it, and none has passed. Others may still be trying it.
 pub(crate) fn has_only_failed(part: &RolloutStatus) -> bool {
-    is_failing(part) || (part.ending.is_none() && passed(part) == 0 && part.votes.iter().any(has_failed))
+    let mut tried = part.votes.iter().filter(|vote| vote.numbers != HealthNumbers::UNSTARTED);
+    let has_passed = tried.any(|vote| vote.state == Some(VoteState::Healthy));
+    is_failing(part) || (part.ending.is_none() && !has_passed && part.votes.iter().any(has_failed))
 }
 
 /// Whether it can get no further without a change: no machine has passed, and each that was opened has failed or refused.

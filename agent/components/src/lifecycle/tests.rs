@@ -150,7 +150,15 @@ impl Bench {
             let source = StagingSource::Chunks { index: &index, blobs: &|_| Ok(None) };
             slots.component("web").unwrap().stage(&tree, 0, source, &|_| ControlFlow::Continue(())).unwrap();
             let (keepers, stopped) = Default::default();
-            Release { tree, version: name.to_owned(), manifest: None, is_trial: true, keepers, stopped }
+            Release {
+                tree,
+                version: name.to_owned(),
+                manifest: None,
+                is_trial: true,
+                keepers,
+                needs_reader: false,
+                stopped,
+            }
         });
         Self { _folder: folder, data, slots, driver: Fake::default(), releases }
     }

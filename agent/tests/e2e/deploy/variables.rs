@@ -5,6 +5,7 @@ use std::fs::File;
 use data_encoding::BASE64;
 use groundswell_api::calls::{CallErrorKind, Caller, request};
 use groundswell_lab::demo::fleet::enrolment;
+use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::encryption::envelope::Envelope;
 
@@ -195,4 +196,17 @@ fn no_value_is_shown_in_a_note_even_if_an_older_command_has_signed_it() {
     }
     shown += &String::from_utf8_lossy(&std::fs::read(fleet.machine(0).data("history.jsonl")).unwrap());
     assert!(!shown.contains("hunter"), "{shown}");
+}
+
+#[test]
+fn a_machine_without_a_replica_does_not_vouch_for_them() {
+    let fleet = begin(2);
+    fleet.write("web/component.toml", format!("{SERVER}replicas = 1"));
+    fleet.write("web/text", "");
+    fleet.ok("env set web COLOUR=green");
+    fleet.ok("deploy web --yes --plan quick.toml --release-version 1");
+    fleet.ok("env set web COLOUR=blue --plan quick.toml");
+    fleet.until_rollout("2", |rollout| {
+        rollout.votes.iter().filter(|vote| vote.numbers == HealthNumbers::UNSTARTED).count() == 1
+    });
 }

@@ -89,6 +89,7 @@ impl Driver for Settings {
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<(), WorkError> {
+        self.watch.begin_trial(version.tree, release.needs_reader);
         kept::plan(site, version.tree, &release.keepers).await?;
         let installed = site.installed();
         let check = Handover { offer: render(installed, version).await?, step: HandoverStep::Check };

@@ -4,14 +4,16 @@
 //! back, all readers are also *watched*: if one of them crashes or fails its probes, the settings are unhealthy.
 //!
 //! An application's variables are compared with those before them, as code is. So they count the requests of all its
-//! processes, and go on counting between trials.
+//! processes, and go on counting between trials. A machine that runs none of them says so, and another takes its place in
+//! the wave.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_measuring::{Demand, StandIn, Subject};
-use groundswell_protocol::facts::health::{Health, HealthReport};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::Installs;
@@ -42,11 +44,29 @@ pub(super) struct ReaderWatch {
     readers: Vec<ComponentName>,
     /// Whether a reader has been switching, or had yet to start, since the probes began.
     has_reader_changed: bool,
+    /// The version of the latest trial, if that proves nothing without a reader.
+    needs_reader: Option<Digest>,
 }
 
 impl ReaderWatch {
     pub(super) fn new(demand: watch::Receiver<Demand>) -> Self {
-        Self { demand, delivered_at: None, watched: None, readers: Vec::new(), has_reader_changed: false }
+        Self {
+            demand,
+            delivered_at: None,
+            watched: None,
+            readers: Vec::new(),
+            has_reader_changed: false,
+            needs_reader: None,
+        }
+    }
+
+    pub(super) fn begin_trial(&mut self, tree: Digest, needs_reader: bool) {
+        self.needs_reader = if needs_reader { Some(tree) } else { None };
+    }
+
+    fn lacks_reader(&self, installed: &Installation) -> bool {
+        let needs_reader = self.needs_reader.is_some_and(|tree| installed.current() == Some(tree));
+        needs_reader && !readers::is_empty_beginning(installed) && readers::is_unread(installed)
     }
 
     pub(super) fn mark_delivered(&mut self) {
@@ -85,6 +105,10 @@ impl ReaderWatch {
 
     /// Amends the settings' health by that of their readers.
     pub(super) fn judge(&mut self, installed: &Installation, report: &mut HealthReport) -> Judgement {
+        if report.health == Health::Healthy && self.lacks_reader(installed) {
+            report.numbers = HealthNumbers::UNSTARTED;
+        }
+
         let readers = readers::of_current(installed);
         let Some(watched) = &self.watched else {
             let are_the_same = readers.iter().map(|reader| &reader.name).eq(&self.readers);

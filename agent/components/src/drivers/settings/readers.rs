@@ -97,6 +97,13 @@ pub(super) fn meant_to_run(settings: &Installation) -> Vec<Reader> {
     readers
 }
 
+/// Whether it is certain that no reader is meant to run on this machine.
+pub(super) fn is_unread(settings: &Installation) -> bool {
+    // A component that is still opening has not said what it reads.
+    let are_all_known = settings.statuses().all().values().all(|status| !status.borrow().is_opening());
+    are_all_known && all(settings).iter().all(Reader::is_stopped)
+}
+
 /// Whether these are the empty variables that go before an application's first ones. They change nothing, and must pass
 /// even if it is down for want of a variable.
 pub(super) fn is_empty_beginning(settings: &Installation) -> bool {
