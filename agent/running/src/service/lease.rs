@@ -22,12 +22,13 @@ use super::proc;
 use super::shim::{GUARD_FLAG, LEASED_FLAG, SHIM_COMMAND, print_error};
 use super::watcher::Deadline;
 
+pub(super) const FILE: &str = "lease";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READ_ATTEMPTS: u32 = 3;
 const ENDED: &str = "its lease has expired, and it is exclusive";
 
 fn path(data: &Path, component: &str) -> PathBuf {
-    data.join("services").join(component).join("lease")
+    data.join("services").join(component).join(FILE)
 }
 
 /// Moves the lease's end to `until`. Overwrites the file in place, so a full disk does not matter. It need not survive

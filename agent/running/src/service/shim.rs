@@ -10,6 +10,7 @@ use super::keeper::run_keeper;
 use super::record::record_self;
 use super::sandbox::Confinement;
 use super::{attached, freeze, image, lease, package, watcher};
+use groundswell_storage::access::OWN_COPY;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -133,7 +134,7 @@ fn install(files: &[OsString]) -> u8 {
 fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infallible> {
     let mut confinement = Confinement::inherited()?;
     confinement.fill_in_secrets()?;
-    confinement.enter(Rights::inherited()?.as_ref())?;
+    confinement.enter(Rights::inherited()?.as_ref(), agent_files(Path::new(program), arguments))?;
     match std::env::var_os(RECORDS_VARIABLE) {
         // Started without a keeper by a 0.1 agent whose binary has been replaced.
         Some(directory) => {
@@ -155,6 +156,22 @@ fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infalli
     }
     let error = exec_with_retries(&mut command);
     Err(io::Error::new(error.kind(), format!("cannot run {}: {error}", Path::new(program).display())))
+}
+
+/// Returns the files of the data folder that a command needs if the agent has put its own copy before it. A private `/tmp`
+/// or `/var/tmp` would hide them if the data folder is there.
+fn agent_files(program: &Path, arguments: &[OsString]) -> Vec<PathBuf> {
+    if !program.ends_with(OWN_COPY) {
+        return Vec::new();
+    }
+    let mut files = vec![program.to_owned()];
+    if let [_, flag, file, ..] = arguments
+        && flag == LEASED_FLAG
+        && Path::new(file).ends_with(lease::FILE)
+    {
+        files.push(file.into());
+    }
+    files
 }
 
 /// Writes to the service's standard error. Unlike `eprintln!`, does not panic if that is closed or full.

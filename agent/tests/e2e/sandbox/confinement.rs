@@ -4,12 +4,13 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use groundswell_running::service::lease;
 use groundswell_running::service::runner::Program;
 use groundswell_running::service::sandbox::{keeper_command, unenforced};
 use rustix::process::Signal;
 
 use super::fixture::{Keeper, assert_contains, folder, nobody, shell, write};
-use crate::support::{SWELL, read, until};
+use crate::support::{SWELL, read, set_mode, until};
 
 fn refusal(program: &Program) -> Option<String> {
     keeper_command(SWELL.as_ref(), program, &program.slot).err().map(|error| error.to_string())
@@ -66,6 +67,25 @@ fn a_read_only_root_leaves_writable_paths_and_a_private_tmp() {
     write(&slot.path().join("file"), "still writable for the machine");
     program.sandbox.writable.push(state.path().join("absent"));
     assert_contains(&refusal(&program).expect("refused"), "absent cannot be kept writable");
+}
+
+#[test]
+fn a_private_tmp_hides_neither_the_agents_copy_nor_a_lease() {
+    let slot = folder();
+    let data = tempfile::tempdir_in("/tmp").expect("a folder");
+    let copy = data.path().join("swell-for-units");
+    write(&copy, "#!/bin/sh\ncat $3");
+    set_mode(&copy, 0o755);
+    std::fs::create_dir_all(data.path().join("services/web")).expect("a folder");
+    write(&data.path().join("services/web/lease"), "in force");
+
+    let mut program = shell(slot.path(), "");
+    program.command = lease::words(&copy, data.path(), "web").expect("a command").into();
+    program.sandbox.read_only_root = true;
+    match refusal(&program).map_or_else(|| Keeper::start(&program).finish(), Err) {
+        Err(why) => assert_contains(&why, "needs a mount namespace"),
+        Ok(output) => assert_contains(&output, "in force"),
+    }
 }
 
 #[test]

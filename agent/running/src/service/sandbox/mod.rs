@@ -137,11 +137,11 @@ impl Confinement {
         Ok(())
     }
 
-    /// Confines this process, which must have one thread, irreversibly.
-    pub(super) fn enter(&self, rights: Option<&Rights>) -> io::Result<()> {
+    /// Confines this process, which must have one thread, irreversibly. The `readable` files stay visible.
+    pub(super) fn enter(&self, rights: Option<&Rights>, mut readable: Vec<PathBuf>) -> io::Result<()> {
         if self.sandbox.read_only_root {
             let provided = ["NOTIFY_SOCKET", secrets::VARIABLE].into_iter().filter_map(std::env::var_os);
-            let readable = provided.map(PathBuf::from).chain(config_folders(&self.environment)).collect();
+            readable.extend(provided.map(PathBuf::from).chain(config_folders(&self.environment)));
             mounts::make_root_read_only(&self.sandbox.writable, readable)?;
         }
         let switch_user = || {
