@@ -270,6 +270,18 @@ fn an_application_has_its_processes_and_an_address() {
 }
 
 #[test]
+fn no_restart_is_advised_for_what_fails_on_every_machine() {
+    let mut agent = fleet();
+    for index in 0..agent.node.members.len() {
+        fail(&mut agent, index);
+        agent.health.troubles[index].change = None;
+    }
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert!(item.suggestions()[0].contains("what they share"));
+    assert_eq!((item.remedies[0].verb, item.offers[0].verb), (Verb::Logs, Verb::Restart));
+}
+
+#[test]
 fn a_restart_that_was_in_vain_on_one_machine_is_only_offered() {
     let mut agent = fleet();
     fail(&mut agent, 1);

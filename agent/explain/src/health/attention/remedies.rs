@@ -7,7 +7,7 @@ use groundswell_units::formatting::truncated_list;
 
 use super::Item;
 use super::survey::Survey;
-use crate::health::components;
+use crate::health::components::{self, Installation};
 use crate::health::operation::{Operation, Verb};
 
 /// How many machines a remedy names at most.
@@ -36,18 +36,30 @@ impl Survey<'_> {
             item.advice = Some(advice.to_owned());
         } else if let Some(component) = &item.component {
             item.remedies = self.component_remedies(item, component);
+            if obstacle.is_none() && self.fails_everywhere(item, component) {
+                point_to_shared_cause(item);
+            }
             fit_to_obstacle(item, obstacle);
         } else {
             self.add_disk_remedies(item, &first);
         }
     }
 
-    fn component_remedies(&self, item: &Item, component: &ComponentName) -> Vec<Operation> {
-        let peers: Vec<_> = self
-            .installations
+    /// Returns the component's installations in the item's environment.
+    fn peers(&self, item: &Item, component: &ComponentName) -> Vec<&Installation<'_>> {
+        self.installations
             .iter()
             .filter(|peer| peer.component == component && self.environment(&peer.node()) == item.environment)
-            .collect();
+            .collect()
+    }
+
+    fn fails_everywhere(&self, item: &Item, component: &ComponentName) -> bool {
+        let peers = self.peers(item, component).len();
+        item.kind == TroubleKind::Unhealthy && peers > 1 && item.machines.len() >= peers
+    }
+
+    fn component_remedies(&self, item: &Item, component: &ComponentName) -> Vec<Operation> {
+        let peers = self.peers(item, component);
         let operation = |verb| self.on_troubled_machines(verb, item, peers.len()).of(component);
         match item.kind {
             // The machine that reports a run need not be the one that had it.
@@ -119,6 +131,17 @@ impl Survey<'_> {
             )
         };
         item.advice = Some(advice);
+    }
+}
+
+/// Machines rarely hang all at once, so a restart is only offered. A suspect update stays the first thing to try.
+fn point_to_shared_cause(item: &mut Item) {
+    if item.remedies.first().is_some_and(|remedy| remedy.verb == Verb::Restart) {
+        item.offers.push(item.remedies.remove(0));
+        item.advice = Some(
+            "it fails on every machine, so check what they share, such as a database or its password"
+                .to_owned(),
+        );
     }
 }
 
