@@ -50,6 +50,14 @@ An operator can wait, pause it, abort it, or promote it without a vote."
 }
 
 #[test]
+fn a_rollback_lists_no_conditions_that_cannot_stop_it() {
+    let rollback =
+        RolloutStatus { note: "rollback to sequence 1".to_owned(), ..held(Hold::WaitingForHealth) };
+    let text = explanation(&rollback);
+    assert!(text.contains("only an operator can") && !text.contains("would be stopped"), "{text}");
+}
+
+#[test]
 fn failures_are_listed_with_their_notes() {
     let mut rollout = held(Hold::Failures);
     rollout.votes[1].state = Some(BAD);

@@ -354,6 +354,9 @@ fn describe_replicas(manifest: &Manifest, census: &Census, session: &Session) ->
 
     let id = GroupId::of(&manifest.component, &manifest.select);
     let group = session.node.placement.groups.iter().find(|group| group.id == id);
+    if group.is_some_and(|group| group.scaled_to == Some(0)) {
+        return "stays   at 0 replicas, so no machine starts it\n".to_owned();
+    }
     let wanted = group.map_or(0, |group| group.wanted).clamp(placement.replicas.min, placement.replicas.max);
     let has_extra = placement.members.indexes().count() > usize::from(wanted);
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use groundswell_api::components::ComponentView;
 use groundswell_explain::describe::{describe_budget_left, describe_values, notable_rules};
+use groundswell_explain::model::releases::Accessories;
 use groundswell_explain::rules::unwatched_here;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition, Trend};
 use ratatui::Frame;
@@ -22,10 +23,7 @@ const NAME_COLUMNS_MAX: usize = 20;
 /// Returns the panel's content in at most `rows` lines. The worst components come first, and details take what is left.
 pub(super) fn lines(model: &Model, columns: usize, rows: usize, palette: Palette) -> Vec<Line<'static>> {
     let Some(status) = &model.status else { return Vec::new() };
-    let components = status.node.components.iter();
-    let mut measured: Vec<(&str, &Condition)> = components
-        .filter_map(|component| Some((component.component.as_str(), component.condition.as_ref()?)))
-        .collect();
+    let mut measured = measured(model);
     measured.sort_by_key(|(_, condition)| (Reverse(condition.level), condition.score));
     let name_columns = measured.iter().map(|(name, _)| width(name)).max().unwrap_or(0).min(NAME_COLUMNS_MAX);
 
@@ -40,6 +38,14 @@ pub(super) fn lines(model: &Model, columns: usize, rows: usize, palette: Palette
         }
     }
     lines
+}
+
+/// Returns the measured components. Variables are left out, since their numbers are those of their application.
+fn measured(model: &Model) -> Vec<(&str, &Condition)> {
+    let Some(status) = &model.status else { return Vec::new() };
+    let accessories = Accessories::of(&status.node);
+    let shown = status.node.components.iter().filter(|local| !accessories.contains(&local.component));
+    shown.filter_map(|local| Some((local.component.as_str(), local.condition.as_ref()?))).collect()
 }
 
 /// Returns what may stand below a component, the most important first.
@@ -71,8 +77,7 @@ pub(super) fn draw(
     if lines.is_empty() {
         return;
     }
-    let components = model.status.iter().flat_map(|status| &status.node.components);
-    let measured = components.filter(|component| component.condition.is_some()).count();
+    let measured = measured(model).len();
     let title = if measured > lines.len() {
         format!("Health here: the worst {} of {measured}", lines.len())
     } else {

@@ -13,6 +13,7 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, WaitReason};
 use groundswell_release::audiences;
+use groundswell_release::rollback::is_rollback_note;
 use groundswell_units::formatting::{count, seconds, span, truncated_list};
 
 use self::holds::explain_hold;
@@ -265,6 +266,9 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
 }
 
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
+    if is_rollback_note(&rollout.note) {
+        return "It is a rollback: no timer stops it, and once a machine has gone back, only an operator can.".to_owned();
+    }
     let tally = &rollout.tally;
     let hold_text = match rollout.hold_left_ms {
         Some(ms) if !rollout.paused && rollout.hold != Hold::BudgetUsedUp && !is_planned_wait(rollout) => {

@@ -42,7 +42,7 @@ use crate::plan_file::allow_for_grace;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use note::RollbackNote;
-pub use note::without_sequence;
+pub use note::{is_rollback_note, without_sequence};
 pub use past::{ArchivedRelease, Past, PastRelease};
 pub use reissue::{Reissue, ReissueNote, Renaming};
 

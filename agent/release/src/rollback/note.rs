@@ -39,6 +39,10 @@ impl<'a> RollbackNote<'a> {
     }
 }
 
+pub fn is_rollback_note(note: &str) -> bool {
+    RollbackNote::decode(note).is_some()
+}
+
 /// Rewords a release's note for a place beside versions, where the sequence of a rollback would be taken for one.
 pub fn without_sequence(note: &str) -> String {
     match RollbackNote::decode(note) {

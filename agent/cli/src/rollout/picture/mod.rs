@@ -7,6 +7,7 @@ mod tests;
 
 use groundswell_explain::describe::{CONCERN_SERIOUS, describe_ending, describe_hold, rule_concern};
 use groundswell_explain::rules::state;
+use groundswell_explain::stops;
 use groundswell_protocol::measure::Action;
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::node::status::RolloutStatus;
@@ -85,7 +86,7 @@ fn title(summary: &RuleSummary) -> String {
 fn heading(canvas: &mut Canvas, name: &str, rollout: &RolloutStatus, summary: &Summary) {
     canvas.down(30);
     paragraph(canvas, "title", TITLE, name);
-    let state = match (rollout.ending, &rollout.stopped_why) {
+    let state = match (rollout.ending, stops::reason(rollout)) {
         (Some(ending), Some(why)) => format!("{}: {why}", describe_ending(ending)),
         (Some(ending), None) => describe_ending(ending).to_owned(),
         (None, _) => describe_hold(rollout.hold).to_owned(),
