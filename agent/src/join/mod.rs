@@ -174,11 +174,10 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
     };
 
     let user = if rustix::process::geteuid().is_root() { "root" } else { "the agent's user" };
-    report.rights = rights::notes(&config::read(&args.config)?, &args.config, user);
+    let written = config::read(&args.config)?;
+    report.rights = rights::notes(&written, &args.config, user);
     if !screen.json {
-        for note in &report.rights {
-            print_note(&format!("note: {note}"));
-        }
+        print_note(&format!("note: {}", rights::summary(&written, &args.config, user)));
     }
 
     if args.no_start {
