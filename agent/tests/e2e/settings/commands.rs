@@ -68,7 +68,9 @@ fn each_folder_keeps_its_audience_and_none_is_guessed() {
 
 /// Gives the first machine `staging` as this label, for which there are other code and an overlay.
 fn relabelled_to_staging(label: &str) -> Fleet {
-    let fleet = begin(2);
+    let mut fleet = begin(2);
+    fleet.plan = "whole_waves = true\ntrial_s = 1".to_owned();
+    fleet.write_plan();
     let relabel = |machine: usize| {
         fleet.change_census(&format!("enrol {} --{label} staging", fleet.machine(machine).node()));
     };
@@ -76,8 +78,7 @@ fn relabelled_to_staging(label: &str) -> Fleet {
     fleet.write("site/component.toml", "kind = 'config'");
     fleet.write("site/db.txt", "production");
     fleet.write(&format!("site/overlays/{label}/staging/db.txt"), "staging");
-    fleet.ok("config publish --wait");
-    fleet.write_plan();
+    fleet.ok("config publish --wait --plan plan.toml");
     fleet.write("web/component.toml", "run = ['sh', 'server']\nconfig = ['site']");
     for (version, audience) in [("1", String::new()), ("2", format!(" --{label} staging"))] {
         let notes =
@@ -106,7 +107,7 @@ fn a_machine_with_other_labels_takes_their_code_only_with_their_settings() {
     until("the reason", || {
         fleet.ok("status").contains("lacks web 2: it cannot take it (site 1 was made for")
     });
-    fleet.ok("config publish --wait");
+    fleet.ok("config publish --wait --plan plan.toml");
     until_staging_runs_with_its_settings(&fleet);
 }
 
