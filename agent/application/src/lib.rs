@@ -13,6 +13,7 @@
 //! | Which machine keeps the state? | [`homes`] |
 //! | May a release claim its hosts? | [`hosts`] |
 //! | What may a limited key release? | [`keys`] |
+//! | Which machines get the key of a secret? | [`secret_keys`] |
 //! | What does a new `ring` label mean? | `relabelling` and `reissuing` for the command, [`moving`] for the machine |
 //! | Where does a name lead? | [`lookup`] for DNS, by the releases' [`origins`]; [`routes`] for HTTPS |
 //! | Since when are a task's runs owed? | [`schedules`] |
@@ -41,6 +42,7 @@ mod release;
 pub mod routes;
 pub mod schedules;
 pub mod scopes;
+pub mod secret_keys;
 #[cfg(test)]
 mod testing;
 pub mod variables;

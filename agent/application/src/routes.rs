@@ -120,15 +120,15 @@ impl Fleet {
         routes
     }
 
-    /// Returns the host names whose keys a machine must not hold, since it is no front of theirs or does not consent.
+    /// Returns each host name, and whether a machine may hold its key: only a front that consents may.
     /// Releases that have yet to begin count, because their certificates go first.
-    pub fn names_closed_to(&self, machine: NodeId, consents: impl Fn(&Route) -> bool) -> BTreeSet<String> {
-        let routes = self.routes_at(&[Stage::Done, Stage::UnderWay, Stage::Waiting]);
-        let mut closed: BTreeSet<String> = routes.iter().map(|route| route.host.name.clone()).collect();
-        for route in routes.iter().filter(|route| route.fronts.contains(&machine) && consents(route)) {
-            closed.remove(&route.host.name);
+    pub fn key_rights(&self, machine: NodeId, consents: impl Fn(&Route) -> bool) -> BTreeMap<String, bool> {
+        let mut rights = BTreeMap::new();
+        for route in self.routes_at(&[Stage::Done, Stage::UnderWay, Stage::Waiting]) {
+            let may_hold = route.fronts.contains(&machine) && consents(&route);
+            *rights.entry(route.host.name).or_insert(false) |= may_hold;
         }
-        closed
+        rights
     }
 
     fn routes_at(&self, stages: &[Stage]) -> Vec<Route> {
@@ -230,7 +230,7 @@ mod tests {
         let mut fleet = fleet(environments);
         let definition = format!("{SHOP}https.fronts = {{ class = '{}'{more_labels} }}", enrolment(1).class);
         fleet.insert(release("shop", 1, &environment("production"), &definition));
-        let holds = |machine: &Enrolment| fleet.names_closed_to(machine.node, |_| consents).is_empty();
+        let holds = |machine: &Enrolment| fleet.key_rights(machine.node, |_| consents)["shop.test"];
         fleet.machines(&Select::default()).map(holds).collect()
     }
 

@@ -376,15 +376,23 @@ impl Custody {
 
     /// Says so if this machine has data that belongs to its former environment, and that no machine there has taken over.
     pub(crate) async fn describe_stranded(&self) -> io::Result<Option<String>> {
+        if self.read().await?.is_settled {
+            return Ok(None);
+        }
+        self.describe_foreign().await
+    }
+
+    /// Says so if this machine has data of its former environment, even if that is only an outdated copy.
+    pub(crate) async fn describe_foreign(&self) -> io::Result<Option<String>> {
         let record = self.read().await?;
-        if !record.is_in_force() || record.is_settled || record.holding.consent.is_some() {
+        if !record.is_in_force() || record.holding.consent.is_some() {
             return Ok(None);
         }
         let evidence = self.gather(false).await?;
-        let is_stranded = evidence.other_environment().is_some()
+        let is_foreign = evidence.other_environment().is_some()
             && !evidence.is_carried_over
             && evidence.files != Files::Empty;
-        Ok(is_stranded.then(|| self.describe(Obstacle::OtherEnvironment, &evidence.view)))
+        Ok(is_foreign.then(|| self.describe(Obstacle::OtherEnvironment, &evidence.view)))
     }
 
     pub(crate) async fn note_settled(&self) -> io::Result<()> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use groundswell_api::output::without_output;
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
@@ -21,6 +22,7 @@ use groundswell_secrets::keyring::Keyring;
 use groundswell_state::Format;
 use groundswell_state::dataset::Directories;
 use groundswell_state::snapshots::Snapshots;
+use groundswell_storage::access::reopen_version;
 use groundswell_storage::beneath::Bounds;
 use groundswell_storage::slots::{Component, SlotError, Slots};
 use groundswell_units::clock::unix_ms;
@@ -29,6 +31,7 @@ use tokio::sync::watch;
 use crate::bounds::{bounds_of, snapshots_of};
 use crate::custody::{Custody, Fleet};
 use crate::decryption;
+use crate::envelopes;
 use crate::error::{WorkError, blocking};
 use crate::jobs::{Release, Report};
 use crate::keep::retained;
@@ -57,6 +60,8 @@ pub struct Host {
     pub slots: Arc<Slots>,
     pub statuses: Statuses,
     pub keyring: Arc<Keyring>,
+    /// The machine's environment. After a move it changes only once all that cannot come along has stopped.
+    pub settled_environment: watch::Receiver<Option<String>>,
     /// What the fleet's newest policy allows releases to do.
     pub limits: watch::Receiver<ReleaseLimits>,
     /// It is set once the agent's network is up.
@@ -147,6 +152,15 @@ impl Installation {
 
     pub(crate) fn keyring(&self) -> &Keyring {
         &self.host.keyring
+    }
+
+    pub(crate) fn has_settled_in(&self, environment: &str) -> bool {
+        self.host.settled_environment.borrow().as_deref() == Some(environment)
+    }
+
+    /// Whether it has no version here, or only its removal.
+    pub(crate) fn is_vacant(&self) -> bool {
+        self.current().is_none_or(|tree| self.definition_of(tree).is_removal())
     }
 
     pub(crate) fn outbox(&self) -> &Outbox {
@@ -320,6 +334,13 @@ impl Installation {
         let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
         let slot = slot.ok_or_else(|| SlotError::NotHere { component: self.name().to_owned(), tree })?;
         let name = self.record.version_name(tree);
+        if let Some(binding) = envelopes::of_encrypted(&slot) {
+            let sealed = format!("the encrypted release {name}");
+            envelopes::check(&sealed, &binding.header, &self.config.name, self.record.version(tree))?;
+        }
+        if self.record.moved_unix_ms.is_some() && !self.is_from_other_environment(tree) {
+            reopen_version(&slot.path);
+        }
         let slot = decryption::decrypt(slot, &name, &self.folder(), self.keyring()).await?;
         self.as_reader().link(tree)?;
 
@@ -355,6 +376,18 @@ impl Installation {
         Ok(blocking(move || work(&slots)).await??)
     }
 
+    /// Deletes the keys that others have given this machine for the component's versions.
+    pub(crate) async fn forget_keys(&self) -> Result<(), WorkError> {
+        let slots = self.slots.slots();
+        let record = self.record.clone();
+        let keyring = Arc::clone(&self.host.keyring);
+        let forget = move || {
+            let mut bindings = slots.iter().flat_map(|slot| envelopes::in_slot(slot, &record));
+            bindings.try_for_each(|binding| keyring.forget(&binding))
+        };
+        Ok(blocking(forget).await??)
+    }
+
     /// Returns the versions that may still run, or be gone back to.
     pub(crate) fn trees_in_use(&self) -> Vec<Digest> {
         self.linked_trees().into_iter().chain(self.current()).chain(self.slots().held_trees()).collect()
@@ -373,11 +406,43 @@ impl Installation {
         if release.is_trial && self.permit(release).is_err() {
             return;
         }
+        let is_vouched_for = self.is_vouched_for(release);
         let version = self.record.make_latest(release.tree, unix_ms(), |tree| self.slots.has(tree));
+        // Nothing is known of the signers of a release that the core has forgotten.
+        if release.is_trial || release.manifest.is_some() {
+            version.is_limited = release.is_limited && !is_vouched_for;
+        }
         if release.is_trial || version.labels.is_none() {
             version.labels = self.host.keyring.labels();
         }
         version.adopt(&release.version, release.manifest.as_deref());
+    }
+
+    /// Whether a key without limits has released the same files as this component, and not only for a former environment.
+    fn is_vouched_for(&self, release: &Release) -> bool {
+        if self.record.version(release.tree).is_none_or(|version| version.is_limited) {
+            return false;
+        }
+        let is_installed = !release.is_trial || self.current() == Some(release.tree);
+        is_installed || !self.is_from_other_environment(release.tree)
+    }
+
+    pub(crate) fn set_environment(&mut self, environment: String) {
+        self.record.environment = Some(environment);
+    }
+
+    /// Records that a former environment's files were put away, and forgets what its programs have printed.
+    pub(crate) fn record_move(&mut self, environment: String) {
+        self.set_environment(environment);
+        self.record.moved_unix_ms = Some(unix_ms());
+        self.record.warning = None;
+        for entry in &mut self.record.history {
+            entry.what = without_output(&entry.what);
+        }
+        self.outbox.update(|status| {
+            status.last_lines.clear();
+            status.task_lines.clear();
+        });
     }
 
     /// Counts a trial of this version, unless it is the current one already.
@@ -634,6 +699,7 @@ impl Host {
             slots,
             statuses: Statuses::default(),
             keyring: Arc::new(keyring),
+            settled_environment: watch::channel(None).1,
             limits: watch::Sender::default().subscribe(),
             fleet: watch::channel(Some(Arc::new(crate::custody::Alone) as Arc<dyn Fleet>)).1,
             launcher: None,

@@ -34,6 +34,8 @@ pub struct Release {
     pub manifest: Option<Box<Manifest>>,
     /// The release has yet to pass its trial. Otherwise it is installed already.
     pub is_trial: bool,
+    /// It depends on the signature of a limited key.
+    pub is_limited: bool,
     /// If these are settings on trial, the components that get them only with their next version.
     pub keepers: Vec<ComponentName>,
     /// These are the variables of a deployed application, so only a machine that runs it can vouch for them.

@@ -74,6 +74,7 @@ mod tests {
             baseline: None,
             displaced: None,
             trials: 0,
+            is_limited: false,
         }
     }
 

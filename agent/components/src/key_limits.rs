@@ -33,6 +33,11 @@ pub fn admit(
     checked.map_err(|why| format!("its key is limited, and {why}"))
 }
 
+/// Whether the release would lack signatures without those of limited keys.
+pub fn is_limited(node: &Node, rollout: RolloutId) -> bool {
+    node.check_scopes(rollout, |_, _| Err(())).is_err()
+}
+
 /// Whether a command in the component's current version could act as root.
 pub fn gives_root(config: &ComponentConfig, data: &Path) -> bool {
     keys::gives_root(&current_definition(config, data))

@@ -68,6 +68,7 @@
 //! | | `healer` | what follows when restarts do not help |
 //! | | `autoscaler`, `scaler` | the number of instances, by load |
 //! | | `backup`, `state_watch` | routine snapshots; looks after the state between jobs |
+//! | | `former_environment` | puts away what is left after the machine has moved |
 //! | | `reload` | takes new settings |
 //! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
 //! | | `entering`, [`entrance`] | leads `swell run` and `swell forward` to the version that runs |
@@ -82,6 +83,7 @@
 //! | | `workers` | releases for a stopped worker; exits after a batch of jobs |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
 //! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
+//! | | [`envelopes`] | which secrets and encrypted files a version may have opened |
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | [`custody`] | the record of whose data this machine has |
 //! | | `needs` | waits for other components |
@@ -159,9 +161,11 @@ pub mod diff;
 mod drivers;
 mod entering;
 pub mod entrance;
+pub mod envelopes;
 mod error;
 mod exits;
 pub mod flags;
+mod former_environment;
 mod healer;
 pub mod installation;
 pub mod jobs;

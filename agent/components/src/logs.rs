@@ -37,13 +37,19 @@ pub struct LogSources {
     folder: PathBuf,
     /// The matches for `journalctl`, or `None` without systemd.
     journal: Option<Vec<String>>,
+    /// The journal's earlier lines are those of a former environment.
+    journal_from_unix_ms: u64,
+    /// The environment whose programs have printed the output.
+    pub environment: Option<String>,
 }
 
 impl LogSources {
     /// Finds the sources by the component's definition, so that it also works while nothing runs. It reads files.
     pub fn find(data: &Path, config: &ComponentConfig, view: &ComponentView) -> Self {
         let name = config.name.as_str();
-        let released = released_definition(data, name, view);
+        // A damaged record must not hide the output.
+        let record = ComponentRecord::read(data, name).unwrap_or_default();
+        let released = released_definition(&record, view);
         let runner = if config.agent {
             RunnerKind::Systemd
         } else if let Some(runner) = view.runner {
@@ -57,14 +63,14 @@ impl LogSources {
             runner,
             folder: data.join("services").join(name).join("output"),
             journal: has_journal.then(|| journal_matches(data, config, released.as_ref())),
+            journal_from_unix_ms: record.moved_unix_ms.unwrap_or(0),
+            environment: record.environment().map(str::to_owned),
         }
     }
 }
 
 /// Returns the definition of the version in `view`, or of the latest one if the view has none.
-fn released_definition(data: &Path, component: &str, view: &ComponentView) -> Option<Definition> {
-    // A damaged record must not hide the output.
-    let record = ComponentRecord::read(data, component).unwrap_or_default();
+fn released_definition(record: &ComponentRecord, view: &ComponentView) -> Option<Definition> {
     let version =
         record.versions.iter().rfind(|version| view.tree.is_none_or(|tree| version.tree == tree))?;
     Definition::parse(version.definition.as_ref()?).ok()
@@ -120,7 +126,11 @@ impl Query {
         if lines == 0 && !self.follow {
             return None;
         }
-        Some(Self { lines, ..self.clone() })
+        let mut query = Self { lines, ..self.clone() };
+        if runner == RunnerKind::Systemd {
+            query.since_unix_ms = query.since_unix_ms.max(sources.journal_from_unix_ms);
+        }
+        Some(query)
     }
 
     /// Whether a line passes the pattern. journald's own lines always do, since they say when lines are missing.
@@ -222,6 +232,22 @@ mod tests {
 
     fn line(source: &str, time: u64, text: &str) -> LogLine {
         LogLine { source: source.to_owned(), unix_ms: Some(time), text: text.to_owned() }
+    }
+
+    #[test]
+    fn the_journal_is_read_only_from_the_machines_move_on() {
+        let runner = RunnerKind::Systemd;
+        let sources = LogSources {
+            runner,
+            folder: PathBuf::new(),
+            journal: None,
+            journal_from_unix_ms: 7,
+            environment: None,
+        };
+        for (since_unix_ms, read_from) in [(0, 7), (9, 9)] {
+            let query = Query { lines: 1, follow: false, since_unix_ms, pattern: None };
+            assert_eq!(query.for_runner(runner, &sources).unwrap().since_unix_ms, read_from);
+        }
     }
 
     #[test]

@@ -43,6 +43,12 @@ pub struct ComponentRecord {
     pub healed: Option<Replacement>,
     /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
     pub(crate) warning: Option<Warning>,
+    /// The environment that its files and output belong to. Agents before 0.5.0 have not recorded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) environment: Option<String>,
+    /// When the files of a former environment were last put away. Earlier output is that environment's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) moved_unix_ms: Option<u64>,
     #[serde(flatten)]
     pub drivers: DriverRecords,
 }
@@ -193,6 +199,9 @@ pub struct VersionRecord {
     /// How many switches to it began as a trial; 0 if an agent before 0.3.0 installed it.
     #[serde(default)]
     pub trials: u32,
+    /// Only limited keys are known to have released these files for this environment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
 }
 
 /// Parses a release's `component.toml`, if it has one.
@@ -218,6 +227,7 @@ impl VersionRecord {
             baseline: None,
             displaced: None,
             trials: 0,
+            is_limited: false,
         }
     }
 
@@ -259,6 +269,12 @@ impl ComponentRecord {
 
     pub fn version(&self, tree: Digest) -> Option<&VersionRecord> {
         self.versions.iter().find(|version| version.tree == tree)
+    }
+
+    /// Returns the environment that its files and output belong to, or `None` if it has never had a version.
+    pub(crate) fn environment(&self) -> Option<&str> {
+        let of_latest_trial = || Some(self.versions.last()?.labels.as_ref()?.ring.as_str());
+        self.environment.as_deref().or_else(of_latest_trial)
     }
 
     pub(crate) fn version_mut(&mut self, tree: Digest) -> Option<&mut VersionRecord> {

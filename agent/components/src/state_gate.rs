@@ -20,6 +20,10 @@ pub(crate) async fn admit(
     version: &Version,
     is_running: bool,
 ) -> Result<(), WorkError> {
+    if let Some(why) = find_foreign_data(installed, version).await? {
+        installed.outbox().set_held(Some(why.clone()));
+        return Err(WorkError::Blocked(why));
+    }
     if version.definition.state.is_none() && volume_owners(installed, version).is_empty() {
         // The data is out of use now, so a later version with state must ask again.
         installed.clearance.is_cleared = false;
@@ -38,6 +42,15 @@ pub(crate) async fn admit(
             installed.name()
         )),
     })
+}
+
+/// A version without `[state]` gets the state directory too, so the first one after a move must not find a dataset there.
+async fn find_foreign_data(installed: &Installation, version: &Version) -> std::io::Result<Option<String>> {
+    let is_first_after_move = installed.record().moved_unix_ms.is_some() && installed.is_vacant();
+    if !is_first_after_move || version.definition.state.is_some() || version.definition.is_removal() {
+        return Ok(None);
+    }
+    installed.custody(Vec::new()).await?.describe_foreign().await
 }
 
 /// Prepares the folders of a version that was admitted. Any earlier, the files that it ships could pass for its data.

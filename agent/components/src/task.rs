@@ -41,7 +41,7 @@ use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
 use crate::state_watch::StateWatch;
 use crate::version::Copies;
-use crate::{actions, reload};
+use crate::{actions, former_environment, reload};
 
 /// How long to wait between attempts at whatever is blocked, and between looks at what runs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ async fn open(setup: &Setup) -> Result<(Installation, Supervisor), WorkError> {
     Ok((installed, supervisor))
 }
 
-/// Answers a job with the reason why the component cannot be opened.
+/// Answers a job with the reason why it cannot be done.
 async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
     let failed = |release: Option<Release>| Report::Activated {
         tree: release.map(|release| release.tree),
@@ -244,6 +244,11 @@ impl Task {
     }
 
     async fn handle_job(&mut self, job: Job, queue: &mut mpsc::Receiver<Job>) {
+        let may_start_program = matches!(job, Job::Activate { .. } | Job::Revert(Some(_)) | Job::Run(..));
+        if may_start_program && let Err(error) = self.follow_environment().await {
+            refuse(job, &error, &self.outbox).await;
+            return;
+        }
         self.begin_job(&job);
         self.schedule.give_way_to(&job).await;
         match job {
@@ -251,6 +256,7 @@ impl Task {
             Job::Revert(release) => self.revert(release.as_ref()).await,
             Job::EndReplica => {
                 let outcome = self.component.end_replica().await;
+                self.follow_environment_or_warn().await;
                 self.report_activation(None, outcome).await;
             }
             Job::Act(action, answer) => reply(answer, self.act(action).await),
@@ -452,6 +458,17 @@ impl Task {
         self.outbox.show(|status| &mut status.is_switching, false);
     }
 
+    async fn follow_environment(&mut self) -> Result<(), WorkError> {
+        Box::pin(former_environment::follow(self.component.installed_mut(), &mut self.one_offs)).await
+    }
+
+    /// The next look tries again.
+    async fn follow_environment_or_warn(&mut self) {
+        if let Err(error) = self.follow_environment().await {
+            self.component.installed_mut().set_warning(Some(error.to_string().into()));
+        }
+    }
+
     /// Applies a change of `agent.toml`, or of the policy's limits.
     async fn apply_configuration(&mut self) {
         self.component.mark_outdated();
@@ -461,6 +478,7 @@ impl Task {
 
     /// Checks on what runs, and retries what is blocked.
     async fn look(&mut self) {
+        self.follow_environment_or_warn().await;
         if self.component.installed().current().is_some() {
             self.healer.heal(&mut self.component).await;
         }

@@ -11,6 +11,7 @@ use groundswell_api::messages::ServiceView;
 use groundswell_application::Role;
 use groundswell_components::admission::admit;
 use groundswell_components::custody::Fleet;
+use groundswell_components::envelopes;
 use groundswell_components::flags::Flags;
 use groundswell_components::installation::Host;
 use groundswell_components::jobs::{
@@ -94,6 +95,7 @@ impl Components {
         config: &Config,
         slots: &Arc<Slots>,
         membership: &Membership,
+        settled_environment: watch::Receiver<Option<String>>,
         launched: Option<Arc<Launched>>,
         vitals: Vitals,
     ) -> (Self, mpsc::Receiver<(ComponentName, Report)>) {
@@ -118,6 +120,7 @@ impl Components {
             slots: Arc::clone(slots),
             statuses: Statuses::default(),
             keyring: Arc::clone(&membership.keyring),
+            settled_environment,
             limits: shared.limits.subscribe(),
             fleet: shared.fleet.subscribe(),
             launcher: launched.clone(),
@@ -328,6 +331,7 @@ impl Components {
             version: manifest.version.clone(),
             manifest: Some(Box::new(manifest.clone())),
             is_trial: true,
+            is_limited: key_limits::is_limited(node, rollout),
             keepers: Vec::new(),
             needs_reader: false,
             stopped: lease.stop,
@@ -359,6 +363,16 @@ impl Components {
         if self.check_room(component).is_ok() {
             self.enqueue(component, Job::BackUp(request, answer));
         }
+    }
+
+    /// Answers with the components that have this envelope in a slot. It reads files, and so works in the background.
+    pub(crate) fn find_shippers(&self, envelope: Digest, answer: oneshot::Sender<Vec<ComponentName>>) {
+        let mut names: Vec<ComponentName> = self.handles.keys().cloned().collect();
+        let Host { data, slots, .. } = self.host.clone();
+        tokio::task::spawn_blocking(move || {
+            names.retain(|name| envelopes::is_shipped_by(name, envelope, &slots, &data));
+            respond(answer, names);
+        });
     }
 
     /// Returns a component's settings and its state.
@@ -485,6 +499,7 @@ fn release_in_slot(
         version: slot.map_or_else(|| tree.short(), |slot| slot.version.clone()),
         manifest: manifest.cloned().map(Box::new),
         is_trial: false,
+        is_limited: slot.is_some_and(|slot| key_limits::is_limited(node, slot.rollout)),
         keepers: Vec::new(),
         needs_reader: false,
         stopped: CancellationToken::new(),

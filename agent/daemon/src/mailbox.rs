@@ -18,6 +18,7 @@ use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
 use groundswell_protocol::placement::fit::Offer;
 use groundswell_protocol::placement::status::PlacementStatus;
 use groundswell_protocol::trust::audience::Select;
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{mpsc, oneshot};
 
@@ -30,6 +31,15 @@ const REQUESTS_MAX: usize = 64;
 /// Takes the loop's answer to a request. Sending fails only if nobody waits for it any more.
 pub(crate) type Responder<T> = oneshot::Sender<T>;
 
+/// A member's claim to a key, which the event loop judges by the releases.
+pub(crate) struct KeyClaim {
+    /// The components that the envelope belongs to.
+    pub(crate) owners: Vec<ComponentName>,
+    pub(crate) caller: Enrolment,
+    /// This machine's environment, if the envelope names none.
+    pub(crate) held_in: Option<String>,
+}
+
 /// A request to the event loop.
 pub(crate) enum Request {
     Status(Responder<AgentStatus>),
@@ -41,8 +51,10 @@ pub(crate) enum Request {
     Release(RolloutId, Responder<Vec<SignedFact>>),
     /// Asks for the facts that prove how a rollout ended.
     Outcome(RolloutId, Responder<Vec<SignedFact>>),
-    /// Asks whether a member may read the secrets in an application's variables.
-    MayRead(ComponentName, NodeId, Responder<bool>),
+    /// Asks whether a member may be given the key of a secret or an encrypted release.
+    MayRead(Box<KeyClaim>, Responder<bool>),
+    /// Asks which components have the envelope with this id on this machine.
+    Shippers(Digest, Responder<Vec<ComponentName>>),
     Report(Responder<(MachineReport, Troubles)>),
     Past(ComponentName, Period, Responder<ComponentPast>),
     Offer(Responder<Option<Offer>>),

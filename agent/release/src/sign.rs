@@ -9,6 +9,8 @@ use groundswell_protocol::trust::scope::Subject;
 
 use crate::bundle::FleetBundle;
 use crate::directory::ReleaseDirectory;
+use crate::encryption::ownership::SEAL_ANEW;
+use crate::encryption::seals::seals_of;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
 use crate::review::{SignatureReview, needed_approvals, needed_emergency, policy_of};
@@ -32,6 +34,9 @@ pub fn sign<S: Signer>(
 ) -> Result<SignOutcome, Problem> {
     let policy = policy_of(release, bundle)?;
     check_keys(release, policy, bundle.newest_policy(), keys)?;
+    if keys.iter().any(|key| bundle.newest_policy().limit_of(&key.public()).is_some()) {
+        check_seals(release)?;
+    }
 
     let before = SignatureReview::of(release, policy, bundle.newest_policy());
     let body = release.signed().body.clone();
@@ -57,6 +62,19 @@ pub fn sign<S: Signer>(
         release.write_signatures(SignedFact { body, signatures })?;
     }
     Ok(SignOutcome { added, signatures: SignatureReview::of(release, policy, bundle.newest_policy()) })
+}
+
+/// Refuses what machines would not open for a limited key. Those that have it already might, but no later one would.
+fn check_seals(release: &ReleaseDirectory) -> Result<(), Problem> {
+    let manifest = release.manifest();
+    for seal in seals_of(release) {
+        if let Err(misuse) = seal.header.check_limited(&manifest.component, &manifest.select.rings) {
+            let sealed = if seal.covers_all_files { "the content" } else { "a secret" };
+            let why = format!("{sealed} of {} {misuse}", manifest.component);
+            return Err(Problem::refused("cannot sign the release", why, SEAL_ANEW));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that each key belongs to the release role, or to an approval or emergency role that the release needs.

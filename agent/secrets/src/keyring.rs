@@ -32,7 +32,7 @@ pub struct Keyring {
     /// The labels of this machine if no census names it.
     guest: Option<Labels>,
     folder: PathBuf,
-    closed: watch::Sender<BTreeSet<ComponentName>>,
+    fronted: watch::Sender<Option<BTreeSet<ComponentName>>>,
     /// The way to other members. It is set once the link is up.
     pub transport: OnceLock<Box<dyn Transport>>,
 }
@@ -49,7 +49,7 @@ impl Keyring {
             documents,
             guest,
             folder: data.join("keys"),
-            closed: watch::Sender::default(),
+            fronted: watch::Sender::default(),
             transport: OnceLock::new(),
         }
     }
@@ -73,13 +73,24 @@ impl Keyring {
             .or_else(|| self.guest.clone())
     }
 
-    /// Names the settings whose secrets this machine leaves encrypted, although they were released to it.
-    pub fn set_closed(&self, settings: BTreeSet<ComponentName>) {
-        self.closed.send_replace(settings);
+    /// Names the certificates of the hosts that this machine has agreed to front. It leaves all others encrypted.
+    pub fn set_fronted(&self, certificates: BTreeSet<ComponentName>) {
+        self.fronted.send_replace(Some(certificates));
     }
 
-    pub fn is_closed(&self, settings: &ComponentName) -> bool {
-        self.closed.borrow().contains(settings)
+    /// Waits until that is known, so that a restart takes no certificate from the front.
+    pub async fn is_fronted(&self, certificate: &ComponentName) -> bool {
+        let mut fronted = self.fronted.subscribe();
+        let known = fronted.wait_for(Option::is_some).await;
+        known.is_ok_and(|all| all.as_ref().is_some_and(|all| all.contains(certificate)))
+    }
+
+    /// Deletes the key that another member or an operator has given this machine.
+    pub fn forget(&self, binding: &Binding) -> std::io::Result<()> {
+        match std::fs::remove_file(self.path_of(binding)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     fn path_of(&self, binding: &Binding) -> PathBuf {
@@ -141,6 +152,9 @@ impl Keyring {
         let mut others: Vec<NodeId> = audience.members(census).filter(|node| *node != own).collect();
         let first = getrandom::u32().unwrap_or(0) as usize % others.len().max(1);
         others.rotate_left(first);
+        // Those of other environments may refuse a key that those of its own would give.
+        let ring_of = |node: &NodeId| census.member(node).map(|member| member.ring);
+        others.sort_by_cached_key(|node| ring_of(node) != ring_of(&own));
         // Some that it was sealed for, and some that may have asked for it before.
         let (listed, later): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|node| envelope.sealed_for(node).is_some());

@@ -133,7 +133,8 @@ pub fn forget_at_restart(value: &[u8]) {
     KNOWN.read().unwrap_or_else(PoisonError::into_inner).remove_from_archive(value);
 }
 
-fn learn_until_restart(secret: &[u8]) {
+/// Masks `secret` without keeping it on the disk.
+pub fn learn_until_restart(secret: &[u8]) {
     KNOWN.write().unwrap_or_else(PoisonError::into_inner).learn(secret);
 }
 

@@ -34,6 +34,11 @@ pub fn is_certificate(component: &ComponentName) -> bool {
     component.as_str().ends_with(SUFFIX)
 }
 
+/// Whether settings with these secrets hold a host's key. An operator's own settings may have such a name too.
+pub fn holds_key<'a>(component: &ComponentName, secrets: impl IntoIterator<Item = &'a String>) -> bool {
+    is_certificate(component) && secrets.into_iter().map(String::as_str).eq([SECRET])
+}
+
 /// A chain of certificates, and a private key. No error quotes either.
 pub struct Certified {
     /// It is never empty.

@@ -11,7 +11,7 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::encryption::DataKey;
-use groundswell_release::encryption::envelope::{Envelope, Header};
+use groundswell_release::encryption::envelope::{Binding, Envelope, Header};
 use groundswell_release::encryption::source::{KeySource, WrappedKey};
 use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
@@ -114,8 +114,10 @@ impl Stored {
     }
 }
 
-/// The entry of an envelope's `about` that names its settings. Those of 0.4.0 and earlier have none.
-pub(crate) const OWNER: &str = "component";
+/// Returns the header of each sealed secret in all overlays, with the secret's name.
+pub fn bindings(folder: &Folder) -> impl Iterator<Item = (&str, Binding)> {
+    folder.files().filter_map(|(_, path, file)| Some((name_of(path)?, Envelope::parse(&file.bytes)?.binding)))
+}
 
 /// The release that secrets are sealed for.
 pub struct Sealing<'a> {
@@ -150,8 +152,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
             let value = stored.value(&file.origin, how.source)?;
             let key = DataKey::generate()?;
             values.insert(file.origin.clone(), value.clone());
-            let mut about = serde_json::to_value(&stored.about).expect("BUG: plain data");
-            about[OWNER] = how.component.as_str().into();
+            let about = serde_json::to_value(&stored.about).expect("BUG: plain data");
             let header = Header {
                 fleet: how.fleet,
                 census: how.census.version,
@@ -161,6 +162,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
                 kept: Some(how.source.wrap(&key)?),
                 about,
             };
+            let header = header.bound_to(how.component, &key);
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);
         }
     }

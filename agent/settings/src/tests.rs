@@ -181,7 +181,7 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
     secrets::seal(&mut sealed, &how).unwrap();
     let (.., file) = sealed.files().next().unwrap();
     let envelope = Envelope::parse(&file.bytes).unwrap();
-    assert_eq!(crate::variables::sealing::owner_of(&envelope.binding.header).as_ref(), Some(&own));
+    assert_eq!(envelope.binding.header.owner().as_ref(), Some(&own));
     let opened = [1, 2].map(|number| secrets::open(&envelope, &envelope.open(&key(number))?));
     assert_eq!(opened, [None, Some(b"hunter2".to_vec())]);
     assert_eq!(diff::diff(&source, &sealed), []);

@@ -141,6 +141,15 @@ pub fn let_others_enter(data: &Path, component: &str) {
     }
 }
 
+/// Keeps all other users out of a version's folder, until [`reopen_version`].
+pub fn close_version(slot: &Path) {
+    change_mode(slot, |mode| mode & !OTHERS_ALL);
+}
+
+pub fn reopen_version(slot: &Path) {
+    change_mode(slot, |mode| mode | 0o055);
+}
+
 /// Lets other users traverse a folder.
 pub fn open_for_passage(folder: &Path) {
     change_mode(folder, |mode| mode | OTHERS_ENTER);

@@ -17,4 +17,4 @@ mod tests;
 pub use change::{Change, SECRET, Value, Values, Wanted};
 pub use choice::{TakesNone, UnclearEnvironment, choose_environments, component_for, environments_by_size};
 pub use plan::{Current, Goal, Plan, Request, Step, StepKind, plan};
-pub use reach::{has_readers, may_read};
+pub(crate) use reach::may_read;

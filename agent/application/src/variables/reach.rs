@@ -12,14 +12,14 @@ use groundswell_settings::variables::{Readers, application_of};
 use crate::fleet::{Fleet, environment};
 use crate::release::{Release, Stage};
 
-/// Only variables state their readers. For other settings, an envelope's audience alone says who may get its key.
-pub fn has_readers(settings: &ComponentName) -> bool {
+/// Only variables state their readers.
+fn has_readers(settings: &ComponentName) -> bool {
     application_of(settings).is_some()
 }
 
 /// Whether a machine may be given the keys of the secrets in the component `variables`. While a change is under way, the
 /// readers of the release before it count too.
-pub fn may_read(fleet: &Fleet, variables: &ComponentName, machine: &Enrolment) -> bool {
+pub(crate) fn may_read(fleet: &Fleet, variables: &ComponentName, machine: &Enrolment) -> bool {
     if !has_readers(variables) {
         return true;
     }

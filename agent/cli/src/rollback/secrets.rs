@@ -165,6 +165,7 @@ fn encrypt_tree(
         kept: Some(source.wrap(&key)?),
         about: serde_json::Value::Null,
     };
+    let header = header.bound_to(&release.manifest().component, &key);
     encrypt(tree, Encryption { key: &key, header, census, definition: None }, &out, &|_| {})?;
     Ok(out)
 }

@@ -7,7 +7,12 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use groundswell_delta::{Entry, EntryKind, Tree, TreePath};
 use groundswell_measuring::Machine;
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::definition::Definition;
+use groundswell_release::encryption::DataKey;
+use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
+use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
 use groundswell_state::snapshots::Reason;
 use groundswell_storage::slots::{Slots, StagingSource};
@@ -155,6 +160,7 @@ impl Bench {
                 version: name.to_owned(),
                 manifest: None,
                 is_trial: true,
+                is_limited: false,
                 keepers,
                 needs_reader: false,
                 stopped,
@@ -292,4 +298,31 @@ async fn the_end_of_a_restore_is_on_the_disk_when_it_returns() {
     let snapshot = component.installed().snapshots().create(&[], "v1", Reason::Manual).unwrap();
     component.state().restore(snapshot.id).await.unwrap();
     assert_eq!(ComponentRecord::read(&bench.data, "web").unwrap().restoring, None);
+}
+
+#[tokio::test]
+async fn an_unbound_envelope_is_opened_for_a_limited_key_only_after_a_wider_one_has_shipped_it() {
+    let bench = Bench::new();
+    let key = DataKey::generate().unwrap();
+    let header = Header {
+        fleet: FleetId(Digest([0; 32])),
+        census: 1,
+        audience: Audience::default(),
+        key_id: key.id(),
+        kept: None,
+        about: serde_json::Value::Null,
+    };
+    let envelope = Envelope::make(header, &key, &Census::new(1, 1, Digest([0; 32]), &[]), b"", &|| {});
+    for slot in bench.slots.component("web").unwrap().slots() {
+        std::fs::write(slot.path.join(KEYS_FILE), &envelope).unwrap();
+    }
+
+    // This machine is no recipient, so a version that passes the check gets as far as looking for the key.
+    let (refused, passed) = ("a limited key cannot", "is only for other members");
+    let mut component = bench.open("").await;
+    for (is_limited, said) in [(true, refused), (true, refused), (false, passed), (true, passed)] {
+        let release = Release { is_limited, ..bench.releases[0].clone() };
+        let error = component.try_release(&release, &|| false).await.unwrap_err().to_string();
+        assert!(error.contains(said), "{error}");
+    }
 }

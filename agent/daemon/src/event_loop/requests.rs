@@ -34,8 +34,9 @@ impl Agent {
             Request::Trust(answer) => respond(answer, self.node.trust_facts()),
             Request::Release(rollout, answer) => respond(answer, self.node.release_facts(rollout)),
             Request::Outcome(rollout, answer) => respond(answer, self.node.outcome_facts(rollout)),
-            Request::MayRead(owner, caller, answer) => {
-                respond(answer, may_read(&owner, caller, &self.node, &self.shared.membership));
+            Request::Shippers(envelope, answer) => self.components.find_shippers(envelope, answer),
+            Request::MayRead(claim, answer) => {
+                respond(answer, may_read(&claim, &self.node, &self.shared.membership));
             }
             Request::Report(answer) => {
                 respond(answer, self.health.report(self.observe_machine(), self.machine_details()));

@@ -91,10 +91,17 @@ pub(super) async fn start(
     let journal = JournalQueue::new(writer, head.fleet);
     let store = BlobStore::open(&data.join("blobs"), StoreLimits { total_bytes: config.store_bytes_max })?;
     let slots = Arc::new(Slots::open(&data.join("components"))?);
-    let (components, reports) =
-        Components::open(&node, &config, &slots, &membership, launcher.clone(), vitals.clone());
-    let statuses = components.statuses().clone();
     let environment = Environment::open(data, &node, Arc::clone(&membership), Arc::clone(&slots));
+    let (components, reports) = Components::open(
+        &node,
+        &config,
+        &slots,
+        &membership,
+        environment.settled(),
+        launcher.clone(),
+        vitals.clone(),
+    );
+    let statuses = components.statuses().clone();
 
     // The network
     let meter = membership.is_device.then(Meter::default);

@@ -112,6 +112,8 @@ impl Fronts {
             inputs,
             reports: driver.reports(),
         };
+        let fleet = fronts.peers.census().map(|census| Fleet::of_node(node, &census, &fronts.named));
+        fronts.open_own_keys(&fleet.unwrap_or_default(), config);
         (fronts, driver)
     }
 
@@ -160,12 +162,21 @@ impl Fronts {
             .collect()
     }
 
-    /// Keeps the keys of other machines' names encrypted. That cannot wait for the driver, since they may just be arriving.
     fn close_keys(&self, inputs: &mut Inputs) {
+        // Until the first update, the inputs have no releases.
+        if inputs.census.is_some() {
+            inputs.closed_names = self.open_own_keys(&inputs.fleet, &inputs.config);
+        }
+    }
+
+    /// Lets only the keys of this machine's names be decrypted, and returns the other names. That cannot wait for the
+    /// driver, since the keys may just be arriving.
+    fn open_own_keys(&self, fleet: &Fleet, config: &Config) -> BTreeSet<String> {
         let own = self.peers.own_node();
-        inputs.closed_names =
-            inputs.fleet.names_closed_to(own, |route| sites::consents(route, own, &inputs.config));
-        self.keyring.set_closed(inputs.closed_names.iter().map(|name| component_of(name)).collect());
+        let rights = fleet.key_rights(own, |route| sites::consents(route, own, config));
+        let (open, closed): (Vec<_>, Vec<_>) = rights.into_iter().partition(|(_, may_hold)| *may_hold);
+        self.keyring.set_fronted(open.iter().map(|(name, _)| component_of(name)).collect());
+        closed.into_iter().map(|(name, _)| name).collect()
     }
 
     pub(crate) fn configure(&self, config: &Config) {

@@ -340,6 +340,14 @@ impl Orders {
         let Some(sources) = log_sources(&self.mailbox, &self.data, component).await else {
             return Err(not_configured(component));
         };
+        // Keys are judged by the machine's new environment at once, but the former one's programs take a while to stop.
+        if let Some(former) = &sources.environment
+            && self.membership.enrolment().is_some_and(|own| own.ring != *former)
+        {
+            return Err(refusal(format!(
+                "{component} is still leaving the environment {former} there: try again soon"
+            )));
+        }
         output::send_logs(sources, request, redactor, stream).await?;
         message::answer((), &[])
     }

@@ -4,8 +4,10 @@
 //! machine of an audience, and a [`source::KeySource`] wraps it for the operators.
 
 pub mod envelope;
+pub mod ownership;
 pub mod release;
 pub mod sealing;
+pub mod seals;
 pub mod source;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};

@@ -8,10 +8,12 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 
 use super::DataKey;
 use super::envelope::{Audience, Binding, Envelope, Header};
+use super::ownership::Misuse;
 use super::release::{DATA_FILE, Decrypter, Encryption, KEYS_FILE, encrypt};
 use super::source::{FileSource, KeySource, ProgramSource};
 use crate::keys::{self, Passphrases};
@@ -99,4 +101,33 @@ fn an_encrypted_tree_hides_names_and_content_and_keeps_equal_chunks_equal() {
     data[0] ^= 1;
     fs::write(&path, data).unwrap();
     assert!(reader.chunk(&Digest::of(b"private words")).is_err());
+}
+
+#[test]
+fn a_limited_key_uses_only_what_was_sealed_for_its_component_and_environment() {
+    let key = DataKey::generate().unwrap();
+    let [shop, blog] = ["shop", "blog"].map(|name| ComponentName::new(name).unwrap());
+    let [production, staging] = ["production", "staging"].map(|name| vec![name.to_owned()]);
+    let mut unbound = header(&key);
+    unbound.audience.selects[0].rings.clone_from(&production);
+    assert_eq!(unbound.check_owner(&blog), Ok(()));
+    assert_eq!(unbound.check_limited(&shop, &production), Err(Misuse::Unbound));
+
+    let bound = unbound.bound_to(&shop, &key);
+    assert_eq!(bound.check_limited(&shop, &production), Ok(()));
+    assert_eq!(bound.check_owner(&blog), Err(Misuse::OtherComponent(shop.clone())));
+    assert_eq!(bound.check_limited(&shop, &staging), Err(Misuse::OtherEnvironment("staging".to_owned())));
+}
+
+#[test]
+fn an_operator_notices_a_header_that_was_rewritten_around_the_kept_key() {
+    let key = DataKey::generate().unwrap();
+    let [shop, blog] = ["shop", "blog"].map(|name| ComponentName::new(name).unwrap());
+    let mut bound = header(&key).bound_to(&shop, &key);
+    assert!(!bound.is_taken_from_elsewhere(&shop, &key));
+
+    let renamed = bound.clone().bound_to(&blog, &DataKey::generate().unwrap());
+    assert!(renamed.is_taken_from_elsewhere(&blog, &key));
+    bound.audience.selects[0].rings.push("staging".to_owned());
+    assert!(bound.is_taken_from_elsewhere(&shop, &key));
 }

@@ -21,14 +21,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Readers, base_file, put_file};
 use crate::folder::Folder;
-use crate::secrets::{self, About, OWNER, PIECE};
+use crate::secrets::{self, About, PIECE};
 
 const HELD_PIECE: &[u8] = b"held envelope";
-
-/// Returns the settings or variables that a secret was sealed for. No other component may use it.
-pub fn owner_of(header: &Header) -> Option<ComponentName> {
-    ComponentName::new(header.about.get(OWNER)?.as_str()?).ok()
-}
 
 /// Whether all its secrets are in a release's form already.
 pub fn is_sealed(folder: &Folder) -> bool {
@@ -93,8 +88,7 @@ impl Sealer<'_> {
         keeper: &dyn KeySource,
     ) -> Result<(), Problem> {
         let key = DataKey::generate()?;
-        let mut about = serde_json::to_value(about).expect("BUG: plain data");
-        about[OWNER] = self.component.as_str().into();
+        let about = serde_json::to_value(about).expect("BUG: plain data");
         let header = Header {
             fleet: self.fleet,
             census: self.census.version,
@@ -103,6 +97,7 @@ impl Sealer<'_> {
             kept: Some(keeper.wrap(&key)?),
             about,
         };
+        let header = header.bound_to(self.component, &key);
         let whole = Envelope::make(header, &key, self.census, &key.encrypt(PIECE, value), &|| {});
         let envelope = Envelope::parse(&whole).expect("BUG: it was just made");
         put_file(folder, secrets::path_of(name), envelope.only_for(&self.members_among(self.readers)));
@@ -110,6 +105,18 @@ impl Sealer<'_> {
             put_file(folder, Held::path(name), Held::lock(whole, self.holders)?);
         }
         Ok(())
+    }
+
+    /// Whether a secret of the release `before` is a copy of another application's or environment's.
+    pub fn is_foreign(&self, name: &str, before: &Folder, keeper: &dyn KeySource) -> Result<bool, Problem> {
+        for (_, binding) in secrets::bindings(before).filter(|(found, _)| *found == name) {
+            if let Some(kept) = &binding.header.kept
+                && binding.header.is_taken_from_elsewhere(self.component, &keeper.unwrap(kept)?)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Adds a secret of the release `before` to `folder`, unopened.

@@ -1,6 +1,10 @@
 //! A later environment starts empty, and the first one keeps everything when it gets a name.
 
-use crate::support::{Fleet, component, until};
+use data_encoding::BASE64;
+use groundswell_api::calls::{CallErrorKind, Caller, request};
+use groundswell_release::encryption::envelope::Envelope;
+
+use crate::support::{Fleet, block_on, component, until};
 
 const QUICK: &str =
     "ladder = [{ permille = 1000 }]\nwhole_waves = true\ntrial_s = 1\nbake_s = 0\nbeacon_ms = 500\n";
@@ -79,4 +83,25 @@ fn open_ended_releases_are_confined_without_a_restart_and_no_rollback_opens_them
     fleet.ok("rollback jobs 1 --yes");
     until("the version before runs", || starts(&fleet) == "1\n2\n1\n");
     fleet.until_prints("doctor", "a later one starts empty");
+}
+
+#[test]
+fn a_later_environment_is_not_given_the_key_of_a_confined_secret() {
+    let fleet = begin();
+    fleet.write_all(&[("site/component.toml", "kind = 'config'"), ("value", "of-production")]);
+    fleet.ok("secret set db --file value --tree site");
+    fleet.ok("release build --component site --release-version 1 --tree site --plan quick.toml");
+    fleet.sign_and_publish("site-1.release", "");
+    fleet.ok("rollout wait site");
+    let file = std::fs::read(fleet.data("components/site/active/secrets/db.secret")).unwrap();
+    let envelope = Envelope::parse(&file).unwrap();
+    assert!(envelope.binding.header.environments().is_empty());
+    let holder = fleet.machine(0).node();
+    let sealed = envelope.sealed_for(&holder).map(|key| BASE64.encode(key));
+    let ask = request::Key { header: envelope.binding.text, sealed };
+
+    fleet.ok("fleet confine");
+    block_on(fleet.client(1).ask(holder, &ask)).unwrap();
+    fleet.ok(&enrol(&fleet, 1, "ring=staging"));
+    assert_eq!(block_on(fleet.client(1).ask(holder, &ask)).unwrap_err().kind(), CallErrorKind::Refused);
 }

@@ -103,12 +103,15 @@ fn a_wildcard_is_checked_and_reaches_only_the_fronts_and_those_that_come_later()
     fleet.ok(&format!("fleet enrol {edge} --labels role="));
     until("the former front drops the key", || held_by(&fleet, 1).is_empty());
     fleet.says(&format!("{deploy} --dry-run"), 0, &["a former front has had the key"]);
+    let stored = fs::read_dir(fleet.machine(1).data("keys")).map_or(0, Iterator::count);
+    assert_eq!(stored, 0, "the former front has a key on its disk");
 }
 
 #[test]
 fn a_certificate_goes_and_returns_with_its_application() {
     let fleet = named_project(1, "https.authority = 'own'");
     fleet.ok(DEPLOY);
+    until("the key", || !held_by(&fleet, 0).is_empty());
     let link = fleet.machine(0).data("components/www.shop.test.certificate/secrets/pem");
     let key = link.canonicalize().unwrap();
     fleet.ok("component remove web --yes --plan quick.toml");
@@ -126,4 +129,20 @@ fn a_rollback_to_a_former_host_brings_its_removed_certificate_back() {
     fleet.ok("component remove www.shop.test.certificate --yes --plan quick.toml");
     fleet.says("rollback web --yes", 0, &["www.shop.test gets back the certificate"]);
     until_trusted(&fleet, 0, &fleet.directory().path().join("roots/shop.test.crt"));
+}
+
+#[test]
+fn a_key_that_arrives_before_its_host_is_known_stays_encrypted() {
+    let fleet = begin(1);
+    fleet.write_all(&[("early/component.toml", "kind = 'config'"), ("value", "a private key")]);
+    fleet.ok("secret set pem --file value --tree early");
+    let component = "www.shop.test.certificate";
+    fleet.ok(&format!(
+        "release build --component {component} --release-version 1 --tree early --plan quick.toml"
+    ));
+    fleet.ok(&format!("release sign {component}-1.release --key fleet/keys/release.key --force"));
+    fleet.ok(&format!("release publish {component}-1.release --force"));
+    fleet.ok(&format!("rollout wait {component}"));
+    assert!(fleet.machine(0).data(&format!("components/{component}/active/secrets/pem.secret")).exists());
+    assert_eq!(held_by(&fleet, 0), "");
 }

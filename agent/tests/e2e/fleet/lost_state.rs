@@ -108,7 +108,7 @@ fn an_agent_keeps_unbound_data_from_another_environment_unless_it_is_in_use() {
     fleet.until_prints("status @a", "its data is from another environment");
     fs::remove_file(fleet.path(ORDERS)).unwrap();
     fleet.ok("component start web --as-is --machine b --yes @a");
-    until_started_with(&fleet, &["[]", "[staging]", "[]"]);
+    until_started_with(&fleet, &["[]"]);
 }
 
 /// Runs one replica on `b`. The machine `a` may run it too.

@@ -1,10 +1,10 @@
-//! A machine that moves to another environment takes neither variables nor data along.
+//! A machine that moves to another environment takes no variables, data or logs along.
 
 use crate::support::{Fleet, read, until};
 
 const PLAN: &str =
     "ladder = [{ permille = 1000 }]\nwhole_waves = true\nbeacon_ms = 500\nbake_s = 0\ntrial_s = 1";
-const RUN: &str = "run = ['sh', '-c', 'echo \"[$MARK$(cat $STATE_DIRECTORY/mark)]\" >> $CACHE_DIRECTORY/starts; exec sleep 600']";
+const RUN: &str = "run = ['sh', '-c', 'echo printed in $MARK; echo \"[$MARK$(cat $STATE_DIRECTORY/mark)]\" >> $CACHE_DIRECTORY/starts; exec sleep 600']";
 
 fn move_to(fleet: &Fleet, machine: &str, environment: &str) {
     fleet.ok(&format!("fleet enrol {machine} --labels ring={environment} @a"));
@@ -35,8 +35,22 @@ fn a_release_for_all_starts_again_only_with_the_new_environments_variables() {
         fleet.ok(&format!("env set web MARK={ring} --ring {ring} --plan plan.toml @a"));
     }
     fleet.ok("deploy web --yes --plan plan.toml --everywhere @a");
+    until_started_with(&fleet, &["[staging]"]);
+    fleet.write("b/data/state/web/mark", " and its file");
+    fleet.write("b/data/logs/web/own.log", "of staging");
+    let logs = "logs web --machine b @a";
+    fleet.until_prints(logs, "printed in staging");
+
+    // The list of starts is in the cache, so it begins anew.
     move_to(&fleet, "b", "production");
-    until_started_with(&fleet, &["[staging]", "[production]"]);
+    until_started_with(&fleet, &["[production]"]);
+    fleet.until_prints(logs, "printed in production");
+    assert!(!fleet.ok(logs).contains("printed in staging"));
+    assert!(!fleet.path("b/data/logs/web/own.log").exists());
+    assert_eq!(fleet.read("b/data/logs/.former/staging/web/own.log"), "of staging");
+
+    move_to(&fleet, "b", "staging");
+    until_started_with(&fleet, &["[staging and its file]"]);
 }
 
 #[test]
@@ -54,7 +68,7 @@ fn data_outlasts_the_other_environments_purge_and_is_used_again_after_moving_bac
     });
 
     move_to(&fleet, "b", "staging");
-    until_started_with(&fleet, &["[]", "[staging]"]);
+    until_started_with(&fleet, &["[staging]"]);
 }
 
 #[test]
@@ -87,4 +101,20 @@ fn a_renaming_is_refused_while_a_service_may_not_start_on_its_data() {
     let rename = "fleet enrol a b --labels ring=live --applications keep @a";
     fleet.says(rename, 6, &["web is down on b", "--as-is"]);
     assert!(fleet.status("a").node.rollouts.iter().all(|rollout| rollout.select.rings.len() == 1));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_version_without_state_does_not_start_on_the_former_environments_data() {
+    let fleet = begin("");
+    fleet.ok("deploy web --yes --plan plan.toml --ring production @a");
+    fleet.write("web/component.toml", format!("name = 'web'\n{RUN}\n[state]"));
+    fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    fleet.write("b/data/state/web/mark", "staging");
+
+    move_to(&fleet, "b", "production");
+    until("the refusal", || {
+        fleet.read("b/data/services/web/component.json").contains("its data is from another environment")
+    });
+    assert_eq!(read(fleet.path("b/data/cache/web/starts")), "");
 }

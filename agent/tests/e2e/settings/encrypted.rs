@@ -29,6 +29,7 @@ fn only_its_audience_reads_an_encrypted_release() {
 
     let keys = std::fs::read(fleet.current(1, "web").with_file_name("active").join(KEYS_FILE)).expect("keys");
     let envelope = Envelope::parse(&keys).expect("an envelope");
+    assert_eq!(envelope.binding.header.owner().expect("an owner").as_str(), "web");
     let holder = fleet.machine(1).node();
     let ask = request::Key {
         header: envelope.binding.text.clone(),

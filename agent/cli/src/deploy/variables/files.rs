@@ -76,7 +76,11 @@ impl Files<'_> {
         for (name, value) in &staying {
             let variables::Value::Secret(stored) = value else { continue };
             if let Some(key) = own_key.as_deref().filter(|key| key.id() == stored.key.by) {
-                sealer.seal(folder, name, stored.value(name, key)?, &stored.about, key)?;
+                let opened = stored.value(name, key)?;
+                if sealer.is_foreign(name, before, key)? {
+                    return Err(self.foreign(name));
+                }
+                sealer.seal(folder, name, opened, &stored.about, key)?;
             } else {
                 sealer
                     .carry(folder, name, before, &release_keys)
@@ -102,6 +106,16 @@ impl Files<'_> {
         let passphrases = context.passphrases()?;
         let files = context.key_files(RoleName::Release).unwrap_or_default();
         Ok(files.iter().filter_map(|path| FileSource::open(path, &passphrases).ok()).collect())
+    }
+
+    fn foreign(&self, name: &str) -> CliError {
+        let Target { application, environment, .. } = self.target;
+        let why = format!("the secret {name} was not sealed for {}, but copied there", self.target);
+        let options = audiences::options(environment);
+        let todo = format!(
+            "run `swell env unset {application} {name}{options}`; `swell history` shows who signed it"
+        );
+        CliError::new(Code::Refused, UNCHANGED, why, todo)
     }
 
     fn out_of_reach(&self, name: &str) -> CliError {

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use groundswell_protocol::trust::census::Census;
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::encryption::envelope::{Envelope, Header};
@@ -69,7 +69,7 @@ impl Reissuer<'_> {
         }
 
         let key = self.secrets_key.needed(self.context)?;
-        self.seal_for(&mut folder, &manifest.select, census, key.as_ref())?;
+        self.seal_for(&mut folder, manifest, census, key.as_ref())?;
         let tree = new_folder(scratch, "files")?;
         folder.write(&tree)?;
         write_definition(&tree, release)?;
@@ -79,10 +79,11 @@ impl Reissuer<'_> {
     fn seal_for(
         &self,
         folder: &mut Folder,
-        select: &Select,
+        manifest: &Manifest,
         census: &Census,
         source: &dyn KeySource,
     ) -> Result<(), Problem> {
+        let Manifest { component, select, .. } = manifest;
         let readers = Readers::of_folder(folder).unwrap_or_else(|| Readers::all_of(select));
         let machines = self.survey.model.machines(select).filter(|machine| readers.include(machine));
         let recipients: Vec<_> = machines.map(|machine| machine.node).collect();
@@ -94,11 +95,16 @@ impl Reissuer<'_> {
                     return Err(Problem::refused(self.what, why, "publish it again first"));
                 };
                 let key = source.unwrap(kept)?;
+                if binding.header.is_taken_from_elsewhere(component, &key) {
+                    let why = format!("{} was not sealed for {component}, but copied there", file.origin);
+                    return Err(Problem::refused(self.what, why, "remove that secret first"));
+                }
                 let mut header = Header { census: census.version, ..binding.header };
                 // The first is that of the release, and any other that of an overlay.
                 if let Some(first) = header.audience.selects.first_mut() {
                     first.rings.clone_from(&select.rings);
                 }
+                let header = header.bound_to(component, &key);
                 let whole = Envelope::make(header, &key, census, content, &|| {});
                 file.bytes = Envelope::parse(&whole).expect("BUG: it was just made").only_for(&recipients);
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use groundswell_api::calls::permit::{Order, Permit};
 use groundswell_api::calls::{CallError, request};
-use groundswell_application::variables::may_read;
+use groundswell_application::secret_keys::may_have_key;
 use groundswell_application::{Fleet, Release, Stage};
 use groundswell_delta::{ChunkRef, EntryKind, Tree};
 use groundswell_protocol::identity::NodeId;
@@ -26,7 +26,6 @@ use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
-use groundswell_settings::variables::sealing::owner_of;
 use groundswell_state::backup::{BackupError, BackupFolder};
 use groundswell_terminal::failure::CliError;
 
@@ -88,8 +87,7 @@ pub(super) fn hand_over(
     };
     let secrets_key = LazyCell::new(|| secrets_key.needed(context));
     let is_present = |node: &NodeId| plan.kept.iter().all(|lost| lost.named.node != *node);
-    let machines = census.enrolments();
-    let model = Fleet::new(machines.clone(), envelopes.iter().map(|sealed| sealed.source.clone()));
+    let model = Fleet::new(census.enrolments(), envelopes.iter().map(|sealed| sealed.source.clone()));
 
     let mut notes = BTreeSet::new();
     let mut deliveries = BTreeMap::<NodeId, Vec<(String, Vec<u8>)>>::new();
@@ -105,11 +103,12 @@ pub(super) fn hand_over(
             ));
         }
         let mut readers: Vec<NodeId> = audience.members(census).filter(is_present).collect();
-        if let Some(owner) = owner_of(&sealed.binding.header) {
-            readers.retain(|node| {
-                machines.iter().any(|machine| machine.node == *node && may_read(&model, &owner, machine))
-            });
+        // The envelope of a release that was confined is for more machines than the release.
+        let mut entitled: Vec<_> = model.machines(sealed.source.audience()).collect();
+        if let Some(owner) = &sealed.binding.header.owner() {
+            entitled.retain(|machine| may_have_key(&model, owner, machine, None));
         }
+        readers.retain(|node| entitled.iter().any(|machine| machine.node == *node));
         if readers.is_empty() || readers.iter().any(|node| sealed.recipients.contains(node)) {
             continue;
         }

@@ -172,6 +172,7 @@ impl Sealer<'_> {
             kept: Some(source.wrap(&key)?),
             about: serde_json::Value::Null,
         };
+        let header = header.bound_to(&args.component, &key);
         let encryption =
             Encryption { key: &key, header, census: self.census, definition: self.inputs.source.as_ref() };
         let encrypted = Scratch::beside(out)?;
@@ -183,9 +184,11 @@ impl Sealer<'_> {
     /// its audience.
     fn earlier_key(&self, audience: &Audience, source: &dyn KeySource) -> Result<DataKey, String> {
         let earlier = self.inputs.args.from.iter().filter_map(|path| ReleaseDirectory::open(path).ok());
+        // With a shared key, one component could have the files of another opened.
+        let earlier = earlier.filter(|release| release.manifest().component == self.inputs.args.component);
         let headers: Vec<Header> = earlier.filter_map(|release| encryption_header(&release)).collect();
         if headers.is_empty() {
-            return Err("--from names no encrypted release".to_owned());
+            return Err("--from names no encrypted release of this component".to_owned());
         }
         let same = headers
             .iter()

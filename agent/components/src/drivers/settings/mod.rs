@@ -23,6 +23,7 @@ use groundswell_protocol::facts::health::HealthReport;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_release::definition::Definition;
 use groundswell_running::health::ProbeTarget;
+use groundswell_settings::certificates;
 use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::span;
 use tokio::sync::watch;
@@ -189,7 +190,9 @@ impl Observer for Settings {
                 requests.push(Request::Start);
             }
             kept::follow(site, &offer);
-            if offer.is_closed != site.installed().keyring().is_closed(&offer.component) {
+            let holds_key =
+                offer.is_closed || certificates::holds_key(&offer.component, offer.secrets.keys());
+            if holds_key && offer.is_closed == site.installed().keyring().is_fronted(&offer.component).await {
                 requests.push(Request::Start);
             }
         }

@@ -14,14 +14,15 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_secrets::{mask, memory};
+use groundswell_settings::certificates;
 use groundswell_settings::flags::{self, FlagSet};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::{Machine, Overlay};
 use groundswell_settings::render::{self, Rendered, RenderedFile};
 use groundswell_settings::secrets::{self, About};
-use groundswell_settings::variables::sealing::owner_of;
 use groundswell_settings::variables::{self, Readers, Value};
 
+use crate::envelopes;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::links::make_folder;
@@ -55,19 +56,27 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
     let slot = version.base.slot.clone();
     let folder = blocking(move || Folder::read(&slot)).await?;
     let folder = folder.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
+    let component = &installed.config().name;
+    // Those that stay closed here count too, since an operator may seal a completed release's secrets anew.
+    for (name, binding) in secrets::bindings(&folder) {
+        let sealed = format!("the secret {name}");
+        envelopes::check(&sealed, &binding.header, component, installed.record().version(version.tree))?;
+    }
+
     let withheld_for = withheld_for(installed, &folder);
-    let are_closed = installed.keyring().is_closed(&installed.config().name);
+    let are_closed = holds_tls_key(installed, &folder) && !installed.keyring().is_fronted(component).await;
     let (id, secrets) = match withheld_for {
         Some(_) => (Digest::of_parts(WITHHELD, &[&id.0]), Secrets { are_closed, ..Secrets::default() }),
         None if are_closed => {
             remove_rendered(installed, &[]);
+            installed.forget_keys().await?;
             (id, Secrets { are_closed: true, ..Secrets::default() })
         }
         None => (id, open_secrets(installed, &folder, &machine).await?),
     };
 
     let renderer = Renderer {
-        component: installed.config().name.clone(),
+        component: component.clone(),
         version: version.clone(),
         id: format!("{:.16}", id.to_string()),
         folder,
@@ -79,6 +88,10 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
     };
     let offer = blocking(move || renderer.run()).await??;
     Ok(Arc::new(offer))
+}
+
+fn holds_tls_key(installed: &Installation, folder: &Folder) -> bool {
+    certificates::holds_key(&installed.config().name, &secrets::names(folder))
 }
 
 /// Returns the readers of an application's secrets, if this machine is to leave them closed.
@@ -247,18 +260,16 @@ async fn open_secrets(
         let damaged =
             || WorkError::Failed(format!("the secret {name} is damaged, or was not sealed for machines"));
         let envelope = Envelope::parse(&file.bytes).ok_or_else(damaged)?;
-        // Otherwise the key of one application could copy the secrets of another into its own variables.
-        if let Some(owner) = owner_of(&envelope.binding.header)
-            && owner != installed.config().name
-        {
-            return Err(WorkError::Failed(format!("the secret {name} was sealed for {owner}")));
-        }
         let key = installed.keyring().key(&envelope).await;
         let key = key.map_err(|why| WorkError::Blocked(format!("the secret {name} {why}")))?;
         let value = secrets::open(&envelope, &key).ok_or_else(damaged)?;
         let about = secrets::about(file).map_err(|_| damaged())?;
 
         if about.is_unmasked {
+            mask::forget_at_restart(&value);
+        } else if holds_tls_key(installed, folder) {
+            // The archive of masked secrets would keep it after this machine has ceased to be a front.
+            mask::learn_until_restart(&value);
             mask::forget_at_restart(&value);
         } else {
             mask::learn(&value);
