@@ -9,7 +9,7 @@
 //! | question | modules |
 //! |---|---|
 //! | Which releases does a command sign? | [`plan`], [`variables`], [`volumes`], [`certificates`], [`compose`], [`promotion`] |
-//! | Which environments are they for? | `audience` |
+//! | Which environments are they for? | `audience`; [`replicas`] says what several would share |
 //! | Which machine keeps the state? | [`homes`] |
 //! | May a release claim its hosts? | [`hosts`] |
 //! | What may a limited key release? | [`keys`] |
@@ -39,6 +39,7 @@ pub mod promotion;
 mod reissuing;
 mod relabelling;
 mod release;
+pub mod replicas;
 pub mod routes;
 pub mod schedules;
 pub mod scopes;

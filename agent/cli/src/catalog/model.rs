@@ -38,7 +38,10 @@ pub(crate) fn resolve(
     Ok(components)
 }
 
-fn read_some(agent: Agent<'_>, is_wanted: impl Fn(&ComponentName) -> bool) -> Result<Fleet, CliError> {
+pub(crate) fn read_some(
+    agent: Agent<'_>,
+    is_wanted: impl Fn(&ComponentName) -> bool,
+) -> Result<Fleet, CliError> {
     let bundle = agent.daemon.bundle()?;
     let mut releases = Vec::new();
     for rollout in agent.node.rollouts.iter().filter(|rollout| is_wanted(&rollout.component)) {

@@ -17,6 +17,7 @@ use groundswell_terminal::failure::CliError;
 
 use super::arguments::parse_role_key;
 use crate::catalog::{Agent, model};
+use crate::publishing::environments::describe_unknown;
 
 const UNROTATED: &str = "cannot rotate the policy";
 
@@ -129,6 +130,14 @@ impl HolderArgs {
     ) -> Result<Option<Holder>, CliError> {
         let Some((name, named)) = &self.name else { return Ok(None) };
         let mut keys: Vec<PublicKey> = keys_of(policy, name).map(|named| named.key).collect();
+        // The new key would silently lack the limit of the holder that was meant.
+        if keys.is_empty()
+            && named.is_none()
+            && let Some(meant) = policy.named_keys.iter().find(|other| other.name.eq_ignore_ascii_case(name))
+        {
+            let why = format!("{name} differs from the present name {} only in letter case", meant.name);
+            return Err(Problem::usage(UNROTATED, why, "write that one, or choose another").into());
+        }
         keys.extend(named);
         keys.extend(added.iter().map(|(_, key)| *key));
 
@@ -180,7 +189,8 @@ impl HolderArgs {
     pub(super) fn notes(&self, bundle: &FleetBundle) -> Vec<String> {
         let known = bundle.census().map_or(&[][..], |census| &census.rings);
         let unknown = self.environment.iter().filter(|environment| !known.contains(environment));
-        unknown.map(|environment| format!("no machine is in the environment {environment} yet")).collect()
+        let names: Vec<&str> = known.iter().map(String::as_str).collect();
+        unknown.map(|environment| describe_unknown(environment, &names)).collect()
     }
 }
 

@@ -7,7 +7,7 @@ use groundswell_release::definition::schedule_warnings;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, homes, hosts};
+use super::{Publication, acceptance, admission, environments, homes, hosts};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -41,10 +41,15 @@ impl Publication<'_> {
                 }
             }
         }
-        if checks.hosts
+        if checks.boundaries
             && let Some(last) = self.warnings.last_mut()
         {
             last.extend(hosts::check(&self.set, agent, self.publisher, self.what)?);
+            for manifest in self.set.manifests() {
+                let mut found = environments::check(manifest, agent, self.publisher.force, self.what)?;
+                found.retain(|warning| !last.contains(warning));
+                last.extend(found);
+            }
         }
 
         let mut surroundings = Surroundings::new(self.publisher.fleet, Some(agent));

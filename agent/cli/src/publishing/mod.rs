@@ -11,6 +11,7 @@ pub(crate) mod acceptance;
 mod admission;
 mod checks;
 pub(crate) mod component_checks;
+pub(crate) mod environments;
 mod homes;
 mod hosts;
 pub(crate) mod obstacles;

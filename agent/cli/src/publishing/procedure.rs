@@ -8,7 +8,7 @@ pub(crate) const DEPLOY: Procedure = Procedure {
     first_checks: Checks {
         admission: true,
         acceptance: Acceptance::ReportAllRefusals,
-        hosts: true,
+        boundaries: true,
         ..NO_CHECKS
     },
     keys: KeyChoice::AllInPolicy,
@@ -25,7 +25,7 @@ pub(crate) const RELEASE: Procedure = Procedure {
     first_checks: Checks {
         admission: true,
         acceptance: Acceptance::ReportFirstRefusal,
-        hosts: true,
+        boundaries: true,
         contents_and_losses: true,
         needs: Needs::RefuseFatal,
         reads_neighbours: true,
@@ -53,7 +53,7 @@ pub(crate) const SETTINGS: Procedure = Procedure {
 /// `swell rollback` repeats a release that the fleet has had, and lists obstacles in its review. It does not follow the
 /// rollout.
 pub(crate) const ROLLBACK: Procedure = Procedure {
-    first_checks: Checks { needs: Needs::Warn, hosts: true, ..NO_CHECKS },
+    first_checks: Checks { needs: Needs::Warn, boundaries: true, ..NO_CHECKS },
     keys: KeyChoice::AllInPolicy,
     // The prompts may have taken long, and two releases of one sequence stop each other.
     last_checks: Checks { overtaken: true, ..NO_CHECKS },
@@ -90,8 +90,8 @@ pub(super) struct Checks {
     /// The agent and the fleet's rules must admit the release: see `admission.rs`.
     pub(super) admission: bool,
     pub(super) acceptance: Acceptance,
-    /// No host may be another component's: see `hosts.rs`.
-    pub(super) hosts: bool,
+    /// No host may be another component's, and no environments may merge: see `hosts.rs` and `environments.rs`.
+    pub(super) boundaries: bool,
     /// The release may hold no private key, and take nothing away unless its builder asked for that.
     pub(super) contents_and_losses: bool,
     pub(super) needs: Needs,
@@ -103,7 +103,7 @@ pub(super) const NO_CHECKS: Checks = Checks {
     overtaken: false,
     admission: false,
     acceptance: Acceptance::Skip,
-    hosts: false,
+    boundaries: false,
     contents_and_losses: false,
     needs: Needs::Skip,
     reads_neighbours: false,

@@ -52,6 +52,7 @@ fn the_unnamed_environment_gets_its_name_machine_by_machine_and_can_still_roll_b
     let key = fleet.ok("fleet key --new ci.key");
     let key = key.split_whitespace().next().expect("a public key");
     fleet.ok(&format!("fleet rotate --add release={key} --name ci --environment default"));
+    fleet.says("fleet rotate --name CI --unlimited", 2, &["only in letter case"]);
     let correction = "fleet rotate --name ci --environment production";
 
     let before = starts(&fleet);
