@@ -71,6 +71,18 @@ impl Fleet {
         releases.filter_map(|release| ReissueNote::of(&release.manifest)?.renaming)
     }
 
+    /// Fails while a release for an environment's new name is not done, as after an interrupted command. A machine that got
+    /// the name now would take that for a move, and stop the component.
+    pub fn check_no_renaming_under_way(&self) -> Result<(), CannotReissue> {
+        for release in self.components().flat_map(|component| self.unabandoned(component)) {
+            let renames = ReissueNote::of(&release.manifest).is_some_and(|note| note.renaming.is_some());
+            if renames && release.stage != Stage::Done {
+                return Err(CannotReissue::UnderWay(release.component().clone()));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the names that environments have given up. Whoever joins under one must not get what they run.
     fn former_names(&self) -> BTreeSet<String> {
         let mut names: BTreeSet<_> = self.renamings().map(|renaming| renaming.from).collect();
@@ -322,6 +334,17 @@ mod tests {
 
     proptest! {
         #[test]
+    fn no_machine_gets_the_new_name_before_its_releases_are_done() {
+        let mut shop = release("shop", 2, &environment("new"), "run = ['web']");
+        let renaming = Some(Renaming { from: "old".to_owned(), to: "new".to_owned() });
+        std::sync::Arc::make_mut(&mut shop.manifest).note = ReissueNote { sequence: 1, renaming }.encode();
+        for (stage, may_go_on) in [(Stage::Waiting, false), (Stage::UnderWay, false), (Stage::Done, true)] {
+            let fleet = Fleet::new(Vec::new(), [Release { stage, ..shop.clone() }]);
+            assert_eq!(fleet.check_no_renaming_under_way().is_ok(), may_go_on);
+        }
+    }
+
+    #[test]
         fn confining_changes_no_machine_and_leaves_nothing_for_a_later_environment(before in any_fleet()) {
             let web = name("web");
             prop_assume!(!before.present(&web, &Select::default()).is_empty());

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use groundswell_application::homes::has_moved_away;
 pub use groundswell_application::homes::yields;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
@@ -29,7 +30,12 @@ pub fn is_superseded(group: &GroupStatus, status: &Status) -> bool {
         Some(fixed) => fixed.clone(),
         None => audiences::members(status, &group.audience).map(|member| member.node).collect(),
     };
-    !machines.is_empty() && machines.iter().all(|node| yields(group, node, status))
+    !machines.is_empty() && machines.iter().all(|node| is_given_up(group, node, status))
+}
+
+/// Another environment's release does not make up for a home that has moved there.
+fn is_given_up(group: &GroupStatus, node: &NodeId, status: &Status) -> bool {
+    yields(group, node, status) && !has_moved_away(group, node, status)
 }
 
 /// Returns the placement without the machines that groups have yielded, which would otherwise seem to lack a replica.
@@ -38,7 +44,7 @@ pub fn current_placement(status: &Status) -> PlacementStatus {
     placement.groups.retain(|group| !is_superseded(group, status));
     for group in &mut placement.groups {
         let Some(mut fixed) = group.fixed.take() else { continue };
-        fixed.retain(|node| !yields(group, node, status));
+        fixed.retain(|node| !is_given_up(group, node, status));
         group.wanted = group.wanted.min(u16::try_from(fixed.len()).unwrap_or(u16::MAX));
         group.fixed = Some(fixed);
     }

@@ -14,12 +14,14 @@ use std::collections::BTreeSet;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::definition::Definition;
 
+use crate::fleet::environment;
 use crate::volumes::borrowed;
 
 /// Where a release without `replicas` is to run. For replicas that share state, it is where their main process will.
@@ -109,4 +111,21 @@ pub fn stranded(status: &Status, component: &ComponentName, audience: &Select) -
     let mut left = all_holders(status, component).into_iter();
     let (node, _) = left.find(|(_, group)| group.is_done && audience.covers(&group.audience))?;
     Some(node)
+}
+
+/// Returns a group whose state is bound to this machine, and would be lost to its environment with these new labels.
+pub fn left_behind<'a>(status: &'a Status, coming: &Enrolment) -> Option<&'a GroupStatus> {
+    status.placement.groups.iter().find(|group| {
+        let is_home = group.fixed.as_ref().is_some_and(|machines| machines.contains(&coming.node));
+        let serves = is_in(&group.audience, &coming.node, status) && !yields(group, &coming.node, status);
+        is_home && serves && !group.audience.overlaps(&environment(&coming.ring))
+    })
+}
+
+/// Whether a home has moved to another environment, while the group's own still has machines that need the component.
+pub fn has_moved_away(group: &GroupStatus, node: &NodeId, status: &Status) -> bool {
+    let environments = Select { rings: group.audience.rings.clone(), ..Select::default() };
+    is_in(&Select::default(), node, status)
+        && !is_in(&environments, node, status)
+        && audiences::members(status, &group.audience).any(|member| !yields(group, &member.node, status))
 }

@@ -401,3 +401,16 @@ fn only_a_drain_that_keeps_a_replica_away_is_to_be_lifted() {
     agent.node.members.remove(3);
     assert!(attention(&agent)[0].remedies.is_empty());
 }
+
+#[test]
+fn a_database_whose_machine_has_moved_to_staging_is_missing_in_production() {
+    let mut agent = fleet();
+    let home = &mut agent.node.members[0].enrolment;
+    let audience = groundswell_application::environment(&home.ring);
+    home.ring = "staging".to_owned();
+    let yields_to = vec![groundswell_application::environment("staging")];
+    let group = GroupStatus { audience, yields_to, ..bound_group("db", &[home.node]) };
+    agent.node.placement.groups.push(group);
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert!(item.suggestions()[0].contains("swell fleet enrol"));
+}

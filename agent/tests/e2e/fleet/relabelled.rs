@@ -7,7 +7,7 @@ const PLAN: &str =
 const RUN: &str = "run = ['sh', '-c', 'echo printed in $MARK; echo \"[$MARK$(cat $STATE_DIRECTORY/mark)]\" >> $CACHE_DIRECTORY/starts; exec sleep 600']";
 
 fn move_to(fleet: &Fleet, machine: &str, environment: &str) {
-    fleet.ok(&format!("fleet enrol {machine} --labels ring={environment} @a"));
+    fleet.ok(&format!("fleet enrol {machine} --labels ring={environment} --applications leave @a"));
 }
 
 fn begin(lines: &str) -> Fleet {

@@ -1,10 +1,12 @@
 //! What `swell fleet enrol` does before and after it gives machines another environment.
 
 use clap::{Args, ValueEnum};
+use groundswell_application::homes::left_behind;
 use groundswell_application::{Relabelling, environment};
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::policy::Policy;
-use groundswell_release::audiences::UNNAMED;
+use groundswell_release::audiences::{UNNAMED, describe, options};
 use groundswell_release::rollback::Renaming;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::{self, print_note};
@@ -47,6 +49,9 @@ impl RelabelArgs {
         survey: &Survey<'_>,
         context: &Context,
     ) -> Result<Vec<String>, CliError> {
+        if !survey.model.changes_of_environment(coming).is_empty() {
+            survey.model.check_no_renaming_under_way().map_err(|error| refusal(UNCHANGED, &error))?;
+        }
         let renaming = self.renaming(coming, survey)?;
         let mut key_notes = Vec::new();
         for limit in survey.model.stale_limits(&policy.named_keys, coming, renaming.as_ref()) {
@@ -54,6 +59,9 @@ impl RelabelArgs {
         }
 
         let Some(renaming) = renaming else {
+            if self.applications.is_none() {
+                refuse_doubtful_move(coming, survey, context)?;
+            }
             let may_surprise = survey.model.inheritance(coming).may_surprise() || !key_notes.is_empty();
             let mut notes = survey.describe_inheritance(coming, &context.names());
             notes.extend(key_notes);
@@ -190,4 +198,38 @@ impl RelabelArgs {
         notes.push(format!("machines and guests that join with {label} no longer get these applications"));
         Ok(notes)
     }
+}
+
+/// Refuses a move that is more likely a mistake than not.
+fn refuse_doubtful_move(
+    coming: &[Enrolment],
+    survey: &Survey<'_>,
+    context: &Context,
+) -> Result<(), CliError> {
+    let known = survey.model.environments(&Select::default());
+    for Renaming { to, .. } in survey.model.changes_of_environment(coming) {
+        if !known.contains(to.as_str())
+            && let Some(meant) = known.iter().find(|name| name.eq_ignore_ascii_case(&to))
+        {
+            let why = format!("{to} would be a new, empty environment beside {meant}");
+            let todo = format!("write ring={meant}, or add `--applications leave`");
+            return Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
+        }
+    }
+
+    for machine in coming {
+        let Some(group) = left_behind(&survey.node, machine) else { continue };
+        let component = &group.component;
+        let name = context.wording(&survey.node).machine(&machine.node);
+        let why = format!(
+            "{name} has the state of {component}, which would be down in {}",
+            describe(&group.audience)
+        );
+        let todo = format!(
+            "first run `swell component move {component}{} --to MACHINE`, or add `--applications leave`",
+            options(&group.audience)
+        );
+        return Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
+    }
+    Ok(())
 }

@@ -8,6 +8,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::output::without_output;
 use groundswell_api::reports::{Trouble, TroubleKind};
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, silent_for_ms};
+use groundswell_application::homes::has_moved_away;
 use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Hold;
@@ -384,6 +385,14 @@ impl<'a> Survey<'a> {
         let Some(fixed) = &group.fixed else {
             return "the fleet places it as soon as a machine can take it".to_owned();
         };
+        if let Some(node) = fixed.iter().find(|node| has_moved_away(group, node, &self.agent.node))
+            && let Some(ring) = group.audience.rings.first()
+        {
+            return format!(
+                "its state has left the environment with its machine: bring that back with `swell fleet enrol {} --labels ring={ring}`",
+                self.wording.names.argument(node)
+            );
+        }
         match fixed.iter().find(|node| self.lost_since(node).is_some()) {
             Some(node) => format!(
                 "if its machine is gone for good, `swell fleet replace {} MACHINE` starts it from the newest copy",
