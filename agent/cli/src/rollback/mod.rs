@@ -104,7 +104,7 @@ pub struct RollbackArgs {
     #[arg(long)]
     all: bool,
     /// Do not ask for confirmation
-    #[arg(long)]
+    #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
     own: LocalBundleArgs,

@@ -5,6 +5,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use groundswell_application::{Role, SEALED_VALUES_MARK};
 use groundswell_delta::{ChunkRef, EntryKind, Tree};
 use groundswell_protocol::trust::census::Census;
 use groundswell_release::definition::Definition;
@@ -53,15 +54,21 @@ pub(super) fn keep_newest(
         .iter()
         .filter(|release| settings_of(release).is_some() && release.manifest.tree != manifest.tree)
         .collect();
-    let Some(newest) = newer.first() else { return Ok(plain) };
     if args.old_secrets {
-        warnings.push(format!("the secrets of {step} return to use, even those that were rotated since"));
+        if !newer.is_empty() {
+            warnings.push(format!("the secrets of {step} return to use, even those that were rotated since"));
+        }
         return Ok(plain);
     }
 
     // Find the secrets that have changed since the target.
     let mut reader = Reader { args, holders: present.holders, context: &fleet.context, source: None };
     let newer_folders = newer.iter().map(|release| reader.read(release)).collect::<Result<Vec<_>, _>>()?;
+    let is_in_force = present.in_force.iter().any(|release| release.manifest.tree == manifest.tree);
+    if !is_in_force && matches!(Role::of(&manifest.component, manifest.kind, None), Role::VariablesOf(_)) {
+        refuse_removed(&reader.read(target)?, &newer_folders, step)?;
+    }
+    let Some(newest) = newer.first() else { return Ok(plain) };
     if newer_folders.iter().all(|folder| names(folder).is_empty()) {
         return Ok(plain);
     }
@@ -71,7 +78,10 @@ pub(super) fn keep_newest(
         newer_folders.iter().map(|newer| replaced(&folder, newer)).find(|secrets| !secrets.is_empty());
     // Who may read an application's secrets follows from where it runs now, so that does not go back either.
     let is_of_application = are_variables(&manifest.component, &folder);
-    let defining = if is_of_application { *newest } else { target };
+    // The definition of Compose's values has their digest, by which the next deployment tells whether they have changed.
+    let has_digest =
+        target.manifest.definition.as_deref().is_some_and(|text| text.starts_with(SEALED_VALUES_MARK));
+    let defining = if is_of_application || (has_digest && rotated.is_some()) { *newest } else { target };
     if rotated.is_none() && defining.manifest.definition == target.manifest.definition {
         return Ok(plain);
     }
@@ -119,10 +129,24 @@ pub(super) fn keep_newest(
     refill_with_definition(&plain, defining.manifest.definition.clone(), &tree, &scratch.join("release"))
 }
 
-/// Warns of the target's secrets that no newer release has.
-fn describe_returning(target: &Folder, newer: &[Folder]) -> Option<String> {
+/// Returns the target's secrets that no newer release has.
+fn removed_since(target: &Folder, newer: &[Folder]) -> Vec<String> {
     let was_removed = |secret: &String| newer.iter().all(|folder| !names(folder).contains(secret));
-    let removed: Vec<String> = names(target).into_iter().filter(was_removed).collect();
+    names(target).into_iter().filter(was_removed).collect()
+}
+
+/// A secret variable that was unset or purged has no newest value to keep, and its old one may have leaked.
+fn refuse_removed(target: &Folder, newer: &[Folder], step: &Step<'_>) -> Result<(), Problem> {
+    let removed = removed_since(target, newer);
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let why = format!("{step} has secrets that were removed since: {}", removed.join(", "));
+    Err(Problem::refused(UNSIGNED, why, "set them anew with `swell env set`, or add --old-secrets"))
+}
+
+fn describe_returning(target: &Folder, newer: &[Folder]) -> Option<String> {
+    let removed = removed_since(target, newer);
     if removed.is_empty() {
         return None;
     }

@@ -3,12 +3,16 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_application::may_be_process_of;
+use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_terminal::failure::CliError;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
+use crate::catalog::tracked_rollout;
 use crate::context::Context;
-use crate::following::{Followed, Until, follow};
+use crate::daemon::Daemon;
+use crate::following::{Followed, Outcome, Until, follow};
 
 /// Waits until a rollout finishes, or until it needs an operator or a later time window
 #[derive(Args, Debug)]
@@ -33,8 +37,32 @@ pub(super) fn run(args: &WaitArgs, context: &Context) -> Result<ExitCode, CliErr
     let status = daemon.status()?.node;
     let until = if args.to_the_end { Until::End } else { Until::Wait };
     let followed = match args.which.find(&status, || past::records(context))? {
-        RolloutMatch::Tracked(rollout) => follow(daemon, &[rollout.rollout], until, context)?,
+        RolloutMatch::Tracked(rollout) => follow_with_processes(daemon, rollout, until, context)?,
         RolloutMatch::Past(record) => Followed::of_record(&record),
     };
     followed.print(String::new(), &followed, context)
+}
+
+/// In a rollback, an application's main process is done before the others.
+fn follow_with_processes(
+    daemon: Daemon,
+    main: &RolloutStatus,
+    until: Until,
+    context: &Context,
+) -> Result<Followed, CliError> {
+    let followed = follow(daemon, &[main.rollout], until, context)?;
+    let parts = main.gates.bundle.iter().filter(|part| may_be_process_of(&part.component, &main.component));
+    let mut others: Vec<_> = parts.filter_map(|part| part.rollout).collect();
+    if followed.outcome != Outcome::Done || others.is_empty() {
+        return Ok(followed);
+    }
+
+    let daemon = context.daemon()?;
+    let status = daemon.status()?.node;
+    others.retain(|id| tracked_rollout(&status, *id).is_some_and(|rollout| rollout.ending.is_none()));
+    if others.is_empty() {
+        return Ok(followed);
+    }
+    let rest = follow(daemon, &others, until, context)?;
+    Ok(if rest.outcome == Outcome::Done { followed } else { rest })
 }

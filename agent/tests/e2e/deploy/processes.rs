@@ -48,6 +48,8 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
     let preview = fleet.says("rollback shop --dry-run", 0, &["follow: shop-mail", "it removes shop-sms"]);
     assert!(preview.lines().count() <= 5, "{preview}");
     fleet.exits("rollback shop --yes", 0);
+    fleet.exits("rollout wait shop", 0);
+    assert!(fleet.status(0).node.rollouts.iter().all(|rollout| rollout.ending.is_some()));
     until("the processes of version 1", || all() == ["1", "1", "ended"]);
 }
 

@@ -93,13 +93,19 @@ fn a_failed_takeover_brings_compose_back_and_the_next_has_its_newer_data() {
     let secrets_key = fleet.directory().secrets_key_path();
     fs::rename(&secrets_key, fleet.path("away.key")).unwrap();
     let ci = fleet.ok("fleet key --new ci.key");
-    fleet.ok(&format!("fleet rotate --add release={} --name ci --environment default @n01", ci.trim()));
+    fleet.ok(&format!("fleet rotate --add release={} --name ci --environment production @n01", ci.trim()));
     fleet.write("shop/compose.yaml", fleet.read("shop/compose.yaml").replace("hunter2", "hunter3").as_str());
     assert!(deploy(&fleet, "--key ci.key", true).contains("shop-db-values"));
     assert!(!secrets_key.exists());
     for options in ["--key ci.key", "--secrets-key away.key"] {
         assert!(deploy(&fleet, options, true).contains("nothing has changed"));
     }
+
+    // A rollback keeps the new password, so the old one is still a change.
+    fleet.ok("rollback shop-db-values --force --yes @n01");
+    fleet.ok("rollout wait shop-db-values @n01");
+    fleet.write("shop/compose.yaml", fleet.read("shop/compose.yaml").replace("hunter3", "hunter2").as_str());
+    assert!(!deploy(&fleet, "--secrets-key away.key --dry-run", true).contains("nothing has changed"));
 }
 
 #[test]

@@ -210,3 +210,12 @@ fn a_machine_without_a_replica_does_not_vouch_for_them() {
         rollout.votes.iter().filter(|vote| vote.numbers == HealthNumbers::UNSTARTED).count() == 1
     });
 }
+
+#[test]
+fn a_secret_that_was_unset_returns_only_on_request() {
+    let fleet = begin(1);
+    fleet.ok("env set web TOKEN=leaked-value --plan quick.toml");
+    fleet.ok("env unset web TOKEN --plan quick.toml");
+    fleet.says("rollback web.variables --yes", 6, &["removed since: TOKEN"]);
+    fleet.ok("rollback web.variables --yes --old-secrets");
+}
