@@ -164,6 +164,10 @@ impl History {
     /// Chooses the newest point of the target's data that was made up to that time.
     pub fn choose(&self, target: &Target, at: At) -> Result<&Point, NoPoint> {
         let mut points = self.points_of(target);
+        if at != At::Newest {
+            // They come first, so that they count only for times before the present data began.
+            points.splice(0..0, self.points.iter().filter(|point| self.was_purged_from(point, target)));
+        }
         points.retain(|point| point.is_reached_by_time());
         let oldest_unix_ms = points.iter().map(|point| point.made.unix_ms).min().ok_or(NoPoint::AtAll)?;
         points.retain(|point| at.includes(point.made.unix_ms));
@@ -172,6 +176,15 @@ impl History {
             |point: &Point| self.is_superseded(point) || (at == At::Newest && self.is_undone(point));
         let current = points.iter().rfind(|point| !is_left(point));
         current.or(points.last()).copied().ok_or(NoPoint::ThatEarly { oldest_unix_ms })
+    }
+
+    /// Whether it is of data that the target had before a purge. Copies outlast that, in case it was a mistake.
+    fn was_purged_from(&self, point: &Point, target: &Target) -> bool {
+        let Some(claim) = point.dataset().and_then(|dataset| self.claim_to(dataset)) else { return false };
+        let has_taken_its_place = claim.is_bound && !target.others.contains(&claim.owner);
+        claim.is_purged
+            && target.environments.get(&target.node) == Some(&claim.environment)
+            && (claim.owner == target.node || has_taken_its_place)
     }
 
     /// Whether the dataset's present generation was restored from a point before this one.

@@ -168,9 +168,33 @@ fn a_move_to_a_machine_with_a_later_release_from_staging_is_refused_before_anyth
     fleet.write("web/component.toml", DEFINITION);
     fleet.ok("deploy web --yes --plan plan.toml --ring production @a");
     fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    fleet.says("fleet enrol b --labels ring=staging @a", 6, &["b has the state of web"]);
+    fleet.says("fleet enrol a --labels ring=Staging @a", 6, &["write ring=staging"]);
+    fleet.write("web/component.toml", format!("replicas = 1\n{DEFINITION}"));
+    fleet.says("deploy web --yes --ring staging --ring production @a", 6, &["would share one set"]);
     fleet.ok("component remove web --yes --plan plan.toml --ring staging @a");
     fleet.ok("fleet enrol a --labels ring=production @a");
 
     fleet.says("component move web --to a --yes @a", 6, &["in another environment"]);
     assert_eq!(fleet.read("b/data/cache/web/starts"), "[]\n");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_mistaken_purge_is_undone_from_the_copies() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    fleet.ok("fleet enrol b --labels class=db @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", DEFINITION);
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
+    write_and_wait_for_copy(&fleet, "one");
+    let earlier = jiff::Timestamp::now();
+    fleet.ok("component remove web --purge --yes --plan plan.toml --class db @a");
+    until("the purge", || !fleet.path(ORDERS).exists());
+    fleet.ok("rollback web -y @a");
+    fleet.ok("rollout wait web @a");
+    write_and_wait_for_copy(&fleet, "fresh");
+
+    fleet.ok(&format!("snapshot restore web --at {earlier} --yes @a"));
+    until("its start", || fleet.read("b/data/cache/web/starts").ends_with("[one]\n"));
 }
