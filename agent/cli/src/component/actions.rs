@@ -153,6 +153,12 @@ pub(crate) fn choose(
     if !left_out.is_empty() {
         effects.lines.push(format!("left out: {skipped}"));
     }
+    let chosen = agent.node.members.iter().filter(|member| nodes.contains(&member.enrolment.node));
+    let environments: BTreeSet<&str> = chosen.map(|member| member.enrolment.ring.as_str()).collect();
+    if environments.len() > 1 && orders::means_all(texts) {
+        let names = Vec::from_iter(environments).join(", ");
+        effects.lines.push(format!("this is in the environments {names}; --ring chooses one"));
+    }
     Ok((machines, effects))
 }
 

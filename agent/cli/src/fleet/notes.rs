@@ -121,15 +121,23 @@ pub(super) fn ended_kills(status: &Status, policy: &Policy) -> Option<String> {
 /// Warns that drains and numbers of replicas end with the operator keys that signed them.
 pub(super) fn ended_directives(status: &Status, before: &Role, after: &Role) -> Option<String> {
     let in_force = status.placement.directives.iter().filter(|directive| !directive.is_lifted);
-    // Moves are signed again.
-    let ended = in_force.filter(|directive| !matches!(directive.demand, Demand::Move { .. })).count();
-    if ended == 0 || keeps_signatures(before, after) {
+    let mut ended = Vec::new();
+    for directive in in_force {
+        match &directive.demand {
+            Demand::Scale { component, replicas, .. } => {
+                ended.push(format!("{component} scaled to {replicas}"))
+            }
+            Demand::Drain { node } => ended.push(format!("the drain of {}", node.short())),
+            // Moves are signed again.
+            Demand::Move { .. } => {}
+            Demand::Silence { .. } => ended.push("a silence".to_owned()),
+        }
+    }
+    if ended.is_empty() || keeps_signatures(before, after) {
         return None;
     }
-    let orders = count(ended as u64, "order");
-    Some(format!(
-        "{orders} by `swell fleet drain` or `swell component scale` may have ended: see `swell status`, and repeat them"
-    ))
+    let orders = truncated_list(&ended, NAMED_MAX);
+    Some(format!("these orders have ended if a removed or limited key gave them, so repeat them: {orders}"))
 }
 
 /// Warns of moves where no agent says whether there are any.

@@ -60,7 +60,14 @@ impl GroupArgs {
 
         let names: Vec<String> = groups.iter().map(|group| audiences::describe(&group.audience)).collect();
         let why = format!("{} has replicas for {}", self.component, names.join(", and for "));
-        Err(CliError::new(Code::Usage, what, why, "choose one with --ring, --zone, --class or --label"))
+        let choices: Vec<String> = groups
+            .iter()
+            .map(|group| match audiences::options(&group.audience).trim() {
+                "" => "no labels".to_owned(),
+                options => options.to_owned(),
+            })
+            .collect();
+        Err(CliError::new(Code::Usage, what, why, format!("choose one with {}", choices.join(", or with "))))
     }
 }
 

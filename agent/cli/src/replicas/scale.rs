@@ -8,6 +8,7 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::placement::Replicas;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
@@ -71,7 +72,8 @@ pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOut
 
 /// Fails if the fleet would keep a replica all the same.
 fn check_zero(group: &GroupStatus, status: &Status, what: &str, context: &Context) -> Result<(), CliError> {
-    let stop = format!("run `swell component stop {} --machine all`", group.component);
+    let options = audiences::options(&audiences::as_named(status, &group.audience));
+    let stop = format!("run `swell component stop {} --machine all{options}`", group.component);
     if group.fixed.is_some() {
         return Err(CliError::new(Code::Refused, what, "its replicas stay with their state", stop));
     }
