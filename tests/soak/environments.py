@@ -48,7 +48,7 @@ class EnvironmentSoak:
         for folder in ("shop", "db", "shared"):
             Path(folder).mkdir()
         Path("shared/marks").touch()
-        write_plan("plan.toml", 2, has_whole_waves=True)
+        write_plan("plan.toml", 5, has_whole_waves=True)
         command = [options.swell, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
         self.token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
 

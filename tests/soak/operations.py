@@ -94,7 +94,8 @@ class Operations:
         for folder in ("web/site", "api", "cron", "jobs", "notes", "db", "shared"):
             Path(folder).mkdir(parents=True)
         Path("web/site/component.toml").write_text('kind = "config"\n')
-        write_plan("plan.toml", 2, has_whole_waves)
+        # A verdict is due within twice the trial, which must leave a probe its timeout of 5 s.
+        write_plan("plan.toml", 5, has_whole_waves)
         write_plan("judging.toml", 20, True, 'enough = { requests = 20, after = "2 s" }\n')
         command = [fleet.program, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
         self._token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
