@@ -334,17 +334,6 @@ mod tests {
 
     proptest! {
         #[test]
-    fn no_machine_gets_the_new_name_before_its_releases_are_done() {
-        let mut shop = release("shop", 2, &environment("new"), "run = ['web']");
-        let renaming = Some(Renaming { from: "old".to_owned(), to: "new".to_owned() });
-        std::sync::Arc::make_mut(&mut shop.manifest).note = ReissueNote { sequence: 1, renaming }.encode();
-        for (stage, may_go_on) in [(Stage::Waiting, false), (Stage::UnderWay, false), (Stage::Done, true)] {
-            let fleet = Fleet::new(Vec::new(), [Release { stage, ..shop.clone() }]);
-            assert_eq!(fleet.check_no_renaming_under_way().is_ok(), may_go_on);
-        }
-    }
-
-    #[test]
         fn confining_changes_no_machine_and_leaves_nothing_for_a_later_environment(before in any_fleet()) {
             let web = name("web");
             prop_assume!(!before.present(&web, &Select::default()).is_empty());
@@ -363,6 +352,18 @@ mod tests {
                 prop_assert_eq!(version_on(&after, &renamed), version_on(&before, machine));
             }
             prop_assert!(after.plan_renaming(&renaming).unwrap().is_empty());
+        }
+    }
+
+    #[test]
+    fn no_machine_gets_the_new_name_before_its_releases_are_done() {
+        let both = Select { rings: vec!["new".to_owned(), "old".to_owned()], ..Select::default() };
+        let mut shop = release("shop", 2, &both, "run = ['web']");
+        let renaming = Some(Renaming { from: "old".to_owned(), to: "new".to_owned() });
+        Arc::make_mut(&mut shop.manifest).note = ReissueNote { sequence: 1, renaming }.encode();
+        for (stage, may_go_on) in [(Stage::Waiting, false), (Stage::UnderWay, false), (Stage::Done, true)] {
+            let fleet = Fleet::new(Vec::new(), [Release { stage, ..shop.clone() }]);
+            assert_eq!(fleet.check_no_renaming_under_way().is_ok(), may_go_on);
         }
     }
 }

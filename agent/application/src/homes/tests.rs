@@ -73,7 +73,7 @@ proptest! {
 #[test]
 fn a_new_service_joins_the_data_of_its_own_audience() {
     let status = &large_status(3, Vec::new());
-    let (all, other) = (Select::default(), crate::environment("production"));
+    let (all, other) = (Select::default(), environment("production"));
     let [db, web, edge] = ["db", "web", "edge"].map(name);
     let services = [(&db, &all, Some(node(2))), (&web, &all, None), (&edge, &other, None)].map(
         |(component, audience, data)| {
