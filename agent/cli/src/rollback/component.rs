@@ -58,18 +58,18 @@ impl Component<'_> {
         let mut kept = self.running(&Select::default());
         kept.extend(completed.take(2));
         kept.iter().any(|release| release.manifest.tree == target.manifest.tree)
-            || self.can_fetch_settings(target)
+            || self.is_kept_elsewhere(target)
     }
 
-    /// Settings that went back with newer secrets have files of their own, so the history does not tell whether the
-    /// original is still kept. They are small enough to ask for.
-    fn can_fetch_settings(&self, target: &PastRelease) -> bool {
-        if !definition_of(&target.manifest).unwrap_or_default().is_settings() {
-            return false;
-        }
+    /// Asks the machines that the target was for, since the agent's own may be in another environment.
+    fn is_kept_elsewhere(&self, target: &PastRelease) -> bool {
         let Ok(daemon) = self.fleet.context.daemon() else { return false };
         let holders = Holders { local: &[], agent: Some(Agent { daemon: &daemon, node: self.node }) };
         let Some(files) = holders.open(target) else { return false };
+        // A machine keeps a version's index as long as its files. Only settings are small enough to make sure.
+        if !definition_of(&target.manifest).unwrap_or_default().is_settings() {
+            return true;
+        }
         let digests: Vec<_> = files.chunk_digests().collect();
         holders.blobs(target, target.manifest.tree).join(&digests).is_some()
     }

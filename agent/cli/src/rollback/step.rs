@@ -88,8 +88,7 @@ impl<'a> Step<'a> {
             return Err(Problem::refused(what, why, todo));
         }
         if !component.seems_available(target) && !component.args.force {
-            let why =
-                "no machine seems to have its files: this one does not, and no other reports running it";
+            let why = "no machine seems to have its files: neither this one, nor those that were asked";
             let todo =
                 "use --force if another machine keeps more versions; otherwise build and publish it again";
             return Err(Problem::not_found(what, why, todo));

@@ -118,3 +118,15 @@ fn a_version_without_state_does_not_start_on_the_former_environments_data() {
     });
     assert_eq!(read(fleet.path("b/data/cache/web/starts")), "");
 }
+
+#[test]
+#[ignore = "long"]
+fn an_agent_of_another_environment_finds_the_files_of_an_older_version() {
+    let fleet = begin("");
+    for version in ["1", "2", "3"] {
+        fleet.write("web/version", version);
+        fleet.ok(&format!("deploy web --yes --plan plan.toml --ring staging --release-version {version} @b"));
+    }
+    fleet.ok("rollback web 1 --ring staging --yes @a");
+    until("the first version", || fleet.read("b/data/components/web/active/version") == "1");
+}
