@@ -125,7 +125,7 @@ pub(super) fn ended_directives(status: &Status, before: &Role, after: &Role) -> 
     for directive in in_force {
         match &directive.demand {
             Demand::Scale { component, replicas, .. } => {
-                ended.push(format!("{component} scaled to {replicas}"))
+                ended.push(format!("{component} scaled to {replicas}"));
             }
             Demand::Drain { node } => ended.push(format!("the drain of {}", node.short())),
             // Moves are signed again.
