@@ -188,6 +188,14 @@ mutations! {
     RollNotCalled: ["S13"];
     /// A machine closes no link to make room for others.
     FullNodeKeepsLinks: ["S7", "L1", "L2"];
+    /// Jurors stop a rollback like any other release.
+    RollbackStopped: ["S24"];
+    /// A limited key counts everywhere.
+    KeyLimitIgnored: ["S1"];
+    /// A machine that has moved keeps what its former environment ran.
+    MovedMachineKeeps: ["S2", "L1"];
+    /// An open-ended release outlives its confinement.
+    ConfinementIgnored: ["S2"];
     /// A scheduled run whose lease has ended counts as never started.
     InterruptedRunForgotten: ["S20"];
     /// New grantors give a scheduled run without asking the earlier ones.

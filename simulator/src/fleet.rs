@@ -30,6 +30,7 @@ use groundswell_protocol::trust::placement::{Placement, Resources};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{EndedRollout, FleetId, Policy, Role, Roles};
 use groundswell_protocol::trust::schedule::Schedule;
+use groundswell_protocol::trust::scope::{KeyLimit, NamedKey, Scope};
 use groundswell_protocol::version::AgentVersion;
 
 use crate::generator::Generator;
@@ -59,6 +60,17 @@ pub struct Release {
 }
 
 impl Release {
+    /// Whether this release, once done, ends an earlier one by confining their component.
+    pub fn confines(&self, earlier: &Self) -> bool {
+        let rings = &earlier.spec.select.rings;
+        let reaches_further =
+            rings.is_empty() || rings.iter().any(|ring| !self.spec.select.rings.contains(ring));
+        self.spec.confines
+            && self.spec.component == earlier.spec.component
+            && self.order > earlier.order
+            && reaches_further
+    }
+
     pub fn is_bundled_with(&self, other: &Self) -> bool {
         self.spec.bundle.is_some() && self.spec.bundle == other.spec.bundle
     }
@@ -97,7 +109,7 @@ impl Fleet {
     /// Creates a fleet of `nodes` machines with default labels. Releases need two signatures.
     pub fn new(nodes: u32, root: &Generator) -> Self {
         let labels: Vec<Group> = (0..nodes).map(Group::default_for).collect();
-        Self::with_labels(labels, &BTreeSet::new(), (Calendar::default(), None), root)
+        Self::with_labels(labels, &BTreeSet::new(), (Calendar::default(), None), &BTreeSet::new(), root)
     }
 
     /// Creates one machine per entry of `labels`. `latecomers` are left out of the first census.
@@ -105,6 +117,7 @@ impl Fleet {
         labels: Vec<Group>,
         latecomers: &BTreeSet<u32>,
         (calendar, emergency): (Calendar, Option<EmergencyRole>),
+        rings_with_keys: &BTreeSet<&str>,
         root: &Generator,
     ) -> Self {
         let nodes = u32::try_from(labels.len()).unwrap_or(u32::MAX);
@@ -137,7 +150,7 @@ impl Fleet {
             expires: calendar.begins + TEN_YEARS,
             needs_agent: AgentVersion::FIRST,
             ended: None,
-            named_keys: Vec::new(),
+            named_keys: limited_keys(rings_with_keys),
             limits,
         };
         let id = policy.founds();
@@ -202,6 +215,20 @@ impl Fleet {
     /// Enrols a machine and returns the new census. Existing releases keep theirs.
     pub fn enrol(&mut self, index: u32) -> SignedFact {
         self.enrolled.insert(index);
+        self.sign_next_census()
+    }
+
+    /// Moves a machine to another ring, and returns the new census.
+    pub fn move_to(&mut self, index: u32, ring: &str) -> SignedFact {
+        ring.clone_into(&mut self.labels[index as usize].ring);
+        self.sign_next_census()
+    }
+
+    pub fn census_version(&self) -> u32 {
+        self.census_document.version
+    }
+
+    fn sign_next_census(&mut self) -> SignedFact {
         let next = census(
             self.census_document.version + 1,
             self.census_id,
@@ -303,13 +330,13 @@ impl Fleet {
             needs_agent: spec.needs_agent,
             left_out: LeftOut::default(),
             definition: None,
-            rolls_back: false,
+            rolls_back: spec.rolls_back,
             migrates: spec.migration.is_some(),
             changes: Default::default(),
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,
-            confines_to: Vec::new(),
+            confines_to: if spec.confines { spec.select.rings.clone() } else { Vec::new() },
             labelled: None,
             placement: self.placement(spec, earlier).map(Arc::new),
             builds: None,
@@ -365,6 +392,9 @@ impl Fleet {
     }
 
     fn sign_manifest(&self, statement: &Statement, spec: &ReleaseSpec, lane: Lane) -> Fact {
+        if let Some(ring) = &spec.keys_of {
+            return Fact::sign(self.id, statement.clone(), &keys_of(ring).each_ref());
+        }
         let [first, second] = &self.release_keys;
         let signers: Vec<&KeyPair> = match spec.thief {
             _ if spec.signed && lane == Lane::Critical => vec![first, second, &self.emergency_key],
@@ -454,6 +484,23 @@ impl Fleet {
         }
         records
     }
+}
+
+/// Returns as many keys as a release needs.
+fn keys_of(ring: &str) -> [KeyPair; 2] {
+    [0, 1].map(|number| KeyPair::from_seed(&Digest::of(format!("key {number} of {ring}").as_bytes()).0))
+}
+
+fn limited_keys(rings: &BTreeSet<&str>) -> Vec<NamedKey> {
+    let keys = rings.iter().flat_map(|ring| keys_of(ring).map(|pair| (*ring, pair.public())));
+    let mut named = Vec::new();
+    for (pin_block, (ring, key)) in (0..).zip(keys) {
+        let scope = Scope { environments: vec![ring.to_owned()], ..Scope::default() };
+        let limit = KeyLimit { releases: true, operates: false, pin_block, scope };
+        named.push(NamedKey { key, name: ring.to_owned(), limit: Some(limit) });
+    }
+    named.sort_by_key(|one| one.key);
+    named
 }
 
 pub fn machine_capacity() -> Capacity {

@@ -127,6 +127,12 @@ twins! {
     uses_roll_calls() -> bool { RollNotCalled => false }
     close_surplus() -> () { FullNodeKeepsLinks => () }
 
+    // Environments
+    rollback_role<T>() -> Option<T> { RollbackStopped => None }
+    check_limit<T>() -> Result<(), T> { KeyLimitIgnored => Ok(()) }
+    is_foreign() -> bool { MovedMachineKeeps => false }
+    is_ended_by_confinement() -> bool { ConfinementIgnored => false }
+
     // Durability
     must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
     is_decisive(say: BallotValue) -> bool { StopForgotten if matches!(say, BallotValue::Stop(_)) => false }

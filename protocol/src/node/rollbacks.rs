@@ -5,6 +5,7 @@
 
 use super::Node;
 use super::rollout::Rollout;
+use crate::mutations::swappable;
 use crate::trust::manifest::{ComponentKind, Manifest};
 
 /// The part that a release plays in a rollback.
@@ -23,6 +24,7 @@ fn rolls_back_code(manifest: &Manifest) -> bool {
 impl Node {
     /// Returns `None` for an ordinary release, and for all parts of a bundle that brings any new code.
     pub(super) fn rollback_role(&self, rollout: &Rollout) -> Option<RollbackRole> {
+        swappable!(rollback_role());
         let own = &rollout.manifest;
         if !own.fits_in_rollback() {
             return None;

@@ -7,6 +7,7 @@ use super::rollout::Rollout;
 use super::withdrawn::Ruling;
 use crate::bounds::SEQUENCE_LEAD_MAX;
 use crate::facts::{RolloutId, SignedFact, Statement};
+use crate::mutations::swappable;
 use crate::trust::audience::{LabelNames, Select, names_in};
 use crate::trust::manifest::{Manifest, ReleaseOrder, Requirement};
 use crate::trust::names::ComponentName;
@@ -86,7 +87,12 @@ impl Node {
     /// to fewer rings.
     pub(super) fn is_replaced(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
         manifest.select.is_covered_by(self.done_after(manifest, needs))
-            || self.confinements_after(manifest, needs).any(|rings| !manifest.select.stays_within(rings))
+            || self.is_ended_by_confinement(manifest, needs)
+    }
+
+    fn is_ended_by_confinement(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
+        swappable!(is_ended_by_confinement());
+        self.confinements_after(manifest, needs).any(|rings| !manifest.select.stays_within(rings))
     }
 
     /// The rings to which each higher done release confines the component.

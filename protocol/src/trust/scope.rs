@@ -20,6 +20,7 @@ use crate::bounds::{
     SCOPE_ENVIRONMENTS_MAX,
 };
 use crate::identity::PublicKey;
+use crate::mutations::swappable;
 use crate::wire::codec;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -241,6 +242,7 @@ impl Policy {
     }
 
     pub fn check_limit(&self, limit: &KeyLimit, subject: Subject<'_>) -> Result<(), OutOfScope> {
+        swappable!(check_limit());
         limit.scope.check(subject)?;
         let Some(register) = subject.pin_register else { return Ok(()) };
         match self.limited_keys().find(|(_, owner)| owner.pin_registers().contains(&register)) {

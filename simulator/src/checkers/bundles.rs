@@ -27,7 +27,8 @@ impl Checkers {
             running.is_some_and(|running| running.order >= part.order)
                 && !self.on_trial.contains(&(machine, part.rollout))
         };
-        let missing = self.other_parts(id).0.into_iter().find(|part| !is_there(part))?;
+        let mut earlier = self.other_parts(id).0.into_iter();
+        let missing = earlier.find(|part| !is_there(part) && !self.follows_rollback(part))?;
         Some(format!("begins a part of a bundle before {} has passed here", missing.component))
     }
 
@@ -72,7 +73,8 @@ impl Checkers {
         };
         let needed =
             before.into_iter().map(|part| (part, ring + 1)).chain(after.into_iter().map(|part| (part, ring)));
-        let mut behind = needed.filter(|(part, rings)| !is_through(part, *rings));
+        let mut behind =
+            needed.filter(|(part, rings)| !is_through(part, *rings) && !self.follows_rollback(part));
         let (part, _) = behind.next()?;
         Some(format!("opens {open} ranks of a part of a bundle before {} is far enough", part.component))
     }

@@ -13,12 +13,14 @@
 //! | `freshness` | contact with jurors before an activation |
 //! | `windows`, `rings`, `budgets`, `bundles` | S11 to S14 |
 //! | `spending`, `tunnels` | bounds on links, dials and bytes; S19 |
+//! | `environments`, `rollbacks` | moves and confinements; S24 |
 //! | `rotation` | key rotation |
 //! | `progress` | liveness deadlines |
 //! | `impossible` | reasons why a scenario cannot finish |
 
 mod budgets;
 mod bundles;
+mod environments;
 mod forgotten;
 mod freshness;
 pub mod impossible;
@@ -27,6 +29,7 @@ mod property;
 mod records;
 mod release;
 mod rings;
+mod rollbacks;
 mod rotation;
 pub mod shadow;
 mod slots;
@@ -94,6 +97,8 @@ struct NodeRollout {
     tried: bool,
     /// The members whose trials it has heard of in this boot, where all count votes.
     known_trials: BTreeSet<NodeId>,
+    /// For a rollback: the members that it has seen pass in this boot.
+    gone_back: BTreeSet<NodeId>,
 }
 
 impl NodeRollout {
@@ -102,6 +107,7 @@ impl NodeRollout {
             knows_manifest: false,
             is_stuck: false,
             known_trials: BTreeSet::new(),
+            gone_back: BTreeSet::new(),
             since: now,
             reported: false,
             cancelled: false,
@@ -121,6 +127,8 @@ pub struct Checkers {
     releases: BTreeMap<RolloutId, ReleaseModel>,
     nodes: Vec<NodeId>,
     labels: Vec<Group>,
+    /// The new ring of each machine that does not know of it yet, by machine and census version.
+    moves: BTreeMap<(u32, u32), String>,
     electors: usize,
     has_released_agents: bool,
     clocks: windows::WallClocks,
@@ -191,6 +199,7 @@ impl Checkers {
             releases: releases.iter().map(|r| (r.rollout, ReleaseModel::new(fleet, r, releases))).collect(),
             nodes: fleet.nodes.clone(),
             labels: fleet.labels.clone(),
+            moves: BTreeMap::new(),
             electors: fleet.labels.iter().filter(|labels| labels.elector).count(),
             has_released_agents: false,
             clocks: windows::WallClocks::default(),
@@ -500,7 +509,11 @@ impl Checkers {
 
     pub fn on_event(&mut self, now: Moment, machine: u32, event: &Event) {
         let me = self.nodes[machine as usize];
+        if let Event::Vote { rollout, node, state, .. } = event {
+            self.note_vote_on_rollback(machine, *rollout, *node, *state);
+        }
         match event {
+            Event::Census { version, .. } => self.on_census(machine, *version),
             Event::Rollout { rollout, .. } => {
                 let state = self.node_rollout(now, machine, *rollout);
                 state.knows_manifest = true;
@@ -518,6 +531,7 @@ impl Checkers {
                 self.node_rollout(now, machine, *rollout).known_trials.insert(*node);
             }
             Event::StopBallot { rollout, reason } => {
+                self.check_stop_ballot(now, machine, *rollout, *reason);
                 let is_unclear = *reason == StopReason::Expired && self.is_held(*rollout, Hold::Comparison);
                 if let Some(model) = self.releases.get_mut(rollout) {
                     model.stayed_unclear |= is_unclear;

@@ -185,8 +185,8 @@ impl Checkers {
                         && able.iter().all(|juror| view.reaches(*juror, machine))
                 })
             };
-            // Nodes ignore a release with too few signatures, so votes on it stop nothing.
-            let can = model.signed && able.len() >= model.stoppers;
+            // Nodes ignore a release with too few signatures, so votes on it stop nothing. For rollbacks, see S24.
+            let can = model.signed && !model.rolls_back && able.len() >= model.stoppers;
             if !can || !model.must_stop(counts) || ended() {
                 model.evidence_since = None;
             } else {

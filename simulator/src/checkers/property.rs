@@ -24,6 +24,7 @@ pub enum Property {
     S17,
     S18,
     S19,
+    S24,
     L1,
     L2,
     L3,
@@ -35,7 +36,7 @@ pub enum Property {
 }
 
 impl Property {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -55,6 +56,7 @@ impl Property {
         Self::S17,
         Self::S18,
         Self::S19,
+        Self::S24,
         Self::L1,
         Self::L2,
         Self::L3,

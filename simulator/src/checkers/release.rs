@@ -66,6 +66,11 @@ pub(super) struct ReleaseModel {
     pub(super) checked: BTreeSet<usize>,
     /// The parts of its bundle, in order.
     pub(super) bundle: Vec<RolloutId>,
+    /// The releases that end it once they are done.
+    pub(super) confined_by: Vec<RolloutId>,
+    pub(super) rolls_back: bool,
+    /// It is a rollback in one wave without a bake, which keeps no quorum off trial and is done despite failures.
+    goes_back_at_once: bool,
     rules: Vec<Rule>,
     /// Interval between a juror's beacons.
     pub(super) juror_period: Span,
@@ -121,6 +126,15 @@ impl ReleaseModel {
                 .filter(|part| part.is_bundled_with(release))
                 .map(|part| part.rollout)
                 .collect(),
+            confined_by: all
+                .iter()
+                .filter(|later| later.confines(release))
+                .map(|later| later.rollout)
+                .collect(),
+            rolls_back: release.spec.rolls_back,
+            goes_back_at_once: release.spec.rolls_back
+                && release.plan.bake_s == 0
+                && release.plan.targets(roster.count()).len() == 1,
             rollout: release.rollout,
             component: release.spec.component.clone(),
             order: release.order,
@@ -351,7 +365,7 @@ impl ReleaseModel {
 
     /// When all electors are jurors, a quorum of them must stay off trial.
     fn max_on_trial(&self) -> u64 {
-        if self.plan.whole_waves {
+        if self.plan.whole_waves || self.goes_back_at_once {
             return self.members().into();
         }
         self.jury.len().saturating_sub(self.quorum).max(1) as u64
@@ -412,7 +426,7 @@ impl ReleaseModel {
             };
             let lost = history.skipped && !begun || late || deferred || gone(history.healthy) || lies(node);
             let failed = history.failed || history.doubted || gone(history.tried);
-            match (good, lost, failed) {
+            match (good || failed && self.goes_back_at_once, lost, failed) {
                 (true, true, _) => counted.good_or_lost += 1,
                 (true, false, true) => failed_or_good += 1,
                 (true, false, false) => counted.good_only += 1,

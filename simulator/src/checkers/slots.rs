@@ -41,7 +41,7 @@ impl Checkers {
         }
     }
 
-    /// S11 to S14, before a machine switches to `tree`. They apply where a trial begins, not where it is resumed.
+    /// S2 and S11 to S14, before a machine switches to `tree`. They apply where a trial begins, not where it is resumed.
     pub fn check_gates(&mut self, now: Moment, machine: u32, tree: Digest, runs: Runs<'_>) {
         let Some(model) = self.releases.values().find(|model| model.tree == tree) else { return };
         let trial =
@@ -54,6 +54,7 @@ impl Checkers {
         let misplaced =
             self.has_rank_of_other_ring(machine, model).then(|| "has a rank of another ring".to_owned());
         let violations = [
+            (Property::S2, self.crossing(machine, model, runs)),
             (Property::S11, self.barred(now, machine, id, is_first_install)),
             (Property::S12, misplaced),
             (Property::S13, self.budget_overrun(now, machine, id).filter(|_| !is_first_install)),

@@ -78,7 +78,13 @@ impl<'a> Run<'a> {
         let count = HUBS + options.devices as usize;
         let labels =
             (0..count).map(|index| Group { elector: index < HUBS, ..Group::default_for(0) }).collect();
-        let mut fleet = Fleet::with_labels(labels, &BTreeSet::new(), (Calendar::default(), None), &root);
+        let mut fleet = Fleet::with_labels(
+            labels,
+            &BTreeSet::new(),
+            (Calendar::default(), None),
+            &BTreeSet::new(),
+            &root,
+        );
         let inventory = Record::Fact(fleet.mark_devices());
         let first = fleet.release(&release("1", 1), &options.plan, &[]);
         let records = fleet.initial_records(&[&first]).into_iter().chain([inventory]);

@@ -6,6 +6,7 @@
 //! Built only with the `exam` feature, which no shipped build enables.
 
 pub mod coverage;
+mod environments;
 pub mod gates;
 pub mod large_fleets;
 mod migrations;
@@ -99,6 +100,8 @@ pub fn scenario_for(mutation: Mutation, seed: u64, (fewest, most): (u32, u32)) -
         gates::generate(seed, &(fewest..=most))
     } else if large_fleets::MUTATIONS.contains(&mutation) {
         large_fleets::scenario(mutation)
+    } else if environments::MUTATIONS.contains(&mutation) {
+        environments::scenario(mutation)
     } else if migrations::MUTATIONS.contains(&mutation) {
         migrations::scenario()
     } else if replicas::MUTATIONS.contains(&mutation) {

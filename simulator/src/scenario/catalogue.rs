@@ -83,6 +83,10 @@ shipped![
     "lying-relays",
     "roll-call",
     "released-agents",
+    "rollback-stays",
+    "limited-key",
+    "moved-machine",
+    "confinement",
 ];
 
 pub fn names() -> Vec<&'static str> {
@@ -119,6 +123,9 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         thief: Thief::default(),
         component: usual_component(),
         select: Select::default(),
+        keys_of: None,
+        confines: false,
+        rolls_back: false,
         requires: None,
         trial_s: None,
         needs_agent: AgentVersion::FIRST,

@@ -106,6 +106,17 @@ impl Scenario {
         if release.thief == Thief::ReleaseKeys && !is_critical {
             return refuse("thief", "the release keys are enough unless the lane is critical");
         }
+        if release.confines && release.select.rings.is_empty() {
+            return refuse("confines", "it needs `select = { rings = [...] }`");
+        }
+        if let Some(ring) = &release.keys_of {
+            let is_covered =
+                release.select.rings == [ring.as_str()] && !release.confines && release.bundle.is_none();
+            if is_covered != release.signed {
+                let what = "these keys sign lone releases for their ring; all others, and only those, need `signed = false`";
+                return refuse("keys-of", what);
+            }
+        }
         if release.uses.len() > MANIFEST_LIST_MAX {
             return refuse("uses", &format!("a release uses at most {MANIFEST_LIST_MAX} components"));
         }
@@ -313,6 +324,11 @@ impl Scenario {
             Act::Pin(pin) => {
                 self.check_release(part, pin.release.unwrap_or(0))?;
                 self.check_selector(part, pin.who)
+            }
+            Act::Move { who, ref ring } => {
+                let rings: Vec<_> = self.groups.iter().map(|group| group.ring.clone()).collect();
+                check_label(part, "ring", ring, &rings)?;
+                self.check_selector(part, who)
             }
             Act::Crash { who, .. }
             | Act::Drain { who, .. }

@@ -10,6 +10,8 @@ pub mod audiences;
 pub mod calendar;
 pub mod catalogue;
 mod check;
+#[cfg(test)]
+mod environments_tests;
 pub mod families;
 pub mod fault;
 pub mod file;
@@ -170,6 +172,8 @@ pub enum Act {
         /// Resolved at the start of the scenario.
         who: Selector,
     },
+    /// An operator moves machines to another ring.
+    Move { who: Selector, ring: String },
     /// An operator revokes the release keys, as after a theft. Finished rollouts keep their result; anything else
     /// signed with those keys becomes invalid.
     Rotate,

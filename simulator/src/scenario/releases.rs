@@ -42,6 +42,15 @@ pub struct ReleaseSpec {
     /// Its audience, as in a manifest.
     #[serde(default, skip_serializing_if = "Select::is_everybody")]
     pub select: Select,
+    /// It is signed with keys that the policy limits to this ring.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_of: Option<String>,
+    /// Once done, it ends the component's earlier releases that reach beyond the rings of its audience.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confines: bool,
+    /// It is marked as a rollback.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolls_back: bool,
     /// Another component's release that must be done first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requires: Option<RequiredRelease>,

@@ -162,6 +162,7 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
         | Act::Rotate
         | Act::KillFlag { .. }
         | Act::Drain { .. }
+        | Act::Move { .. }
         | Act::Enrol { .. }
         | Act::Crash { .. }
         | Act::Split { .. }

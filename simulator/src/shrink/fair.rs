@@ -59,6 +59,7 @@ fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
             Act::Publish { .. }
             | Act::Approve { .. }
             | Act::Pin(_)
+            | Act::Move { .. }
             | Act::Enrol { .. }
             | Act::Rotate
             | Act::KillFlag { .. }

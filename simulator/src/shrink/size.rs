@@ -96,6 +96,7 @@ fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
         | Act::Drain { who, .. }
         | Act::Snapshot { who }
         | Act::Restore { who }
+        | Act::Move { who, .. }
         | Act::Enrol { who } => vec![who],
         Act::Pin(pin) => vec![&mut pin.who],
         Act::Fault(fault) => fault.groups_mut().into_iter().flat_map(|whom| whom.0.iter_mut()).collect(),

@@ -21,12 +21,17 @@ pub(super) struct Standing<'a> {
 fn target_of<'a>(done: &[&'a Release], labels: &Group) -> Option<&'a Release> {
     done.iter()
         .copied()
-        .filter(|release| labels.is_in(&release.spec.select))
+        .filter(|release| labels.is_in(&release.spec.select) && !is_confined(release, done))
         .max_by_key(|release| release.order)
+}
+
+fn is_confined(release: &Release, done: &[&Release]) -> bool {
+    done.iter().any(|later| later.confines(release))
 }
 
 fn is_passed_over(release: &Release, done: &[&Release], labels: &Group) -> bool {
     !labels.is_in(&release.spec.select)
+        || is_confined(release, done)
         || target_of(done, labels).is_some_and(|target| target.order > release.order)
 }
 
@@ -76,7 +81,7 @@ impl World {
         let labels = &self.fleet.labels[machine.index as usize];
         let is_right = match target_of(&standing.done, labels) {
             // Another release's own check covers the rest.
-            _ if !labels.is_in(&release.spec.select) => true,
+            _ if !labels.is_in(&release.spec.select) => runs != Some(release.tree),
             Some(target) => {
                 runs == Some(target.tree)
                     || self.stays_behind(machine, target)

@@ -256,6 +256,7 @@ impl World {
             labels.clone(),
             &enrolled_later.collect(),
             (scenario.calendar, scenario.emergency),
+            &scenario.releases.iter().filter_map(|release| release.keys_of.as_deref()).collect(),
             &root,
         );
         let releases = fleet.releases(&scenario);

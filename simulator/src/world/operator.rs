@@ -71,6 +71,13 @@ impl World {
         self.submit(0, policy, None);
     }
 
+    pub(super) fn move_machine(&mut self, index: u32, ring: &str) {
+        let census = self.fleet.move_to(index, ring);
+        self.checkers.on_move(index, self.fleet.census_version(), ring);
+        self.narrator.log(self.now, &format!("machine {index} is moved to {ring}"));
+        self.submit(0, census, None);
+    }
+
     pub(super) fn publish(&mut self, release: usize, on: Option<u32>) {
         let wanted = on.unwrap_or(0);
         // A machine that withholds it would be its only source.

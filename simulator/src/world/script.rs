@@ -117,6 +117,11 @@ impl World {
                     self.submit(0, census, None);
                 }
             }
+            Act::Move { who, ring } => {
+                for index in self.select_machines(step, who) {
+                    self.move_machine(index, &ring);
+                }
+            }
             Act::Core => self.isolate_healthy_subset(step),
             Act::Rotate => self.rotate(),
             Act::Command { release, order } => self.command(release, order),

@@ -6,6 +6,7 @@
 use super::{Install, Installer, Node};
 use crate::bounds::{START_RETRY, SWITCH_TIMEOUT};
 use crate::facts::Failure;
+use crate::mutations::swappable;
 use crate::node::event::{Event, ServiceStep, Stage};
 use crate::node::outbox::Outbox;
 use crate::node::record::{Installed, SlotRecord};
@@ -53,6 +54,7 @@ impl Node {
 
     /// Whether the slot's release is only for other environments. A retired machine is in none, and keeps what it has.
     pub(super) fn is_foreign(&self, slot: &SlotRecord) -> bool {
+        swappable!(is_foreign());
         let (_, ring) = self.own_labels();
         let Some(manifest) = self.manifest_in(slot) else { return false };
         let is_for_ring = |manifest: &Manifest| manifest.select.reaches_ring_of([None, Some(ring), None]);
