@@ -37,10 +37,10 @@ impl OutdatedAgents {
     }
 
     /// Like [`Self::of`], for a release. In a large fleet an agent meets only its neighbours, and the others count as
-    /// running the first version that can take part in one.
-    pub(crate) fn for_release(status: &Status, needs: AgentVersion) -> Self {
+    /// running the first version that can take part in one, or the one that the policy `requires`: all were asked for that.
+    pub(crate) fn for_release(status: &Status, needs: AgentVersion, requires: AgentVersion) -> Self {
         let mut agents = Self::of(status, needs);
-        if needs <= AgentVersion::OVERLAY && needs_overlay(status) {
+        if needs <= AgentVersion::OVERLAY.max(requires) && needs_overlay(status) {
             agents.unknown.clear();
         }
         agents
@@ -91,12 +91,18 @@ mod tests {
     fn a_release_to_a_large_fleet_does_not_wait_for_all_versions() {
         let mut status = sample::large_status(73, Vec::new());
         status.members[1].agent = Some(AgentVersion::FIRST);
-        let agents = OutdatedAgents::for_release(&status, AgentVersion::DEPLOY);
+        let agents = OutdatedAgents::for_release(&status, AgentVersion::DEPLOY, AgentVersion::FIRST);
         assert_eq!(agents, OutdatedAgents { older: vec![sample::node(1)], unknown: Vec::new() });
         assert_eq!(OutdatedAgents::of(&status, AgentVersion::DEPLOY).unknown.len(), 72);
+        let unknown = |requires| OutdatedAgents::for_release(&status, AgentVersion::OWN, requires).unknown;
+        assert_eq!(unknown(AgentVersion::FIRST).len(), 72);
+        assert_eq!(unknown(AgentVersion::OWN), []);
 
         status.members.pop();
-        assert_eq!(OutdatedAgents::for_release(&status, AgentVersion::DEPLOY).unknown.len(), 71);
+        assert_eq!(
+            OutdatedAgents::for_release(&status, AgentVersion::DEPLOY, AgentVersion::FIRST).unknown.len(),
+            71
+        );
     }
 
     #[test]

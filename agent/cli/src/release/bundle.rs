@@ -101,7 +101,8 @@ pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput,
     let mut left_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
     let needs_agent =
         parts.iter().map(|part| part.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
-    let agents = node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent));
+    let required = fleet.newest_policy().needs_agent;
+    let agents = node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent, required));
 
     if let (Some(agents), Some(census)) = (&agents, fleet.census()) {
         // A member that one part leaves out is no juror of the bundle.

@@ -101,7 +101,8 @@ impl<'a> Step<'a> {
         let Component { name, args, fleet, node, history } = &self.component;
         let mut known_orders = orders_to_exceed(node, name, &self.audience);
         known_orders.extend(fleet.context.directory.exported(name)?);
-        let old = OutdatedAgents::for_release(node, AgentVersion::EXTENSIBLE);
+        let required = fleet.bundle.newest_policy().needs_agent;
+        let old = OutdatedAgents::for_release(node, AgentVersion::EXTENSIBLE, required);
         let mut rollback = Rollback {
             placement: None,
             reason: &args.reason,
@@ -118,7 +119,7 @@ impl<'a> Step<'a> {
         };
 
         let needs = rollback.needs_agent();
-        let agents = OutdatedAgents::for_release(node, needs);
+        let agents = OutdatedAgents::for_release(node, needs, required);
         if !needs.is_first() {
             let todo = "wait until `swell status` shows the members' agents, or ask another agent";
             check_jury(&fleet.bundle, &agents, &[], needs, &fleet.context.names())

@@ -346,7 +346,7 @@ fn values_of(variables: Variables) -> Values {
 
 /// Returns the machines of the audience that are known to run an older agent.
 fn agents_before(version: AgentVersion, audience: &Select, node: &Status) -> Vec<NodeId> {
-    let mut older = OutdatedAgents::for_release(node, version).older;
+    let mut older = OutdatedAgents::of(node, version).older;
     older.retain(|id| audiences::members(node, audience).any(|member| member.node == *id));
     older
 }

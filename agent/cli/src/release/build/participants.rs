@@ -45,7 +45,8 @@ pub(super) fn choose(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<Pa
         ));
     }
 
-    let agents = inputs.node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent));
+    let required = fleet.newest_policy().needs_agent;
+    let agents = inputs.node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent, required));
     if let Some(agents) = &agents {
         if !needs_agent.is_first() {
             check_jury(fleet, agents, &left_out, needs_agent, &context.names())?;
@@ -161,7 +162,10 @@ pub(crate) fn check_jury(
             able.len(),
             describe_members(&unknown, names)
         ),
-        "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members with --leave-out",
+        format!(
+            "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members \
+             with --leave-out; in a large fleet, first run `swell fleet rotate --needs-agent {needs}`"
+        ),
     ))
 }
 
