@@ -14,7 +14,7 @@ from machines import Failure, Json, Machine
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += ["run", "schedule", "https", "state", *NEED_SITES]
+NAMES += ["run", "schedule", "https", "state", *NEED_SITES, "environments"]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -58,7 +58,8 @@ class Steps:
         Path("good.toml").write_text(GOOD_PLAN)
 
     def take(self, name: str) -> None:
-        if not self._installed and name not in ("join", "rest", "first", "replicas", "https", "state", *NEED_SITES):
+        without_web = ("join", "rest", "first", "replicas", "https", "state", "environments", *NEED_SITES)
+        if not self._installed and name not in without_web:
             self.take("first")
         self.fleet.say(f"STEP {name}")
         getattr(self, name)()
@@ -393,6 +394,39 @@ class Steps:
         fleet.rolling = None
         self._note_time("budget: all have switched, since the return", began)
         self._expect(migrations.read_text() == "\n", "the migration has run more than once")
+
+    def environments(self) -> None:
+        """Five machines move to staging and back, and a key for staging reaches only them."""
+        fleet = self.fleet
+        staging = [machine for machine in fleet.machines if machine is not fleet.desk][-5:]
+        enrol = f"fleet enrol {' '.join(machine.name for machine in staging)} --applications leave --labels"
+        first = self._publish("shop", SERVICE, "--plan short.toml")
+        fleet.finish(first.command, more_seconds=first.own_waits())
+
+        def until_staging_has(expected: str | None) -> None:
+            def lack(machine: Machine) -> str | None:
+                version = machine.version("shop")
+                wanted = expected if machine in staging else first.version
+                return None if version == wanted else f"version {version}"
+
+            fleet.rolling = None
+            fleet.until_each("each environment's own version", lack)
+
+        began = fleet.clock.now()
+        fleet.swell(f"{enrol} ring=staging")
+        until_staging_has(None)
+        self._note_time("environments: the moved machines have stopped", began)
+
+        key = fleet.swell("fleet key --new ci.key").strip()
+        fleet.swell(f"fleet rotate --add release={key} --name ci --environment staging")
+        second = self._publish("shop", SERVICE, "--plan short.toml --ring staging --key ci.key")
+        fleet.finish(second.command, more_seconds=second.own_waits())
+        until_staging_has(second.version)
+
+        began = fleet.clock.now()
+        fleet.swell(f"{enrol} ring=default")
+        until_staging_has(first.version)
+        self._note_time("environments: they run the older version again", began)
 
     def _bytes_into_sites(self) -> Counter[str | None]:
         entered: Counter[str | None] = Counter()
