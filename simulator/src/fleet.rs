@@ -148,7 +148,11 @@ impl Fleet {
             },
             previous: Digest([0; 32]),
             expires: calendar.begins + TEN_YEARS,
-            needs_agent: AgentVersion::FIRST,
+            needs_agent: if rings_with_keys.is_empty() {
+                AgentVersion::FIRST
+            } else {
+                AgentVersion::UNRELEASED
+            },
             ended: None,
             named_keys: limited_keys(rings_with_keys),
             limits,

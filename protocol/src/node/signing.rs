@@ -122,8 +122,7 @@ impl Node {
         if let Some((_, census)) = self.trust.newest_census() {
             self.members = self.reader.members(census);
             self.enrolled = census.member(&self.me).is_some();
-            self.versions.assumed =
-                if self.needs_overlay() { AgentVersion::OVERLAY } else { AgentVersion::FIRST };
+            self.update_assumed_version();
         }
     }
 

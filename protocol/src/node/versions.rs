@@ -67,7 +67,7 @@ pub(super) struct Versions {
     own: AgentVersion,
     /// As reported by linked peers.
     peers: SmallMap<NodeId, AgentVersion>,
-    /// What the others count as: the first version, or in a large fleet the first that can take part in one.
+    /// What the others count as: the first version, or in a large fleet the first that can take part in it.
     pub(super) assumed: AgentVersion,
     /// Documents that this agent is too old for, the newest last.
     newer: Vec<NewerDocument>,
@@ -140,6 +140,14 @@ impl Node {
     pub fn as_version(mut self, own: AgentVersion) -> Self {
         self.versions.own = own.min(AgentVersion::OWN);
         self
+    }
+
+    /// In a large fleet a juror has too few links to recover from known versions alone. An agent that is older than the
+    /// policy requires cannot follow the fleet in any case.
+    pub(super) fn update_assumed_version(&mut self) {
+        let required = self.trust.newest_policy().map(|policy| policy.needs_agent).unwrap_or_default();
+        self.versions.assumed =
+            if self.needs_overlay() { required.max(AgentVersion::OVERLAY) } else { AgentVersion::FIRST };
     }
 
     pub(super) fn handle_peer_version(

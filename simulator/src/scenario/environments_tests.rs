@@ -47,3 +47,10 @@ fn properties_hold_for_seeds_1_and_2() {
 fn properties_hold_for_seeds_3_to_100() {
     check_seeds(3..=100);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_limited_key_releases_in_a_fleet_whose_jurors_are_not_all_linked() {
+    let (result, _) = play(&catalogue::named("limited-key", 100).unwrap(), 1, false);
+    assert_eq!(result, RunResult::Held);
+}
