@@ -24,8 +24,10 @@ impl Fleet {
 
         let mut before = self.done(&manifest.component, &manifest.select);
         before.retain(|release| !release.is_removal());
-        if before.iter().any(|one| before.iter().any(|other| self.are_twins(one, other))) {
-            return Some(Sharing::Merges);
+        for release in &before {
+            if before.iter().any(|other| self.are_twins(release, other)) {
+                return Some(Sharing::Merges);
+            }
         }
         let is_shared = |release: &&Release| {
             release.definition.has_replicas()
