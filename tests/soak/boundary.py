@@ -69,7 +69,7 @@ class Boundary:
         self.stays: list[Stay] = []
         # By version, when the fleet had settled after its rollback.
         self.rolled_back: dict[str, float] = {}
-        # By machine, whether its worker should run. After a removal or a move, either is right.
+        # By machine, whether its worker should run. After a purge or a move, either is right.
         self.workers: dict[str, bool | None] = {}
         self.lives_read = 0
 

@@ -138,9 +138,14 @@ class EnvironmentSoak:
         # The oldest member remembers the most releases.
         via = self.fleet.all()[0]
         self.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
-        if self.dice.random() < 0.3:
+        has_fault = self.dice.random() < 0.3
+        if has_fault:
             self.fault(environment)
         self.until_rollouts_end(via)
+        # A crash on the only machine looks like a version that cannot run. The status must then ask for another try.
+        if has_fault and "the rollback of shop to" in self.fleet.swell("status", via=via)[1]:
+            self.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
+            self.until_rollouts_end(via)
 
     def until_rollouts_end(self, machine: Machine) -> None:
         deadline = time.time() + 300
@@ -154,11 +159,11 @@ class EnvironmentSoak:
     def remove(self, environment: Environment, *options: str) -> None:
         self.must("component", "remove", "shop", "--yes", "--plan", "plan.toml", *self.ring(environment), *options)
         environment.is_removed = True
-        for machine in self.boundary.machines_in(environment):
-            self.forget_stop(machine)
 
     def purge(self, environment: Environment) -> None:
         self.remove(environment, "--purge")
+        for machine in self.boundary.machines_in(environment):
+            self.forget_stop(machine)
         environment.versions.clear()
 
     def forget_stop(self, machine: Machine) -> None:

@@ -32,6 +32,10 @@ pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<Act
             "{name} has no version here yet: it has no release or no replica for this machine, or `swell status` says what it waits for"
         )));
     };
+    let is_stopped = component.installed().record().stopped.is_some();
+    if action == Action::Start && is_stopped && component.installed().is_vacant() {
+        return lift_stop(component).await;
+    }
     let needs_process = !matches!(action, Action::Snapshot | Action::Restore { .. });
     if needs_process && !component.installed().outbox().status().has_process {
         return Err(ActionError::Refused(format!("{name} has only files, and no process")));
@@ -54,6 +58,15 @@ async fn start(component: &mut Lifecycle, tree: Digest) -> Result<ActionOutcome,
         return Ok(plain_outcome(format!("{} runs already", component.installed().name())));
     }
     restart(component, tree, "started").await
+}
+
+/// Ends the stop of a removed component, for which its next release may be waiting.
+async fn lift_stop(component: &mut Lifecycle) -> Result<ActionOutcome, ActionError> {
+    let installed = component.installed_mut();
+    installed.set_stopped(None);
+    installed.note(ServiceStep::Command, "its stop was lifted by an operator".to_owned()).await;
+    installed.save().await?;
+    Ok(plain_outcome(format!("{} is removed, and will start with its next release", installed.name())))
 }
 
 /// Accepts whatever is in the state directories, and starts the service on that if it has a version.
@@ -85,6 +98,8 @@ async fn start_as_is(component: &mut Lifecycle) -> Result<ActionOutcome, ActionE
     match installed.current().filter(|_| has_process) {
         Some(tree) => start(component, tree).await,
         None => {
+            installed.set_stopped(None);
+            installed.save_or_warn().await;
             Ok(plain_outcome(format!("{} will start on what is in its state directories", installed.name())))
         }
     }

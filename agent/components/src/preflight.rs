@@ -85,6 +85,7 @@ fn can_switch_while_stopped(installed: &Installation, version: &Version, rolls_b
     let leaving = leaving.map(|tree| installed.definition_of(tree));
     leaving
         .iter()
+        .filter(|definition| !definition.is_removal())
         .chain([&version.definition])
         .all(|definition| is_taken_while_stopped(definition, rolls_back))
 }

@@ -181,10 +181,18 @@ impl ComponentStatus {
         self.is_open && (self.has_process || self.has_files || self.version.is_none())
     }
 
+    /// The stop of a removed component needs no attention until that returns.
+    fn shown_stop(&self) -> Option<&StoppedBy> {
+        if self.is_removed {
+            return None;
+        }
+        self.stopped.as_ref()
+    }
+
     /// Says why it does not run or switch.
     pub fn problem(&self, name: &ComponentName) -> Option<String> {
         let again = format!("`swell component start {name}` starts it");
-        match &self.stopped {
+        match self.shown_stop() {
             Some(StoppedBy::Operator) => return Some(format!("an operator stopped it; {again}")),
             Some(StoppedBy::Healing { why }) => return Some(format!("{why}; {again}")),
             None => {}
@@ -220,7 +228,7 @@ impl ComponentStatus {
         if self.is_switching {
             return ComponentState::Switching;
         }
-        match self.stopped {
+        match self.shown_stop() {
             Some(StoppedBy::Operator) => return ComponentState::Stopped,
             Some(StoppedBy::Healing { .. }) => return ComponentState::Failed,
             None => {}

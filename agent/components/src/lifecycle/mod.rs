@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::probe::Probe;
+use groundswell_release::definition::{Definition, Installs, Removed};
 use groundswell_running::service::image::ENGINE_WAIT;
 use groundswell_running::service::runner::RunnerKind;
 use groundswell_running::service::{ServiceState, ServiceStatus, sandbox};
@@ -31,6 +32,7 @@ use crate::state::State;
 use crate::switch::Switch;
 use crate::takeover;
 use crate::version::{Version, old_systemd_remark};
+use crate::workers::is_taken_while_stopped;
 
 /// How long a trial may be blocked by a local problem, such as a port in use.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
@@ -225,6 +227,17 @@ impl Lifecycle {
         outcome
     }
 
+    /// A worker's stop outlasts its removal. That of any other component would keep later releases away.
+    fn ends_stop(&self, definition: &Definition) -> bool {
+        if definition.installs != Installs::Removal(Removed::KeepState) {
+            return definition.is_removal();
+        }
+        let versions = self.installed.record().versions.iter().rev();
+        let mut earlier = versions.map(|version| self.installed.definition_of(version.tree));
+        let removed = earlier.find(|earlier| !earlier.is_removal());
+        !removed.is_some_and(|removed| is_taken_while_stopped(&removed, false))
+    }
+
     /// Removes what is older than `tree`, whose rollout the fleet has completed.
     pub(crate) async fn confirm(
         &mut self,
@@ -233,8 +246,7 @@ impl Lifecycle {
         listed_at: std::time::Instant,
     ) -> Result<(), WorkError> {
         let definition = self.installed.definition_of(tree);
-        if definition.is_removal() && self.installed.current() == Some(tree) {
-            // An operator's stop was meant for what is gone now, and would keep any later release away.
+        if self.installed.current() == Some(tree) && self.ends_stop(&definition) {
             self.installed.set_stopped(None);
         }
         for driver in self.drivers.handling(&definition) {

@@ -51,6 +51,19 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
     fleet.exits("rollout wait shop", 0);
     assert!(fleet.status(0).node.rollouts.iter().all(|rollout| rollout.ending.is_some()));
     until("the processes of version 1", || all() == ["1", "1", "ended"]);
+
+    // A stop outlasts the removal of its process.
+    let roll_back_to = |version: &str| {
+        fleet.exits(&format!("rollback shop {version} --yes"), 0);
+        fleet.exits("rollout wait shop", 0);
+    };
+    fleet.exits("component stop shop-mail", 0);
+    roll_back_to("2");
+    fleet.exits("component stop shop-sms", 0);
+    roll_back_to("1");
+    assert_eq!(all(), ["1", "ended", "ended"]);
+    fleet.says("component start shop-sms", 0, &["will start with its next release"]);
+    fleet.says("component start shop-mail", 0, &["was started"]);
 }
 
 #[test]
