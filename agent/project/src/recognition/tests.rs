@@ -72,6 +72,18 @@ fn python_applications_are_imported_as_their_own_code_expects() {
 }
 
 #[test]
+fn a_procfile_may_run_a_python_package_without_code_of_its_own() {
+    let python = r#"dependencies = "python""#;
+    let list = ("requirements.txt", "datasette\nhttpbin\njupyterlab");
+    for line in ["web: datasette -p $PORT", "web: gunicorn httpbin:app", "web: jupyter lab"] {
+        expect(&[list, ("Procfile", line)], &[python]);
+    }
+    let go = [list, ("go.mod", "module x/shop"), ("main.go", "package main"), ("Procfile", "web: bin/shop")];
+    assert!(!describe(&go, None).contains(python));
+    assert_eq!(describe(&[list], None), "unknown");
+}
+
+#[test]
 fn a_factory_with_arguments_needs_the_file_that_calls_it() {
     let factory = ("shop/__init__.py", "def create_app(name):\n    app = Flask(name)");
     expect(&[LIST, factory, ("entry.py", "app = create_app('production')")], &["\"entry:app\""]);

@@ -14,7 +14,7 @@ use self::listed::{has_list, is_listed};
 use super::procfile::{Procfile, runs_beat};
 use super::shell::{self, Step, words};
 use super::sources::{SourceFile, file_name, folder_of, health_route, mentions, port_note, read_sources};
-use super::{Candidate, Evidence, Recognised, node, refusal, written_paths};
+use super::{Candidate, Evidence, Recognised, foreign, node, refusal, written_paths};
 
 const SCRIPTS: [&str; 4] = ["app.py", "main.py", "server.py", "run.py"];
 
@@ -30,7 +30,7 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
     }
     let mut sources = read_sources(folder, &[".py"]);
     sources.retain(|source| is_own_code(folder, &source.path));
-    if sources.is_empty() {
+    if sources.is_empty() && !runs_package(folder, procfile) {
         return Vec::new();
     }
     let project = Project { folder, sources };
@@ -70,6 +70,18 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
         add_missing_packages(folder, found);
     }
     candidates
+}
+
+/// Whether the Procfile of a project without Python code of its own seems to run one of its packages.
+fn runs_package(folder: &Path, procfile: &Procfile) -> bool {
+    let Some(step) = procfile.main.last() else { return false };
+    if procfile.runs_python() || is_listed(folder, step.program()) {
+        return true;
+    }
+    // Beside another language, the list may name only the developers' tools.
+    let has_other_language = foreign::candidate(folder).is_some()
+        || ["package.json", "go.mod", "Cargo.toml"].iter().any(|name| folder.join(name).is_file());
+    !has_other_language
 }
 
 /// Returns notes on the settings with which this Dockerfile would put a Django project online.
