@@ -191,7 +191,7 @@ fn a_mistaken_purge_is_undone_from_the_copies() {
     let earlier = jiff::Timestamp::now();
     fleet.ok("component remove web --purge --yes --plan plan.toml --class db @a");
     until("the purge", || !fleet.path(ORDERS).exists());
-    fleet.ok("rollback web -y @a");
+    fleet.says("rollback web -y @a", 0, &["web was purged"]);
     fleet.ok("rollout wait web @a");
     write_and_wait_for_copy(&fleet, "fresh");
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Authority, Site};
+use groundswell_release::definition::{Authority, Installs, Removed, Site};
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{Past, PastRelease};
 use groundswell_settings::certificates;
@@ -103,6 +103,7 @@ pub fn plan(fleet: &Fleet, archive: &Archive, request: &Request<'_>) -> Result<P
     }
     plan.add_processes(fleet, archive, request)?;
     plan.add_certificates(fleet, archive);
+    plan.warnings.extend(plan.steps.iter().filter_map(|step| describe_purged_state(step, fleet)));
 
     if current.running().next().is_none() && current.variables.iter().any(|release| release.is_removal()) {
         let name = request.name;
@@ -157,6 +158,22 @@ impl Plan {
     }
 }
 
+/// Warns of a step that brings back a component whose data was purged.
+fn describe_purged_state(step: &Step, fleet: &Fleet) -> Option<String> {
+    let name = step.component();
+    // Machines delete the data only once the purge is done.
+    let done = fleet.done(name, &step.audience);
+    let is_purged =
+        done.iter().any(|release| release.definition.installs == Installs::Removal(Removed::Purge));
+    if !is_purged || definition_of(&step.target).state.is_none() {
+        return None;
+    }
+    Some(format!(
+        "{name} was purged, so it starts with an empty $STATE_DIRECTORY; if other members have copies, run \
+         `swell snapshot restore {name} --at TIME` afterwards, with a time before the purge"
+    ))
+}
+
 /// Returns the hosts of a release and its processes for which the fronts do not get a certificate by themselves.
 fn with_supplied_certificate(release: &PastRelease, audience: &Select) -> Vec<Site> {
     let definition = definition_of(release);
@@ -164,4 +181,30 @@ fn with_supplied_certificate(release: &PastRelease, audience: &Select) -> Vec<Si
     sites.extend(definition.processes.values().flat_map(|process| process.definition.sites(audience)));
     sites.retain(|site| site.https.certificate.is_some() || site.https.authority == Authority::Own);
     sites
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::environment;
+    use crate::testing::{SAMPLE, fleet, release};
+
+    fn warns(definition: &str, removal: &str, removed_in: &str) -> bool {
+        let audience = environment("production");
+        let first = release("db", 1, &audience, definition);
+        let target = PastRelease { manifest: first.manifest.clone(), ..SAMPLE.clone() };
+        let mut fleet = fleet(&["production", "staging"]);
+        fleet.insert(first);
+        fleet.insert(release("db", 2, &environment(removed_in), &format!("removed = '{removal}'")));
+        describe_purged_state(&Step { target, audience }, &fleet).is_some()
+    }
+
+    #[test]
+    fn a_rollback_says_that_purged_state_does_not_return() {
+        let with_state = "run = ['a']\n[state]";
+        assert!(warns(with_state, "purge", "production"));
+        assert!(!warns(with_state, "keep_state", "production"));
+        assert!(!warns(with_state, "purge", "staging"));
+        assert!(!warns("run = ['a']", "purge", "production"));
+    }
 }
