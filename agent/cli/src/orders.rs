@@ -100,7 +100,11 @@ fn machines_with(
 }
 
 /// Returns each machine once, in the order in which it was named.
-fn named_machines(texts: &[String], status: &Status, context: &Context) -> Result<Vec<Machine>, CliError> {
+pub(crate) fn named_machines(
+    texts: &[String],
+    status: &Status,
+    context: &Context,
+) -> Result<Vec<Machine>, CliError> {
     let mut machines = Vec::new();
     for text in texts.iter().filter(|text| !text.trim().is_empty()) {
         let machine = find_member(text, status, context)?;

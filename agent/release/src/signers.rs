@@ -78,6 +78,14 @@ pub fn check_scope(
 ) -> Result<(), Problem> {
     let Some(limit) = policy.limit_of(key) else { return Ok(()) };
     let Err(beyond) = policy.check_limit(limit, subject) else { return Ok(()) };
+    if subject.environments.is_empty() && subject.component.is_none() {
+        let why = format!(
+            "{}, and only a key without limits can sign this",
+            describe_limit(policy, key, &limit.scope)
+        );
+        return Err(Problem::refused(what, why, OTHER_KEY));
+    }
+
     let mut todo = OTHER_KEY.to_owned();
     match (&beyond, policy.name_of(key)) {
         (OutOfScope::Component(component), Some(name)) => {

@@ -11,6 +11,7 @@ use groundswell_api::reports::MachineReport;
 use groundswell_application::single_process;
 use groundswell_explain::health::effects::{self, Effects};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
@@ -30,6 +31,7 @@ use crate::daemon::Daemon;
 use crate::members::{self, Machine};
 use crate::options::{AudienceArgs, ReasonArgs};
 use crate::orders;
+use crate::replicas::scale::check_has_replicas;
 
 #[derive(Args, Debug)]
 pub struct Target {
@@ -203,7 +205,40 @@ impl ActionRequest<'_> {
         if matches!(self.action, Action::Scale { .. } | Action::ScaleAuto) {
             return Ok(vec![single_process(&self.target.component, agent.node)]);
         }
-        resolve(&self.target.component, &self.target.audience.select(), agent)
+        let components = resolve(&self.target.component, &self.target.audience.select(), agent)?;
+        if matches!(self.action, Action::Start | Action::Restart) {
+            self.check_replicas(&components, agent.node)?;
+        }
+        Ok(components)
+    }
+
+    /// Points out the processes that are scaled to 0 replicas, and fails if all are.
+    fn check_replicas(&self, components: &[ComponentName], status: &Status) -> Result<(), CliError> {
+        let machines = self.addressed_machines(status)?;
+        let mut refusals = Vec::new();
+        for component in components {
+            refusals.extend(check_has_replicas(component, &machines, status).err());
+        }
+        if refusals.len() == components.len() {
+            return Err(refusals.remove(0));
+        }
+        for refusal in refusals {
+            prompt::print_note(&format!("{}; to start it, {}", refusal.why, refusal.todo));
+        }
+        Ok(())
+    }
+
+    /// Returns the machines that the options mean, whether or not they have the component.
+    fn addressed_machines(&self, status: &Status) -> Result<Vec<NodeId>, CliError> {
+        let texts = &self.target.machine;
+        if texts.is_empty() {
+            return Ok(vec![status.node]);
+        }
+        if orders::means_all(texts) {
+            let audience = self.target.audience.select();
+            return Ok(audiences::members(status, &audience).map(|member| member.node).collect());
+        }
+        Ok(orders::named_machines(texts, status, self.context)?.iter().map(|machine| machine.node).collect())
     }
 
     /// Whether an action on a whole application concerns this process on this machine. A machine without a report is

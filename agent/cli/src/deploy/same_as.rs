@@ -71,6 +71,7 @@ impl<'a> Parts<'a> {
         environment: &str,
     ) -> Result<Original<'a>, CliError> {
         let session = self.session;
+        session.require_members(groundswell_application::environment(environment))?;
         let there = Select { rings: vec![environment.to_owned()], ..self.audience.clone() };
         let rollout = original_rollout(&session.node, component, &there, is_failing)
             .map_err(|reason| no_original(reason, component, &there, environment))?;

@@ -3,14 +3,17 @@
 use std::fmt::Write;
 
 use clap::Args;
+use groundswell_application::Fleet;
 use groundswell_application::scopes::{add_deployed, add_implied};
 use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::scope::{NamedKey, Scope};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Host;
 use groundswell_release::holders::{Holder, describe_scope, keys_of};
+use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
 use groundswell_terminal::failure::CliError;
@@ -185,12 +188,37 @@ impl HolderArgs {
         Ok(Some(scope))
     }
 
-    /// Points out environments that may be mistyped.
-    pub(super) fn notes(&self, bundle: &FleetBundle) -> Vec<String> {
+    /// Points out environments and applications that may be mistyped.
+    pub(super) fn notes(
+        &self,
+        bundle: &FleetBundle,
+        agent: Option<Agent<'_>>,
+    ) -> Result<Vec<String>, CliError> {
         let known = bundle.census().map_or(&[][..], |census| &census.rings);
         let unknown = self.environment.iter().filter(|environment| !known.contains(environment));
         let names: Vec<&str> = known.iter().map(String::as_str).collect();
-        unknown.map(|environment| describe_unknown(environment, &names)).collect()
+        let mut notes: Vec<String> =
+            unknown.map(|environment| describe_unknown(environment, &names)).collect();
+        if !self.application.is_empty()
+            && let Some(agent) = agent
+        {
+            notes.extend(self.describe_unknown_applications(&model::read(agent)?));
+        }
+        Ok(notes)
+    }
+
+    fn describe_unknown_applications(&self, fleet: &Fleet) -> Vec<String> {
+        let applications = fleet.applications(&Select::default());
+        let known: Vec<&str> = applications.keys().map(ComponentName::as_str).collect();
+        let mut notes = Vec::new();
+        for name in self.application.iter().filter(|name| !applications.contains_key(*name)) {
+            let mut note = format!("no application is called {name} yet");
+            if let Some(near) = nearest(name.as_str(), &known) {
+                note += &format!("; did you mean {near}?");
+            }
+            notes.push(note);
+        }
+        notes
     }
 }
 

@@ -140,6 +140,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let status = handover.member_status()?.map(|status| status.node);
     let agent = handover.daemon.as_ref().zip(status.as_ref()).map(|(daemon, node)| Agent { daemon, node });
     let holder = args.holder.holder(&old_policy, &args.add, agent)?;
+    let holder_notes = args.holder.notes(&bundle, agent)?;
     let remove = removed_keys(&args.remove, &old_policy)?;
     // A removed key's signatures become void, so the policy records how rollouts had ended.
     let ended_rollouts = PolicyEndings::for_rotation(
@@ -169,7 +170,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
 
     let mut advice = ended_rollouts.advice;
     advice.extend(notes::emergency_role_change(&old_policy, bundle.newest_policy()));
-    advice.extend(args.holder.notes(&bundle));
+    advice.extend(holder_notes);
     if renewal.is_err() {
         advice.push(RENEW_CENSUS.to_owned());
     }

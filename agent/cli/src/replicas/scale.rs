@@ -1,11 +1,15 @@
 //! `swell component scale --replicas`: sets the number of replicas, within the release's bounds.
 
+use std::collections::BTreeSet;
+
 use groundswell_explain::Wording;
 use groundswell_explain::health::effects::of_replicas;
-use groundswell_explain::replicas::{describe_machines, name};
+use groundswell_explain::replicas::{describe_machines, is_superseded, name};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Replicas;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
@@ -70,6 +74,43 @@ pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOut
     Ok(CommandOutput::new(render(request, group, &context.wording(&after)), group))
 }
 
+/// Fails if the component is scaled to 0 for these machines, so that none of them has a replica to start.
+pub(crate) fn check_has_replicas(
+    component: &ComponentName,
+    machines: &[NodeId],
+    status: &Status,
+) -> Result<(), CliError> {
+    let mut groups: Vec<_> = status.placement.groups.iter().collect();
+    groups.retain(|group| group.component == *component && !is_superseded(group, status));
+    let mut commands = BTreeSet::new();
+    for member in status.members.iter().filter(|member| machines.contains(&member.enrolment.node)) {
+        let own = groups.iter().filter(|group| group.audience.selects(&member.enrolment));
+        let Some(group) = own.max_by_key(|group| group.order) else {
+            let mut releases = status.rollouts.iter().filter(|rollout| rollout.component == *component);
+            if releases.any(|rollout| rollout.select.selects(&member.enrolment)) {
+                // It may run without replicas on this machine.
+                return Ok(());
+            }
+            continue;
+        };
+        if group.scaled_to != Some(0) {
+            return Ok(());
+        }
+        let options = audiences::options(&audiences::as_named(status, &group.audience));
+        commands.insert(format!("`swell component scale {component} --replicas auto{options}`"));
+    }
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let todo = format!("run {}", Vec::from_iter(commands).join(" or "));
+    Err(CliError::new(
+        Code::Refused,
+        "nothing was started",
+        format!("{component} is scaled to 0 replicas"),
+        todo,
+    ))
+}
+
 /// Fails if the fleet would keep a replica all the same.
 fn check_zero(group: &GroupStatus, status: &Status, what: &str, context: &Context) -> Result<(), CliError> {
     let options = audiences::options(&audiences::as_named(status, &group.audience));
@@ -125,4 +166,25 @@ fn render(request: &Request<'_>, group: &GroupStatus, wording: &Wording) -> Stri
         );
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::health::sample::bound_group;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn a_start_at_0_replicas_names_the_command_that_brings_them_back() {
+        let check = |scaled_to| {
+            let mut status = sample::status(Vec::new());
+            let group = GroupStatus { fixed: None, scaled_to, ..bound_group("web", &[]) };
+            status.placement.groups.push(group.clone());
+            check_has_replicas(&group.component, &[status.members[0].enrolment.node], &status)
+        };
+        assert_eq!(check(Some(0)).unwrap_err().todo, "run `swell component scale web --replicas auto`");
+        assert!(check(Some(1)).is_ok());
+        assert!(check(None).is_ok());
+    }
 }

@@ -112,6 +112,8 @@ fn production_gets_the_bytes_of_staging_with_settings_and_secrets_that_go_along_
         6,
         &["deploy it there first"],
     );
+    let mistyped = format!("{DEPLOY} --environment production --same-as Staging");
+    fleet.says(&mistyped, 4, &["no machine is in environment Staging", "check the spelling"]);
     fleet.exits(&format!("{DEPLOY} --environment staging"), 0);
     assert_eq!((fleet.get(0, "/").is_err(), fleet.get(1, "/").as_deref()), (true, Ok("1 a hushed")));
     fleet.says(DEPLOY, 0, &["nothing has changed: web (for environment staging)"]);

@@ -162,6 +162,7 @@ fn warnings_after_build(
     surroundings: &Surroundings<'_>,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
+    let manifest = output.release.manifest().as_ref();
     // The overview of a deployment says what is sent, and none of its options could make that less.
     if !purpose.is_deploy() {
         for delta in &output.deltas {
@@ -172,15 +173,14 @@ fn warnings_after_build(
                 ));
             }
         }
+        warnings.extend(surroundings.missing_delta(manifest));
     }
 
-    let manifest = output.release.manifest().as_ref();
     let mut findings = surroundings.check(std::iter::once(manifest));
     if purpose.is_deploy() {
         // All parts of a deployment go out together.
         findings.retain(|finding| !finding.needs_unpublished);
     }
     warnings.extend(findings.iter().map(ToString::to_string));
-    warnings.extend(surroundings.missing_delta(manifest));
     warnings
 }
