@@ -16,6 +16,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::definition::Definition;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -65,6 +66,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     project.keep_components(&component_by_service, &owners);
 
     let deployment = Deployment::new(args, &session, &project, &deployed)?;
+    deployment.check_key_limits()?;
     let fleet = Fleet {
         machines: &|service| deployment.machines(service).len(),
         runs_beside: &|service, other| deployment.runs_beside(service, other),
@@ -165,6 +167,14 @@ impl<'a> Deployment<'a> {
         let chosen = project.choose_services(&args.service)?;
         let homes = session.project_homes(&project.services, &audience_by_service);
         Ok(Self { args, session, project, chosen, audience, audience_by_service, homes })
+    }
+
+    fn check_key_limits(&self) -> Result<(), CliError> {
+        let mut subjects = Vec::new();
+        for service in &self.chosen {
+            subjects.push(Subject::new(&self.audience_of(&service.name).rings, Some(&service.component)));
+        }
+        Ok(self.session.check_key_limits(&self.args.fleet, &subjects)?)
     }
 
     fn audience_of(&self, service: &str) -> &Select {

@@ -10,6 +10,7 @@ mod code;
 mod compose;
 mod homes;
 mod hosts;
+mod keepers;
 mod overview;
 mod parts;
 mod ports;
@@ -35,6 +36,7 @@ use groundswell_project::{Project, Targets};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 
@@ -155,6 +157,11 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     let scratch = if uses_cache { ScratchLocation::Cache } else { ScratchLocation::Temporary };
     let session = Session::open(&args.fleet, &args.folder, scratch, context)?;
     let audience = session.audience(&args.fleet, &name)?;
+    let mut subjects = vec![Subject::new(&audience.rings, Some(&name))];
+    for settings in project.iter().flat_map(|project| &project.definition.config) {
+        subjects.push(Subject::new(&audience.rings, Some(settings)));
+    }
+    session.check_key_limits(&args.fleet, &subjects)?;
 
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, audience);
     if let Some(environment) = &args.same_as {

@@ -15,6 +15,7 @@ use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
@@ -30,6 +31,7 @@ use crate::catalog::{Agent, model, newest_documents};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::publishing::acceptance::machines_to_ask;
+use crate::publishing::signers::check_any_covered;
 
 const FLEET_VARIABLE: &str = "SWELL_FLEET";
 const LABELS_SHOWN: usize = 8;
@@ -187,6 +189,18 @@ impl Session {
         let audience =
             self.model.audience_for(component, &choice).map_err(|error| unclear_audience(&error))?;
         self.require_members(audience)
+    }
+
+    /// Refuses keys that may sign none of these, before time is spent on a build. Only the build shows which have changed.
+    pub(super) fn check_key_limits(&self, args: &FleetArgs, subjects: &[Subject<'_>]) -> Result<(), Problem> {
+        let policy = self.fleet.newest_policy();
+        if args.dry_run || policy.limited_keys().next().is_none() {
+            return Ok(());
+        }
+        // A deployment that changes nothing needs no key, so a missing one is reported when it has to sign.
+        let Ok(signers) = self.context.release_keys(policy) else { return Ok(()) };
+        let keys: Vec<_> = signers.iter().map(|signer| signer.public()).collect();
+        check_any_covered(&keys, subjects, policy, UNDEPLOYED)
     }
 
     /// Refuses an audience that no machine is in, and says which labels the machines have.

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use groundswell_application::{Role, SEALED_VALUES_MARK};
+use groundswell_application::SEALED_VALUES_MARK;
 use groundswell_project::compose::Sealed;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
@@ -23,13 +23,11 @@ use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::secrets::{self, About, Stored};
-use groundswell_settings::variables::Value;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::failure::CliError;
 
 use super::UNDEPLOYED;
+use super::keepers::{Keepers, keeper_of, release_keys, stored_digests};
 use super::parts::Parts;
-use super::session::Session;
-use crate::catalog::variables::Record;
 use crate::secrets_key::Handover;
 use crate::settings::folder::FolderArgs;
 use crate::settings::secret::about;
@@ -46,7 +44,8 @@ impl Parts<'_> {
         let subject = Subject::new(&self.audience.rings, Some(component));
         let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys;
         let keeper = self.keeper_of_values(&before.in_force, &deployers)?;
-        let own_keys = if keeper.can_unwrap() { Vec::new() } else { release_keys(session, &deployers)? };
+        let mut own_keys = if keeper.can_unwrap() { Vec::new() } else { release_keys(session)? };
+        own_keys.retain(|key| deployers.iter().any(|deployer| deployer.to_string() == key.id()));
         let mut readers: Vec<&dyn KeySource> = vec![keeper.as_ref()];
         for key in &own_keys {
             readers.push(key);
@@ -95,78 +94,12 @@ impl Parts<'_> {
         if let Some(own) = self.secrets_key.existing(&session.context)? {
             return Ok(own);
         }
-        let mut keepers = Keepers::default();
+        let mut keepers = Keepers::new(deployers, BTreeSet::new());
         for release in before {
-            keepers.add(release, keeper_of(&release.manifest), deployers);
+            keepers.add(release, keeper_of(&release.manifest));
         }
-        if keepers.trusted.is_empty() {
-            keepers.add_fleet(session, deployers)?;
-        }
-
-        let why = match &Vec::from_iter(keepers.trusted)[..] {
-            [] if keepers.has_others => "the fleet's secrets were signed by keys that may not release here",
-            // A new key would be lost with the scratch folder.
-            [] if session.has_no_directory() => "there is no key for secrets here",
-            [] => return Ok(self.secrets_key.existing_or_new(&session.context)?),
-            [only] => match only.parse() {
-                Ok(public) => return Ok(Box::new(FileSource::of_public(public))),
-                Err(_) => "a key service protects the secrets",
-            },
-            _ => "several keys protect the fleet's secrets",
-        };
-        let why = format!("values of the Compose project are sealed, and {why}");
-        let todo = "give --secrets-key the public key that `swell fleet key fleet/secrets.key` prints, or command:PROGRAM";
-        Err(CliError::new(Code::NotFound, UNDEPLOYED, why, todo))
+        keepers.choose(session, &self.secrets_key, UNDEPLOYED)
     }
-}
-
-/// The keys that protect released secrets.
-#[derive(Default)]
-struct Keepers {
-    trusted: BTreeSet<String>,
-    has_others: bool,
-}
-
-impl Keepers {
-    /// Only releases by `deployers` count, since a key for staging must not choose who can read production's secrets.
-    fn add(&mut self, release: &PastRelease, keeper: Option<String>, deployers: &[PublicKey]) {
-        if release.signed.signatures.iter().all(|signature| deployers.contains(&signature.key)) {
-            self.trusted.extend(keeper);
-        } else {
-            self.has_others |= keeper.is_some();
-        }
-    }
-
-    /// Adds those of all variables and sealed values.
-    fn add_fleet(&mut self, session: &Session, deployers: &[PublicKey]) -> Result<(), CliError> {
-        let all = Select::default();
-        for release in session.model.components().flat_map(|component| session.model.done(component, &all)) {
-            let are_variables = matches!(release.role(), Role::VariablesOf(_));
-            if !are_variables && !release.is_sealed_values() {
-                continue;
-            }
-            let record = Record::read(release.component(), session.agent(), &session.fleet)?;
-            let Some(current) = record.current(release.audience()) else { continue };
-            if !are_variables {
-                self.add(current, keeper_of(&current.manifest), deployers);
-                continue;
-            }
-            for value in record.variables(release.audience())?.into_values() {
-                if let Value::Secret(stored) = value {
-                    self.add(current, Some(stored.key.by), deployers);
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A signing program cannot decrypt, so only files count.
-fn release_keys(session: &Session, deployers: &[PublicKey]) -> Result<Vec<FileSource>, Problem> {
-    let passphrases = session.context.passphrases()?;
-    let files = session.context.key_files(RoleName::Release).unwrap_or_default();
-    let opened = files.iter().filter_map(|path| FileSource::open(path, &passphrases).ok());
-    Ok(opened.filter(|key| deployers.iter().any(|deployer| deployer.to_string() == key.id())).collect())
 }
 
 fn digest_of_values(values: &BTreeMap<String, Sealed>) -> Digest {
@@ -175,16 +108,6 @@ fn digest_of_values(values: &BTreeMap<String, Sealed>) -> Digest {
         digests.extend(Digest::of_parts("value", &[name.as_bytes(), &[0], &sealed.value]).0);
     }
     Digest::of_parts("groundswell values", &[&digests])
-}
-
-/// Returns the encrypted copies of the digest of released values. The first is for the operators' key.
-fn stored_digests(manifest: &Manifest) -> impl Iterator<Item = Stored> {
-    let lines = manifest.definition.as_deref().unwrap_or_default().lines();
-    lines.filter_map(|line| serde_json::from_str(line.strip_prefix(SEALED_VALUES_MARK)?).ok())
-}
-
-fn keeper_of(manifest: &Manifest) -> Option<String> {
-    Some(stored_digests(manifest).next()?.key.by)
 }
 
 fn digest_in(manifest: &Manifest, readers: &[&dyn KeySource]) -> Option<Vec<u8>> {

@@ -40,6 +40,23 @@ pub(crate) fn fitting<'a>(
     }
 }
 
+/// Fails if the limits of these keys rule out all of `subjects`, whatever their releases will contain.
+pub(crate) fn check_any_covered(
+    keys: &[PublicKey],
+    subjects: &[Subject<'_>],
+    policy: &Policy,
+    what: &str,
+) -> Result<(), Problem> {
+    let mut refusal = None;
+    for subject in subjects {
+        for key in keys {
+            let Err(problem) = check_scope(policy, key, *subject, what) else { return Ok(()) };
+            refusal.get_or_insert(problem);
+        }
+    }
+    refusal.map_or(Ok(()), Err)
+}
+
 fn check(key: &PublicKey, manifest: &Manifest, policy: &Policy, what: &str) -> Result<(), Problem> {
     let Some((name, limit)) = policy.name_of(key).zip(policy.limit_of(key)) else { return Ok(()) };
     if !limit.releases {

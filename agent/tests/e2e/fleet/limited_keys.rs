@@ -47,7 +47,16 @@ fn a_machine_obeys_a_key_only_within_its_limit() {
     fleet.until_prints("history @a", "Signed by ci ");
     fleet.ok("history verify @a");
 
+    fleet.says(
+        "fleet rotate --name ci --application web --application wbe @a",
+        0,
+        &["no application is called wbe"],
+    );
     fleet.ok("fleet rotate --name ci --application web @a");
+    // The build would fail, so the refusal comes before it.
+    fleet.write("blog/component.toml", "name = 'blog'\nrun = ['true']\nbuild.command = 'false'");
+    fleet.says("deploy blog --yes --key ci.key @a", REFUSED, &["this is for blog"]);
+    fleet.says("fleet drain a --yes --key ci.key @a", REFUSED, &["only a key without limits"]);
     fleet.says(run, REFUSED, &["rights of root"]);
     fleet.add_script("web", "2", SLEEPS, "");
     let second = fleet.build("web", "2", "--ring default");
@@ -61,6 +70,11 @@ fn a_machine_obeys_a_key_only_within_its_limit() {
 
     fleet.ok("fleet rotate --name ci --environment staging @a");
     fleet.says(run, REFUSED, &["limited to web in staging"]);
+    fleet.says(
+        "deploy blog --component web --yes --key ci.key @a",
+        REFUSED,
+        &["for the environment default"],
+    );
     fleet.ok("fleet rotate --remove ci @a");
     let refusal = fleet.says(run, REFUSED, &["was removed"]);
     assert!(!refusal.contains("--allow"), "{refusal}");

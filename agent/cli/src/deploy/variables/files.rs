@@ -2,15 +2,11 @@
 //!
 //! The holder of the operators' key seals every secret anew. Anybody else carries the others' secrets on unopened.
 
-use std::collections::BTreeSet;
-
 use groundswell_application::variables::{Plan, Value, Values};
-use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences;
-use groundswell_release::encryption::source::{FileSource, KeySource};
-use groundswell_release::problem::Problem;
+use groundswell_release::encryption::source::KeySource;
 use groundswell_settings::folder::Folder;
 use groundswell_settings::variables::sealing::{OutOfReach, Sealer};
 use groundswell_settings::variables::{self, Variables, from_released, to_folder};
@@ -18,7 +14,7 @@ use groundswell_terminal::failure::{CliError, Code};
 
 use super::UNCHANGED;
 use super::targets::Target;
-use crate::catalog::variables::Record;
+use crate::deploy::keepers::{Keepers, keepers_of_variables, release_keys};
 use crate::deploy::session::Session;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::secret::about;
@@ -72,7 +68,7 @@ impl Files<'_> {
         staying.retain(|name, _| values.get(name) == Some(&Value::Sealed));
 
         let own_key = self.secrets_key.existing(context)?.filter(|key| key.can_unwrap());
-        let release_keys = self.release_keys()?;
+        let release_keys = release_keys(self.session)?;
         for (name, value) in &staying {
             let variables::Value::Secret(stored) = value else { continue };
             if let Some(key) = own_key.as_deref().filter(|key| key.id() == stored.key.by) {
@@ -100,14 +96,6 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// A signing program cannot decrypt, so only files count.
-    fn release_keys(&self) -> Result<Vec<FileSource>, Problem> {
-        let context = &self.session.context;
-        let passphrases = context.passphrases()?;
-        let files = context.key_files(RoleName::Release).unwrap_or_default();
-        Ok(files.iter().filter_map(|path| FileSource::open(path, &passphrases).ok()).collect())
-    }
-
     fn foreign(&self, name: &str) -> CliError {
         let Target { application, environment, .. } = self.target;
         let why = format!("the secret {name} was not sealed for {}, but copied there", self.target);
@@ -133,68 +121,17 @@ impl Files<'_> {
         let context = &self.session.context;
         // One key must open all of an application's secrets in a restore.
         if let Some(own) = self.secrets_key.existing(context)?
-            && keepers_of(staying).iter().all(|id| *id == own.id())
+            && keepers_of_variables(staying).iter().all(|id| *id == own.id())
         {
             return Ok(own);
         }
 
-        let mut in_use = keepers_of(earlier);
-        if in_use.is_empty() {
-            in_use = self.keepers_in_fleet()?;
-        }
-        let why = match &Vec::from_iter(in_use)[..] {
-            // A new key would be lost with the scratch folder.
-            [] if self.session.has_no_directory() => "no key for secrets is known here",
-            [] => return Ok(self.secrets_key.existing_or_new(context)?),
-            [only] => match only.parse() {
-                Ok(public) => return Ok(Box::new(FileSource::of_public(public))),
-                Err(_) => "a key service protects the secrets",
-            },
-            _ => "several keys protect the fleet's secrets",
-        };
-        Err(unknown_keeper(why))
-    }
-
-    /// Returns the keys that protect the secrets of other applications and environments.
-    fn keepers_in_fleet(&self) -> Result<BTreeSet<String>, CliError> {
-        let session = self.session;
         let subject = Subject::new(&self.target.environment.rings, Some(&self.target.component));
-        let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject);
-        let mut keepers = BTreeSet::new();
-        let mut has_others = false;
-        for application in session.model.applications(&Select::default()).values() {
-            for release in &application.variables {
-                let record = Record::read(release.component(), session.agent(), &session.fleet)?;
-                let Some(current) = record.current(release.audience()) else { continue };
-                let found = keepers_of(&record.variables(release.audience())?);
-                // A key for staging must not choose who can read production's secrets.
-                if current.signed.signatures.iter().all(|signature| deployers.keys.contains(&signature.key)) {
-                    keepers.extend(found);
-                } else {
-                    has_others |= !found.is_empty();
-                }
-            }
-        }
-        if keepers.is_empty() && has_others {
-            return Err(unknown_keeper(
-                "the fleet's other secrets were signed by keys that may not release here",
-            ));
-        }
-        Ok(keepers)
+        let deployers = self.session.fleet.newest_policy().role_for(RoleName::Release, subject);
+        Keepers::new(&deployers.keys, keepers_of_variables(earlier)).choose(
+            self.session,
+            self.secrets_key,
+            UNCHANGED,
+        )
     }
-}
-
-fn unknown_keeper(why: &str) -> CliError {
-    let todo = "give --secrets-key the public key that `swell fleet key fleet/secrets.key` prints, or command:PROGRAM";
-    CliError::new(Code::NotFound, UNCHANGED, why, todo)
-}
-
-fn keepers_of(variables: &Variables) -> BTreeSet<String> {
-    let mut keepers = BTreeSet::new();
-    for value in variables.values() {
-        if let variables::Value::Secret(stored) = value {
-            keepers.insert(stored.key.by.clone());
-        }
-    }
-    keepers
 }
