@@ -23,6 +23,7 @@ pub(crate) fn check(
     version: Option<&VersionRecord>,
 ) -> Result<(), WorkError> {
     let checked = match version {
+        Some(version) if version.is_limited && version.is_open_ended => header.check_limited(component, &[]),
         Some(version) if version.is_limited => {
             let environment = version.labels.as_ref().map(|labels| labels.ring.clone());
             header.check_limited(component, &[environment.unwrap_or_default()])

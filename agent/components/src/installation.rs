@@ -42,7 +42,7 @@ use crate::outbox::Outbox;
 use crate::permission::{Commands, Permitted, Verdict, check_version};
 use crate::record::{
     ComponentRecord, Direction, DriverRecords, Purpose, Replacement, StoppedBy, SwitchRecord, SwitchStep,
-    parse_definition,
+    VersionRecord, parse_definition,
 };
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
@@ -406,11 +406,16 @@ impl Installation {
         if release.is_trial && self.permit(release).is_err() {
             return;
         }
-        let is_vouched_for = self.is_vouched_for(release);
+        let earlier = self.earlier_in_this_environment(release);
+        let is_vouched_for = earlier.is_some_and(|version| !version.is_limited);
+        let was_open_ended = earlier.is_some_and(|version| version.is_open_ended);
+        let is_open_ended =
+            release.manifest.as_ref().is_some_and(|manifest| manifest.select.rings.is_empty());
         let version = self.record.make_latest(release.tree, unix_ms(), |tree| self.slots.has(tree));
         // Nothing is known of the signers of a release that the core has forgotten.
         if release.is_trial || release.manifest.is_some() {
             version.is_limited = release.is_limited && !is_vouched_for;
+            version.is_open_ended = is_open_ended || was_open_ended;
         }
         if release.is_trial || version.labels.is_none() {
             version.labels = self.host.keyring.labels();
@@ -418,13 +423,13 @@ impl Installation {
         version.adopt(&release.version, release.manifest.as_deref());
     }
 
-    /// Whether a key without limits has released the same files as this component, and not only for a former environment.
-    fn is_vouched_for(&self, release: &Release) -> bool {
-        if self.record.version(release.tree).is_none_or(|version| version.is_limited) {
-            return false;
-        }
+    /// Returns the record of an earlier release with the same files, unless that was only for a former environment.
+    fn earlier_in_this_environment(&self, release: &Release) -> Option<&VersionRecord> {
         let is_installed = !release.is_trial || self.current() == Some(release.tree);
-        is_installed || !self.is_from_other_environment(release.tree)
+        if !is_installed && self.is_from_other_environment(release.tree) {
+            return None;
+        }
+        self.record.version(release.tree)
     }
 
     pub(crate) fn set_environment(&mut self, environment: String) {

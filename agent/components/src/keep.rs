@@ -75,6 +75,7 @@ mod tests {
             displaced: None,
             trials: 0,
             is_limited: false,
+            is_open_ended: false,
         }
     }
 

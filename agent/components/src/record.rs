@@ -202,6 +202,9 @@ pub struct VersionRecord {
     /// Only limited keys are known to have released these files for this environment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_limited: bool,
+    /// An open-ended release has had these files, so a key that has all environments has signed them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_open_ended: bool,
 }
 
 /// Parses a release's `component.toml`, if it has one.
@@ -228,6 +231,7 @@ impl VersionRecord {
             displaced: None,
             trials: 0,
             is_limited: false,
+            is_open_ended: false,
         }
     }
 

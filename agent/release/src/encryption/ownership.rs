@@ -24,6 +24,10 @@ pub enum Misuse {
     Unbound,
     #[error("was not sealed for the environment {0}, and the release's key is limited")]
     OtherEnvironment(String),
+    #[error(
+        "was sealed for an open-ended release, so a limited key cannot show that it is its environment's"
+    )]
+    OpenEnded,
 }
 
 impl Header {
@@ -68,15 +72,17 @@ impl Header {
         }
     }
 
-    /// Checks that a release which depends on a limited key may use it in these environments.
+    /// Checks that a release which depends on a limited key may use it in these environments, which are none if the
+    /// release is open-ended.
     pub fn check_limited(&self, component: &ComponentName, environments: &[String]) -> Result<(), Misuse> {
         self.check_owner(component)?;
         if self.owner().is_none() {
             return Err(Misuse::Unbound);
         }
         let own = self.environments();
-        if own.is_empty() {
-            return Ok(());
+        // A machine that has moved here from production is still among its recipients.
+        if own.is_empty() && !environments.is_empty() {
+            return Err(Misuse::OpenEnded);
         }
         match environments.iter().find(|name| !own.contains(name)) {
             Some(other) => Err(Misuse::OtherEnvironment(other.clone())),

@@ -117,6 +117,10 @@ fn a_limited_key_uses_only_what_was_sealed_for_its_component_and_environment() {
     assert_eq!(bound.check_limited(&shop, &production), Ok(()));
     assert_eq!(bound.check_owner(&blog), Err(Misuse::OtherComponent(shop.clone())));
     assert_eq!(bound.check_limited(&shop, &staging), Err(Misuse::OtherEnvironment("staging".to_owned())));
+
+    let open_ended = header(&key).bound_to(&shop, &key);
+    assert_eq!(open_ended.check_limited(&shop, &[]), Ok(()));
+    assert_eq!(open_ended.check_limited(&shop, &staging), Err(Misuse::OpenEnded));
 }
 
 #[test]
