@@ -396,12 +396,15 @@ class Steps:
         self._expect(migrations.read_text() == "\n", "the migration has run more than once")
 
     def environments(self) -> None:
-        """Five machines move to staging and back, and a key for staging reaches only them."""
+        """A release is confined, five machines move to staging and back, and staging's key reaches only them."""
         fleet = self.fleet
         staging = [machine for machine in fleet.machines if machine is not fleet.desk][-5:]
         enrol = f"fleet enrol {' '.join(machine.name for machine in staging)} --applications leave --labels"
-        first = self._publish("shop", SERVICE, "--plan short.toml")
+        first = self._publish("shop", SERVICE, "--plan short.toml --everywhere")
         fleet.finish(first.command, more_seconds=first.own_waits())
+        fleet.rolling = None
+        fleet.swell("fleet rotate --needs-agent 0.5.0")
+        fleet.swell("fleet confine shop --yes")
 
         def until_staging_has(expected: str | None) -> None:
             def lack(machine: Machine) -> str | None:

@@ -1,10 +1,12 @@
 //! Finds the members whose agent version is too old for a document, as far as the local agent knows.
 
 use groundswell_api::jury::needs_overlay;
+use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::problem::Problem;
 use groundswell_units::formatting::count;
 
 /// How many members are listed by name.
@@ -45,6 +47,26 @@ impl OutdatedAgents {
         }
         agents
     }
+}
+
+/// Refuses a release that would never start. In a large fleet, agents exchange with members that are not their
+/// neighbours only what the policy requires all to understand.
+pub(crate) fn check_declared(
+    what: &str,
+    status: &Status,
+    needs: AgentVersion,
+    requires: AgentVersion,
+) -> Result<(), Problem> {
+    if needs <= AgentVersion::OVERLAY.max(requires) || !needs_overlay(status) {
+        return Ok(());
+    }
+    Err(Problem::refused(
+        what,
+        format!(
+            "it needs agent {needs}, and a fleet of more than {DIRECT_FLEET_MAX} machines must first require that of all"
+        ),
+        format!("update all agents, then run `swell fleet rotate --needs-agent {needs}` once"),
+    ))
 }
 
 /// Counts and names members, as in `3 members (web-1, 1a2b3c4d, …)`.
@@ -103,6 +125,18 @@ mod tests {
             OutdatedAgents::for_release(&status, AgentVersion::DEPLOY, AgentVersion::FIRST).unknown.len(),
             71
         );
+    }
+
+    #[test]
+    fn a_large_fleet_must_require_a_version_before_it_uses_its_features() {
+        let mut status = sample::large_status(73, Vec::new());
+        let (old, new) = (AgentVersion::FIRST, AgentVersion::OWN);
+        assert!(check_declared("", &status, new, old).is_err());
+        assert!(check_declared("", &status, new, new).is_ok());
+        assert!(check_declared("", &status, AgentVersion::OVERLAY, old).is_ok());
+
+        status.members.pop();
+        assert!(check_declared("", &status, new, old).is_ok());
     }
 
     #[test]

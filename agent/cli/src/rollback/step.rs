@@ -24,7 +24,7 @@ use groundswell_units::clock::unix_seconds;
 
 use super::component::Component;
 use super::{Fleet, RollbackArgs, UNSIGNED};
-use crate::agents::OutdatedAgents;
+use crate::agents::{OutdatedAgents, check_declared};
 use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
 use crate::daemon::Daemon;
 use crate::datasets::Traces;
@@ -119,6 +119,7 @@ impl<'a> Step<'a> {
         };
 
         let needs = rollback.needs_agent();
+        check_declared(UNSIGNED, node, needs, required)?;
         let agents = OutdatedAgents::for_release(node, needs, required);
         if !needs.is_first() {
             let todo = "wait until `swell status` shows the members' agents, or ask another agent";

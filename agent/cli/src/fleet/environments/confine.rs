@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::reissue::Reissuer;
 use super::{Survey, refusal};
-use crate::agents::{OutdatedAgents, describe_members};
+use crate::agents::{OutdatedAgents, check_declared, describe_members};
 use crate::catalog::title_of;
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -87,7 +87,9 @@ fn output(mut text: String, steps: &[ReissueStep<'_>], notes: &[String]) -> Comm
 /// An older agent would keep the earlier releases, and hand them to machines that join.
 pub(super) fn require_current_agents(daemon: &Daemon, what: &str, context: &Context) -> Result<(), CliError> {
     let needs = AgentVersion::UNRELEASED;
-    let older = OutdatedAgents::of(&daemon.member_status(context.screen)?.node, needs).older;
+    let node = daemon.member_status(context.screen)?.node;
+    check_declared(what, &node, needs, daemon.bundle()?.newest_policy().needs_agent)?;
+    let older = OutdatedAgents::of(&node, needs).older;
     if older.is_empty() {
         return Ok(());
     }

@@ -19,7 +19,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::count;
 
 use super::inputs::Inputs;
-use crate::agents::{OutdatedAgents, describe_members};
+use crate::agents::{OutdatedAgents, check_declared, describe_members};
 use crate::catalog::rollouts_of;
 use crate::context::Context;
 use crate::members::find_nodes;
@@ -46,6 +46,9 @@ pub(super) fn choose(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<Pa
     }
 
     let required = fleet.newest_policy().needs_agent;
+    if let Some(node) = &inputs.node {
+        check_declared("cannot build the release", node, needs_agent, required)?;
+    }
     let agents = inputs.node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent, required));
     if let Some(agents) = &agents {
         if !needs_agent.is_first() {
@@ -162,10 +165,8 @@ pub(crate) fn check_jury(
             able.len(),
             describe_members(&unknown, names)
         ),
-        format!(
-            "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members \
-             with --leave-out; in a large fleet, first run `swell fleet rotate --needs-agent {needs}`"
-        ),
+        "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members \
+         with --leave-out",
     ))
 }
 
