@@ -4,7 +4,10 @@
 
 kept="${XDG_CACHE_HOME:-$HOME/.cache}/groundswell-ci"
 kept_mib_max=30000
-export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$kept/target"
+export CARGO_TERM_COLOR=never CARGO_TARGET_DIR="$kept/target"
+# Most runs follow a small change to a crate that many others use. Optimised builds stay as users make them.
+unset CARGO_INCREMENTAL
+export CARGO_PROFILE_DEV_INCREMENTAL=true CARGO_PROFILE_QUICK_INCREMENTAL=false
 export programs="$CARGO_TARGET_DIR/debug"
 export PATH="$PATH:$kept/servers/usr/bin:$kept/servers/usr/sbin:$kept/tools/bin"
 skipped=77
@@ -16,13 +19,16 @@ skip() {
     exit $skipped
 }
 
+is_small_enough() { [ "$(du -sm "$kept" | cut -f1)" -le $kept_mib_max ]; }
+
 # Goes to a copy of the work tree in which only the files that have changed since the last run are new. Cargo goes by
 # the times of files, so it would otherwise build everything for a fresh clone, and nothing for an older one.
 enter_copy() {
     mkdir -p "$kept"
     exec 9>"$kept.lock"
     flock --nonblock 9 || { echo "waiting for the other run that uses $kept" && flock 9; }
-    [ "$(du -sm "$kept" | cut -f1)" -le $kept_mib_max ] || rm -rf "${kept:?}"/*
+    is_small_enough || rm -rf "${kept:?}"/*/debug/incremental
+    is_small_enough || rm -rf "${kept:?}"/*
     (need_packages rsync git) || exit 1
     rsync --recursive --links --perms --checksum --delete --exclude target/ ./ "$kept/source"
     cd "$kept/source" || exit

@@ -31,5 +31,7 @@ jobs:
           key: ci-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/run') }}
           restore-keys: ci-${{ env.RUSTUP_TOOLCHAIN }}-
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - name: Leave out what would not fit into the cache
+        run: sudo rm -rf "$XDG_CACHE_HOME"/groundswell-ci/{target,checks}/debug/incremental
       - name: Let the runner read the cache
         run: sudo chown -R "$USER" "$XDG_CACHE_HOME/groundswell-ci"
