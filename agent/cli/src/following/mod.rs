@@ -18,6 +18,7 @@ use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_seconds;
 
+pub(crate) use self::progress::Naming;
 use self::progress::Progress;
 pub(crate) use self::report::{Followed, MACHINES_SHOWN};
 pub(crate) use self::verdict::{Outcome, has_only_failed, is_failing};
@@ -76,6 +77,7 @@ pub(crate) fn follow(
     mut daemon: Daemon,
     rollouts: &[RolloutId],
     until: Until,
+    naming: Naming,
     context: &Context,
 ) -> Result<Followed, CliError> {
     let outlines: Vec<_> = rollouts.iter().map(|id| outline(&daemon, *id).unwrap_or_default()).collect();
@@ -83,7 +85,8 @@ pub(crate) fn follow(
     let further =
         rollouts.iter().zip(&outlines).filter(|(_, part)| main.is_some() && part.is_further_process);
     let further = further.map(|(id, _)| *id).collect();
-    let mut progress = Progress::new(outlines.into_iter().map(|part| part.estimate), further, context.screen);
+    let mut progress =
+        Progress::new(outlines.into_iter().map(|part| part.estimate), further, naming, context.screen);
     let mut debounce = Debounce { until, since: None };
     let mut names = None;
     let mut seen_at = Instant::now();
@@ -109,7 +112,7 @@ pub(crate) fn follow(
                     return Ok(followed);
                 }
             } else if let Some(record) = ended_record(&daemon, rollouts) {
-                return Ok(Followed::of_record(&record));
+                return Ok(Followed::of_record(&record, node));
             }
         } else if let Some(reconnected) = reconnect(context) {
             daemon = reconnected;

@@ -32,9 +32,28 @@ const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 /// Once the open machines have passed, a silence of this length is explained.
 const QUIET_NOTE_AFTER: Duration = Duration::from_secs(10);
 
+/// When a line begins with its component.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Naming {
+    /// The command has said what it rolls out, so only the parts of a bundle need telling apart.
+    InBundles,
+    /// The command follows one component after another.
+    Always,
+}
+
+impl Naming {
+    fn prefix(self, part: &RolloutStatus, parts: usize) -> String {
+        if self == Self::InBundles && parts == 1 {
+            return String::new();
+        }
+        format!("{}: ", part.component)
+    }
+}
+
 /// The display of one rollout or bundle. It remembers what it has said, so that each change gets one line.
 pub(super) struct Progress {
     screen: Screen,
+    naming: Naming,
     bar: Option<ProgressBar>,
     began: Instant,
     last_line_at: Instant,
@@ -65,10 +84,12 @@ impl Progress {
     pub(super) fn new(
         estimates: impl Iterator<Item = Option<Estimate>>,
         further: BTreeSet<RolloutId>,
+        naming: Naming,
         screen: Screen,
     ) -> Self {
         Self {
             screen,
+            naming,
             bar: spinner("rolling out", screen),
             began: Instant::now(),
             last_line_at: Instant::now(),
@@ -108,7 +129,7 @@ impl Progress {
         };
 
         for part in parts {
-            let prefix = if parts.len() > 1 { format!("{}: ", part.component) } else { String::new() };
+            let prefix = self.naming.prefix(part, parts.len());
             self.note_wave(part, &prefix, &time_left);
             self.note_votes(part, &prefix, &time_left, names);
             self.note_silent(part, status, names);
@@ -318,6 +339,14 @@ mod tests {
     use groundswell_release::sample;
 
     use super::*;
+
+    #[test]
+    fn a_line_names_its_component_if_the_command_follows_others_too() {
+        let part = sample::rollout("web", 1);
+        assert_eq!(Naming::InBundles.prefix(&part, 1), "");
+        assert_eq!(Naming::InBundles.prefix(&part, 2), "web: ");
+        assert_eq!(Naming::Always.prefix(&part, 1), "web: ");
+    }
 
     #[test]
     fn the_wait_after_the_last_trial_is_explained() {

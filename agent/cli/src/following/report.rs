@@ -9,7 +9,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_hold;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
-use groundswell_explain::stops;
+use groundswell_explain::{environments, stops};
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
 use groundswell_protocol::measure::Missing;
 use groundswell_protocol::node::Status;
@@ -101,6 +101,9 @@ pub(crate) struct Followed {
     rollout: RolloutId,
     component: ComponentName,
     version: String,
+    /// This follows its name, and is empty in a fleet with one environment.
+    #[serde(skip)]
+    environments: String,
     machines: u32,
     passed: u32,
     seconds: u64,
@@ -146,6 +149,7 @@ impl Followed {
             rollout: part.rollout,
             component: part.component.clone(),
             version: part.version.clone(),
+            environments: environments::suffix(&part.select.rings, status),
             machines: part.members,
             passed: passed(part),
             seconds,
@@ -161,7 +165,7 @@ impl Followed {
     }
 
     /// Reports on a rollout that the agent no longer tracks.
-    pub(crate) fn of_record(record: &RolloutRecord) -> Self {
+    pub(crate) fn of_record(record: &RolloutRecord, status: &Status) -> Self {
         Self {
             outcome: match record.ending {
                 Some(Ending::Done) => Outcome::Done,
@@ -172,6 +176,7 @@ impl Followed {
             rollout: record.rollout,
             component: record.component.clone(),
             version: record.version.clone(),
+            environments: environments::suffix(&record.select.rings, status),
             machines: record.members,
             passed: record.counts.get("healthy").copied().unwrap_or(0),
             seconds: 0,
@@ -266,7 +271,7 @@ impl Followed {
 
     fn headline(&self, screen: Screen) -> String {
         let id = self.rollout.0.short();
-        let name = screen.strong(&format!("{} {}", self.component, self.version));
+        let name = screen.strong(&format!("{} {}{}", self.component, self.version, self.environments));
         let why = literal(self.why.as_deref().unwrap_or_default());
         let machines = format!("{} of {}", self.passed, count(self.machines, "machine"));
         let time =
@@ -308,5 +313,25 @@ impl Followed {
             let _ = writeln!(text, "        and {} more", self.exceptions.len() - MACHINES_SHOWN);
         }
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::health::sample::fleet;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn the_outcome_names_the_environment_if_there_are_several() {
+        let mut status = fleet().node;
+        let mut rollout = sample::rollout("web", 1);
+        rollout.select = groundswell_application::environment("live");
+        let record = RolloutRecord::of(&rollout);
+        let headline = |status: &Status| Followed::of_record(&record, status).headline(Screen::new(true));
+        assert!(!headline(&status).contains("(live)"));
+        status.members[4].enrolment.ring = "staging".to_owned();
+        assert!(headline(&status).contains("web 1.1.0 (live)"));
     }
 }

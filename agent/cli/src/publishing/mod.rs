@@ -128,7 +128,8 @@ impl<'a> Publisher<'a> {
 
     /// Follows rollouts that go live in this order. An earlier run of the command may have published them.
     pub(crate) fn follow(self, daemon: Daemon, rollouts: &[RolloutId]) -> Result<Followed, CliError> {
-        let mut followed = follow(daemon, rollouts, self.procedure.follows_until, self.context)?;
+        let mut followed =
+            follow(daemon, rollouts, self.procedure.follows_until, self.procedure.naming, self.context)?;
         followed.stop_if_failed(|rollout| abort_failed(rollout, self.context));
         Ok(followed)
     }

@@ -1,6 +1,6 @@
 //! How the commands that publish differ: each has one [`Procedure`], which the shared path carries out.
 
-use crate::following::Until;
+use crate::following::{Naming, Until};
 
 /// `swell deploy` and `swell component remove` have just built the release against this fleet, which has checked its
 /// contents, losses and needs.
@@ -17,6 +17,7 @@ pub(crate) const DEPLOY: Procedure = Procedure {
     shows_upload: true,
     watches_known_releases: true,
     follows_until: Until::Wait,
+    naming: Naming::InBundles,
 };
 
 /// `swell release publish` takes a signed release, whose builder may have known nothing of the fleet. It does not
@@ -37,6 +38,7 @@ pub(crate) const RELEASE: Procedure = Procedure {
     shows_upload: true,
     watches_known_releases: false,
     follows_until: Until::Wait,
+    naming: Naming::InBundles,
 };
 
 /// `swell config publish`, and `--publish` on any change of settings, build against the fleet as `swell deploy` does.
@@ -48,6 +50,7 @@ pub(crate) const SETTINGS: Procedure = Procedure {
     shows_upload: false,
     watches_known_releases: true,
     follows_until: Until::End,
+    naming: Naming::InBundles,
 };
 
 /// `swell rollback` repeats a release that the fleet has had, and lists obstacles in its review. It does not follow the
@@ -61,11 +64,17 @@ pub(crate) const ROLLBACK: Procedure = Procedure {
     shows_upload: false,
     watches_known_releases: true,
     follows_until: Until::Wait,
+    naming: Naming::InBundles,
 };
 
 /// `swell fleet confine`, and `enrol` when it renames an environment, repeat what the machines run already.
-pub(crate) const REISSUE: Procedure =
-    Procedure { first_checks: NO_CHECKS, last_checks: NO_CHECKS, sends_fleet_documents: false, ..ROLLBACK };
+pub(crate) const REISSUE: Procedure = Procedure {
+    first_checks: NO_CHECKS,
+    last_checks: NO_CHECKS,
+    sends_fleet_documents: false,
+    naming: Naming::Always,
+    ..ROLLBACK
+};
 
 /// What one command does at each step of the path.
 pub(crate) struct Procedure {
@@ -80,6 +89,7 @@ pub(crate) struct Procedure {
     /// The watch for a twin also covers releases that the agent had already.
     pub(super) watches_known_releases: bool,
     pub(super) follows_until: Until,
+    pub(super) naming: Naming,
 }
 
 /// Which checks run at one step.

@@ -12,7 +12,7 @@ use super::past;
 use crate::catalog::tracked_rollout;
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::following::{Followed, Outcome, Until, follow};
+use crate::following::{Followed, Naming, Outcome, Until, follow};
 
 /// Waits until a rollout finishes, or until it needs an operator or a later time window
 #[derive(Args, Debug)]
@@ -38,7 +38,7 @@ pub(super) fn run(args: &WaitArgs, context: &Context) -> Result<ExitCode, CliErr
     let until = if args.to_the_end { Until::End } else { Until::Wait };
     let followed = match args.which.find(&status, || past::records(context))? {
         RolloutMatch::Tracked(rollout) => follow_with_processes(daemon, rollout, until, context)?,
-        RolloutMatch::Past(record) => Followed::of_record(&record),
+        RolloutMatch::Past(record) => Followed::of_record(&record, &status),
     };
     followed.print(String::new(), &followed, context)
 }
@@ -50,7 +50,7 @@ fn follow_with_processes(
     until: Until,
     context: &Context,
 ) -> Result<Followed, CliError> {
-    let followed = follow(daemon, &[main.rollout], until, context)?;
+    let followed = follow(daemon, &[main.rollout], until, Naming::InBundles, context)?;
     let parts = main.gates.bundle.iter().filter(|part| may_be_process_of(&part.component, &main.component));
     let mut others: Vec<_> = parts.filter_map(|part| part.rollout).collect();
     if followed.outcome != Outcome::Done || others.is_empty() {
@@ -63,6 +63,6 @@ fn follow_with_processes(
     if others.is_empty() {
         return Ok(followed);
     }
-    let rest = follow(daemon, &others, until, context)?;
+    let rest = follow(daemon, &others, until, Naming::Always, context)?;
     Ok(if rest.outcome == Outcome::Done { followed } else { rest })
 }
