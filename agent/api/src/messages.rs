@@ -83,6 +83,9 @@ pub struct AgentStatus {
     /// When this status was taken.
     pub now_unix_ms: u64,
     pub node: Status,
+    /// Which of the node's rollouts are rollbacks. Agents before 0.5.0 do not say.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rollbacks: Vec<RolloutId>,
     /// The processes that the agent supervises.
     pub services: Vec<ServiceView>,
     /// All configured components. Older agents send none.

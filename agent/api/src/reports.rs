@@ -53,6 +53,12 @@ impl FleetHealth {
         Some(&self.reports[index])
     }
 
+    /// Whether a machine reports that an operator has stopped the component there.
+    pub fn is_stopped(&self, component: &ComponentName, node: &NodeId) -> bool {
+        let report = self.report_of(node).and_then(|machine| machine.component(component));
+        report.is_some_and(|report| report.state == ComponentState::Stopped)
+    }
+
     pub fn is_unanswered(&self, node: &NodeId) -> bool {
         self.unanswered.iter().any(|member| member.node == *node)
     }

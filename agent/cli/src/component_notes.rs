@@ -12,7 +12,11 @@ pub(crate) fn ports(ports: &[Port]) -> String {
 
 /// Returns lines on why a component does not simply run, and on its share of traffic.
 pub(crate) fn notes(view: &ComponentView, screen: Screen) -> String {
-    let name = &view.component;
+    notes_under(view.component.as_str(), view, screen)
+}
+
+/// Returns the [`notes`] under a name that may say more, as `web (staging)` does.
+pub(crate) fn notes_under(name: &str, view: &ComponentView, screen: Screen) -> String {
     let note = view.note.as_ref().map(|note| format!("{name}: {}", literal(note)));
     let mut text = match (view.state, note) {
         (ComponentState::Stopped, Some(note)) => format!("stopped {}\n", screen.warn(&note)),

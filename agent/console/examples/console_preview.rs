@@ -106,6 +106,7 @@ impl Backend for Preview {
             maintenance: Default::default(),
             history: Default::default(),
             receivers: Vec::new(),
+            rollbacks: Vec::new(),
             hosts: Vec::new(),
             health: Default::default(),
             membership: Default::default(),

@@ -87,6 +87,7 @@ fn agent_status(node: &Status, now_unix_ms: u64) -> AgentStatus {
         maintenance: Default::default(),
         history: Default::default(),
         receivers: Vec::new(),
+        rollbacks: Vec::new(),
         hosts: Vec::new(),
         health: Default::default(),
         membership: Default::default(),

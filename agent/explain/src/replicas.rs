@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use groundswell_api::reports::FleetHealth;
 use groundswell_application::homes::has_moved_away;
 pub use groundswell_application::homes::yields;
 use groundswell_protocol::identity::NodeId;
@@ -115,10 +116,22 @@ fn describe_state(replica: &ReplicaStatus) -> Option<&'static str> {
 
 /// Lists a group's machines, as in `web-1, web-4 (starting)`. If not all fit, those that need attention come first.
 pub fn describe_machines(group: &GroupStatus, wording: &Wording) -> String {
+    describe_reported_machines(group, &FleetHealth::default(), wording)
+}
+
+/// Adds the machines' reports to [`describe_machines`]. The grantors take a stopped replica for one that starts.
+pub fn describe_reported_machines(group: &GroupStatus, health: &FleetHealth, wording: &Wording) -> String {
+    if is_scaled_to_zero(group) && group.replicas.is_empty() {
+        return "scaled to 0".to_owned();
+    }
     let mut machines = Vec::new();
     let mut ready = Vec::new();
     for replica in &group.replicas {
         let name = wording.names.name_or_id(&replica.node);
+        if health.is_stopped(&group.component, &replica.node) {
+            machines.push(format!("{name} (stopped)"));
+            continue;
+        }
         match describe_state(replica) {
             Some(state) => machines.push(format!("{name} ({state})")),
             None => ready.push(name),
@@ -131,6 +144,10 @@ pub fn describe_machines(group: &GroupStatus, wording: &Wording) -> String {
         machines.sort();
     }
     truncated_list(&machines, REPLICAS_SHOWN)
+}
+
+pub fn is_scaled_to_zero(group: &GroupStatus) -> bool {
+    group.wanted == 0 && group.scaled_to == Some(0)
 }
 
 pub fn lacks_replicas(group: &GroupStatus) -> bool {

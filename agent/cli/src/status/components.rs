@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
 use groundswell_api::messages::{AgentStatus, WrittenView};
-use groundswell_explain::describe_error;
 use groundswell_explain::health::last_lines::{LastLines, Source, Writer};
 use groundswell_explain::model::FleetModel;
+use groundswell_explain::{describe_error, environments};
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::SlotRecord;
 use groundswell_protocol::node::status::{ComponentStatus, Status};
@@ -14,7 +14,7 @@ use groundswell_terminal::screen::{Screen, literal, table};
 
 use super::conditions;
 use super::layout::{Verbosity, paragraph};
-use crate::component_notes::notes;
+use crate::component_notes::notes_under;
 
 pub(super) fn render(
     fleet: &FleetModel<'_>,
@@ -25,9 +25,10 @@ pub(super) fn render(
     let agent = fleet.agent;
     let status = &agent.node;
     let mut text = errors(status, screen);
+    let environment = environments::own_suffix(status);
     for view in &agent.components {
         if verbosity == Verbosity::All || !is_told_above(view, status, last_lines) {
-            text += &notes(view, screen);
+            text += &notes_under(&format!("{}{environment}", view.component), view, screen);
         }
     }
     text += &service_warnings(agent, screen);

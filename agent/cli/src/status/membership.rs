@@ -3,6 +3,7 @@
 use groundswell_api::calls::CopyView;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
+use groundswell_explain::environments;
 use groundswell_protocol::identity::NodeId;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{count, truncated_join, when};
@@ -43,7 +44,8 @@ pub(super) fn lines(agent: &AgentStatus, screen: Screen) -> String {
     if guests > 0 {
         lines.push(format!("guests  {guests} linked here"));
     }
-    lines.extend(view.copies.iter().map(|copy| copy_line(copy, agent.now_unix_ms, screen)));
+    let environment = environments::own_suffix(&agent.node);
+    lines.extend(view.copies.iter().map(|copy| copy_line(copy, &environment, agent.now_unix_ms, screen)));
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
@@ -69,7 +71,7 @@ fn join_lines(join: &JoinView, agent: &AgentStatus, screen: Screen) -> Vec<Strin
     lines
 }
 
-fn copy_line(copy: &CopyView, now_unix_ms: u64, screen: Screen) -> String {
+fn copy_line(copy: &CopyView, environment: &str, now_unix_ms: u64, screen: Screen) -> String {
     let mut parts = Vec::new();
     if let Some(unix_ms) = copy.unix_ms
         && !copy.holders.is_empty()
@@ -98,5 +100,5 @@ fn copy_line(copy: &CopyView, now_unix_ms: u64, screen: Screen) -> String {
     if parts.is_empty() {
         parts.push("none yet".to_owned());
     }
-    format!("copies  {}: {}", copy.component, parts.join("; "))
+    format!("copies  {}{environment}: {}", copy.component, parts.join("; "))
 }

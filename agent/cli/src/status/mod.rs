@@ -162,7 +162,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
         sheet.add_list("notes", lines);
     }
     sheet.add("notes", Rank::Rest, &applications::unused_line(fleet));
-    sheet.add_table("replicas", Rank::Detail, &replicas::render(status, wording, verbosity, screen));
+    sheet.add_table("replicas", Rank::Detail, &replicas::render(agent, wording, verbosity, screen));
     sheet.add_table("machines", Rank::Rest, &members::render(fleet, verbosity, screen));
 }
 

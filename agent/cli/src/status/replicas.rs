@@ -1,17 +1,19 @@
 //! The lines of `swell status` about replicas and drained machines.
 
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
 use groundswell_explain::replicas::{
-    current_placement, describe_machines, describe_number, drained_members, lacks_replicas, name, problems,
+    current_placement, describe_number, describe_reported_machines, drained_members, lacks_replicas, name,
+    problems,
 };
-use groundswell_protocol::node::Status;
-use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
+use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_terminal::screen::{Screen, literal, table};
 
 use super::layout::{ITEMS_SHOWN, Verbosity, paragraph};
 
 /// Shows the groups that are not settled, or with `--all` each of them.
-pub(super) fn render(node: &Status, wording: &Wording, verbosity: Verbosity, screen: Screen) -> String {
+pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosity, screen: Screen) -> String {
+    let node = &agent.node;
     let status = &current_placement(node);
     let most = verbosity.limit(ITEMS_SHOWN);
     let (mut shown, settled): (Vec<_>, Vec<_>) = status.groups.iter().partition(|group| !group.is_settled());
@@ -22,7 +24,7 @@ pub(super) fn render(node: &Status, wording: &Wording, verbosity: Verbosity, scr
 
     let mut text = String::new();
     if !shown.is_empty() {
-        let rows: Vec<_> = shown.iter().map(|group| cells(group, status, wording, screen)).collect();
+        let rows: Vec<_> = shown.iter().map(|group| cells(group, agent, wording, screen)).collect();
         text += &table(screen, ["REPLICAS OF", "VERSION", "READY", "NUMBER", "ON"], &rows);
     }
     for problem in problems(status, shown.iter().copied(), wording).into_iter().take(most) {
@@ -39,8 +41,9 @@ pub(super) fn render(node: &Status, wording: &Wording, verbosity: Verbosity, scr
     paragraph(&text)
 }
 
-fn cells(group: &GroupStatus, status: &PlacementStatus, wording: &Wording, screen: Screen) -> [String; 5] {
-    let number = if status.told_by.is_some() { group.ready().to_string() } else { "?".to_owned() };
+fn cells(group: &GroupStatus, agent: &AgentStatus, wording: &Wording, screen: Screen) -> [String; 5] {
+    let number =
+        if agent.node.placement.told_by.is_some() { group.ready().to_string() } else { "?".to_owned() };
     let mut ready = format!("{number} of {}", group.wanted);
     if lacks_replicas(group) {
         ready = screen.warn(&ready);
@@ -50,7 +53,7 @@ fn cells(group: &GroupStatus, status: &PlacementStatus, wording: &Wording, scree
         group.version.clone(),
         ready,
         or_dash(describe_number(group)),
-        or_dash(describe_machines(group, wording)),
+        or_dash(describe_reported_machines(group, &agent.health, wording)),
     ]
 }
 

@@ -5,7 +5,7 @@ use groundswell_api::messages::{BackgroundLimitView, FetchChoiceView};
 use groundswell_api::messages::{FetchMethod, SwarmView};
 use groundswell_explain::Wording;
 use groundswell_explain::health::last_lines::{LastLines, Source};
-use groundswell_explain::health::sample::{add_component, add_trouble, large_fleet};
+use groundswell_explain::health::sample::{add_component, add_trouble, fleet, large_fleet};
 use groundswell_explain::model::FleetModel;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
@@ -158,4 +158,23 @@ fn a_hundred_machines_with_nine_troubles_fit_one_screen() {
     assert!(rows < 24 && wrapped.contains("not found"), "{wrapped}");
     let all = draw(Verbosity::All, Some(80));
     assert!(all.contains("! h is unhealthy") && !all.contains("--all has more"), "{all}");
+}
+
+#[test]
+fn lines_on_this_machine_name_its_environment_if_there_are_several() {
+    let mut agent = fleet();
+    let copy = serde_json::json!({ "component": "db", "holders": [] });
+    let view = serde_json::json!({
+        "component": "blog", "state": "empty", "note": "it was removed", "ports": [], "preview_ports": [], "instances": [],
+    });
+    agent.membership.copies.push(serde_json::from_value(copy).unwrap());
+    agent.components.push(serde_json::from_value(view).unwrap());
+    for (other, suffix) in [("live", ""), ("staging", " (live)")] {
+        agent.node.members[4].enrolment.ring = other.to_owned();
+        let mut sheet = Sheet::new(Verbosity::All, Screen::new(true), None);
+        render(&mut sheet, &FleetModel::new(&agent, &[], &Wording::sample()), &LastLines::new());
+        let text = sheet.finish();
+        assert!(text.contains(&format!("copies  db{suffix}: none yet")), "{text}");
+        assert!(text.contains(&format!("blog{suffix}: it was removed")), "{text}");
+    }
 }

@@ -55,7 +55,7 @@ fn replica_lines(status: &AgentStatus, columns: usize, palette: Palette) -> Vec<
     let mut lines = Vec::new();
     for group in groups {
         let style = if replicas::lacks_replicas(group) { palette.bad() } else { palette.good() };
-        let machines = replicas::describe_machines(group, &wording);
+        let machines = replicas::describe_reported_machines(group, &status.health, &wording);
         let text = format!("{} {}/{} {machines}", replicas::name(group), group.ready(), group.wanted);
         lines.push(Line::styled(fit(&text, columns), style));
 

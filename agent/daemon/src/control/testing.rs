@@ -200,6 +200,7 @@ impl Backend for FakeBackend {
             maintenance: Default::default(),
             history: Default::default(),
             receivers: Vec::new(),
+            rollbacks: Vec::new(),
             hosts: Vec::new(),
             health: Default::default(),
             membership: Default::default(),

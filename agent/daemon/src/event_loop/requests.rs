@@ -21,6 +21,7 @@ use crate::environment::carries_state;
 use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
+use crate::node::find_manifest;
 use crate::process::VERSION;
 use crate::secret_keys::may_read;
 
@@ -171,12 +172,20 @@ impl Agent {
         if node.clock.wrong.iter().any(|(machine, _)| *machine == node.node) {
             maintenance.warnings.retain(|warning| warning.of != Resource::Policy);
         }
+        let mut rollbacks = Vec::new();
+        for rollout in &node.rollouts {
+            let manifest = find_manifest(&self.node, &rollout.component, rollout.rollout);
+            if manifest.is_some_and(|manifest| manifest.rolls_back) {
+                rollbacks.push(rollout.rollout);
+            }
+        }
         AgentStatus {
             version: VERSION.to_owned(),
             pid: std::process::id(),
             started_unix_ms: self.process.started_unix_ms,
             now_unix_ms: unix_ms(),
             node,
+            rollbacks,
             services: self.components.views(),
             written: self.retention.changed_slots(),
             components: self.components.list(),

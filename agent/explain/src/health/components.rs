@@ -11,7 +11,7 @@ use groundswell_api::silence::{SILENT_AFTER_MS, is_silent, lacks_beacons};
 use groundswell_application::Fleet;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::facts::{BeaconInstalled, RolloutId, VoteState};
+use groundswell_protocol::facts::{BeaconInstalled, BehindReason, RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Value;
 use groundswell_protocol::measure::metric::Unit;
@@ -27,7 +27,7 @@ use serde::Serialize;
 use super::addresses::{self, ServiceAddress};
 use super::operation::{Operation, Verb};
 use crate::member_health::MemberHealth;
-use crate::replicas::current_placement;
+use crate::replicas::{current_placement, is_scaled_to_zero};
 use crate::{Severity, Wording};
 
 const VERSIONS_SHOWN: usize = 2;
@@ -302,6 +302,11 @@ pub struct Row {
     /// How many of its machines do not answer.
     #[serde(skip)]
     pub not_known: usize,
+    /// On how many machines an operator has stopped it.
+    #[serde(skip)]
+    pub stopped: usize,
+    #[serde(skip)]
+    pub is_scaled_to_zero: bool,
     pub devices: usize,
     pub has_replicas: bool,
     /// It has a process somewhere.
@@ -315,7 +320,7 @@ pub struct Row {
 }
 
 /// Returns the one ring that a group's replicas can be in, whether or not its release names that.
-fn environment_of_group<'a>(agent: &'a AgentStatus, group: &'a GroupStatus) -> &'a str {
+pub(super) fn environment_of_group<'a>(agent: &'a AgentStatus, group: &'a GroupStatus) -> &'a str {
     if let [ring] = &group.audience.rings[..] {
         return ring;
     }
@@ -398,6 +403,8 @@ impl RowSource<'_> {
             ready: ready + self.unreported_ready_replicas(agent),
             wanted,
             not_known: machines.iter().filter(|machine| machine.standing == Standing::NotKnown).count(),
+            stopped: machines.iter().filter(|machine| machine.standing == Standing::Stopped).count(),
+            is_scaled_to_zero: has_replicas && self.groups.iter().all(|group| is_scaled_to_zero(group)),
             devices: self.installations.len() - machines.len(),
             has_replicas,
             runs: has_replicas || reports.iter().any(|report| has_process(report)),
@@ -472,7 +479,7 @@ impl Row {
             Severity::Plain
         } else if self.is_well() {
             Severity::Good
-        } else if self.ready == 0 {
+        } else if self.ready == 0 && !self.is_stopped() {
             Severity::Bad
         } else {
             Severity::Warn
@@ -481,6 +488,11 @@ impl Row {
 
     pub fn is_well(&self) -> bool {
         self.ready >= self.wanted
+    }
+
+    /// Whether an operator has stopped it wherever it should run.
+    pub fn is_stopped(&self) -> bool {
+        self.wanted > 0 && self.ready == 0 && self.stopped >= self.wanted
     }
 
     /// Lists the versions, as in `2.0`, or `2.0 (4), 1.9 (1)`.
@@ -515,7 +527,14 @@ impl Row {
 
     /// Says how many are ready, as in `4 of 5`. Devices may be off, and are only counted.
     pub fn describe_ready(&self) -> String {
-        let machines = format!("{} of {}", self.ready, self.wanted);
+        if self.is_scaled_to_zero {
+            return "scaled to 0".to_owned();
+        }
+        let machines = if self.is_stopped() {
+            "stopped".to_owned()
+        } else {
+            format!("{} of {}", self.ready, self.wanted)
+        };
         let devices = count(self.devices as u64, "device");
         match (self.wanted, self.devices) {
             (_, 0) => machines,
@@ -653,7 +672,8 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
     Some(format!("the agent on {names} is too old to report more than whether it is healthy"))
 }
 
-/// Names a service that is neither well nor in trouble: it has just started, or its probe has not failed often enough.
+/// Names a service that is neither well nor in trouble: it is being installed or has just started, or its probe has
+/// not failed often enough.
 fn undecided(agent: &AgentStatus) -> Option<String> {
     let mut undecided = Vec::new();
     for machine in &agent.health.reports {
@@ -666,6 +686,12 @@ fn undecided(agent: &AgentStatus) -> Option<String> {
             {
                 undecided.push((machine.node, &report.component));
             }
+        }
+    }
+    for lag in agent.node.behind.iter().filter(|lag| lag.reason == BehindReason::UnderWay) {
+        let machine = agent.health.report_of(&lag.node);
+        if machine.is_some_and(|machine| machine.component(&lag.component).is_none()) {
+            undecided.push((lag.node, &lag.component));
         }
     }
 

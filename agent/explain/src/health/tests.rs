@@ -1,17 +1,19 @@
 //! What needs attention in a sample fleet, and what is offered for it.
 
 use groundswell_api::causes::Obstacle;
+use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{TroubleKind, Unanswered};
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::facts::{BeaconInstalled, Failure, VoteState};
+use groundswell_protocol::facts::{BeaconInstalled, BehindReason, Failure, VoteState};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::PartStatus;
-use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::node::status::{BehindStatus, RolloutStatus};
+use groundswell_protocol::placement::message::ReplicaState;
+use groundswell_protocol::placement::status::{GroupStatus, ReplicaStatus};
 use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::directive::{Demand, Directive};
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_release::sample;
 
 use super::attention::{Item, find};
@@ -413,4 +415,105 @@ fn a_database_whose_machine_has_moved_to_staging_is_missing_in_production() {
     agent.node.placement.groups.push(group);
     let [item] = &attention(&agent)[..] else { panic!("one item") };
     assert!(item.suggestions()[0].contains("swell fleet enrol"));
+}
+
+/// Only `m4` is in staging. It has `web` and has not started it, and reports no trouble.
+fn idle_staging() -> AgentStatus {
+    let mut agent = fleet();
+    agent.started_unix_ms = 0;
+    agent.node.rollouts = vec![ended("web", 1, Ending::Done)];
+    agent.node.members[4].enrolment.ring = "staging".to_owned();
+    agent.health.reports[4].components[0].state = ComponentState::Waiting;
+    agent
+}
+
+/// Returns the environments in which something is said to be ready nowhere.
+fn outages(agent: &AgentStatus) -> Vec<String> {
+    let items = attention(agent).into_iter().filter(|item| item.title.ends_with("is ready on no machine"));
+    items.map(|item| item.environment).collect()
+}
+
+fn starting_replica(agent: &AgentStatus, index: usize) -> GroupStatus {
+    let machine = &agent.node.members[index].enrolment;
+    let replica = ReplicaStatus {
+        node: machine.node,
+        seat: Some(0),
+        state: ReplicaState::Starting,
+        is_leaving: false,
+        is_restarting: false,
+        is_silent: false,
+        usage: None,
+    };
+    let audience = groundswell_application::environment(&machine.ring);
+    GroupStatus { audience, replicas: vec![replica], ..bound_group("web", &[machine.node]) }
+}
+
+#[test]
+fn a_process_that_is_ready_nowhere_needs_attention_whatever_its_machine_says() {
+    let mut agent = idle_staging();
+    assert_eq!(outages(&agent), ["staging"]);
+    fail(&mut agent, 0);
+    assert_eq!(outages(&agent), ["staging"], "another environment's trouble explains nothing");
+
+    agent.health.reports[4].components.clear();
+    agent.node.placement.groups = vec![starting_replica(&agent, 4)];
+    assert_eq!(outages(&agent), ["staging"]);
+}
+
+#[test]
+fn a_service_that_is_installed_nowhere_needs_attention_unless_it_is_on_its_way() {
+    let mut agent = idle_staging();
+    agent.health.reports[4].components.clear();
+    let RolloutStatus { component, version, rollout, .. } = sample::rollout("web", 1);
+    agent.node.behind.push(BehindStatus {
+        node: agent.health.reports[4].node,
+        component,
+        version,
+        rollout,
+        reason: BehindReason::UnderWay,
+        note: "web.variables".to_owned(),
+        retry_in_ms: None,
+    });
+    assert!(outages(&agent).is_empty());
+    assert_eq!(coverage(&agent).unwrap(), "web is not ready yet on m4");
+
+    agent.node.behind[0].reason = BehindReason::Waiting;
+    assert_eq!(attention(&agent)[0].why, "on m4: it lacks web 1.1.0: it waits for web.variables");
+    agent.node.rollouts[0].kind = ComponentKind::Config;
+    assert!(outages(&agent).is_empty());
+}
+
+#[test]
+fn what_is_starting_stopped_unknown_or_told_already_is_no_outage() {
+    let excuses: [fn(&mut AgentStatus); 9] = [
+        |agent| agent.started_unix_ms = NOW_MS,
+        |agent| agent.health.reports[4].started_unix_ms = NOW_MS,
+        |agent| agent.health.reports[4].components[0].state = ComponentState::Stopped,
+        |agent| agent.health.reports[4].components[0].restarts = 1,
+        |agent| {
+            agent.health.reports[4].components[0].state = ComponentState::Running;
+            agent.health.reports[4].components[0].health = Some(Health::Unknown);
+        },
+        |agent| agent.node.rollouts.push(sample::rollout("web", 2)),
+        |agent| agent.node.rollouts[0].ending = Some(Ending::Stopped),
+        |agent| {
+            agent.node.placement.groups = vec![starting_replica(agent, 4)];
+            agent.health.reports.truncate(4);
+        },
+        |agent| fail(agent, 4),
+    ];
+    for (index, excuse) in excuses.into_iter().enumerate() {
+        let mut agent = idle_staging();
+        excuse(&mut agent);
+        assert!(outages(&agent).is_empty(), "{index}");
+    }
+}
+
+#[test]
+fn a_stopped_replica_is_not_called_starting() {
+    let mut agent = fleet();
+    agent.health.reports[4].components[0].state = ComponentState::Stopped;
+    let group = starting_replica(&agent, 4);
+    let machines = crate::replicas::describe_reported_machines(&group, &agent.health, &wording(&agent));
+    assert_eq!(machines, "m4 (stopped)");
 }

@@ -56,7 +56,7 @@ pub(super) fn sections(
         @for group in groups {
             p.soft {
                 "Replicas of " (replicas::name(group)) ": "
-                (replicas::describe_machines(group, view.wording)) ". "
+                (replicas::describe_reported_machines(group, &agent.health, view.wording)) ". "
                 (replicas::describe_number(group))
             }
         }

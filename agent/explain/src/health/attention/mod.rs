@@ -1,7 +1,8 @@
 //! What needs an operator: where, since when, why, after which change, and what may mend it.
 
 mod causes;
-mod first_releases;
+mod failed_releases;
+mod outages;
 mod remedies;
 mod survey;
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::causes::Obstacle;
-use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::output::without_output;
 use groundswell_api::reports::{Trouble, TroubleKind};
@@ -27,7 +26,7 @@ use crate::health::operation::{Operation, Verb};
 use crate::health::silences::{self, Silence};
 use crate::health::{environment_of, member};
 use crate::old_agents;
-use crate::{Wording, behind, conflicts, replicas};
+use crate::{Wording, behind, conflicts, environments, replicas};
 
 const MACHINES_NAMED: usize = 5;
 
@@ -35,7 +34,7 @@ pub(super) struct Survey<'a> {
     pub(super) agent: &'a AgentStatus,
     pub(super) installations: &'a [Installation<'a>],
     pub(super) wording: &'a Wording,
-    silences: Vec<Silence<'a>>,
+    pub(super) silences: Vec<Silence<'a>>,
     /// Whether the members are in more than one ring.
     pub(super) has_environments: bool,
 }
@@ -65,9 +64,7 @@ impl<'a> Survey<'a> {
         installations: &'a [Installation<'a>],
         wording: &'a Wording,
     ) -> Self {
-        let members = &agent.node.members;
-        let has_environments =
-            members.windows(2).any(|pair| pair[0].enrolment.ring != pair[1].enrolment.ring);
+        let has_environments = environments::are_several(&agent.node);
         let silences = silences::in_force(&agent.node, wording.now);
         Self { agent, installations, wording, silences, has_environments }
     }
@@ -85,9 +82,10 @@ impl<'a> Survey<'a> {
             if rollout.ending.is_none() && needs_operator(rollout) {
                 items.push(self.held_rollout(rollout));
             }
-            items.extend(self.failed_first_release(rollout));
+            items.extend(self.failed_release(rollout));
         }
         items.extend(conflicts::unresolved(status).map(conflict_item));
+        items.extend(self.outages(&items));
         items
     }
 
@@ -126,7 +124,7 @@ impl<'a> Survey<'a> {
     fn lag_obstacle(&self, trouble: &Trouble) -> Option<Obstacle> {
         let component = trouble.component.as_ref()?;
         // A stopped component refuses releases too, and there a start does help.
-        if trouble.kind != TroubleKind::Behind || self.is_stopped(component, &trouble.node) {
+        if trouble.kind != TroubleKind::Behind || self.agent.health.is_stopped(component, &trouble.node) {
             return None;
         }
         if trouble.obstacle.is_some() {
@@ -350,7 +348,7 @@ impl<'a> Survey<'a> {
         let not_ready = group.replicas.iter().filter(|replica| !replica.is_ready());
         let machines: Vec<NodeId> = not_ready.map(|replica| replica.node).collect();
         let mut stopped = machines.clone();
-        stopped.retain(|node| self.is_stopped(&group.component, node));
+        stopped.retain(|node| self.agent.health.is_stopped(&group.component, node));
 
         let mut item = Item {
             component: Some(group.component.clone()),
@@ -436,11 +434,6 @@ impl<'a> Survey<'a> {
                 && rollout.select.overlaps(&group.audience)
                 && !needs_operator(rollout)
         })
-    }
-
-    fn is_stopped(&self, component: &ComponentName, node: &NodeId) -> bool {
-        let report = self.agent.health.report_of(node).and_then(|machine| machine.component(component));
-        report.is_some_and(|report| report.state == ComponentState::Stopped)
     }
 
     fn why_missing(&self, group: &GroupStatus, stopped: &[NodeId]) -> String {

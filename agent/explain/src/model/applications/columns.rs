@@ -86,7 +86,7 @@ impl Column {
             Self::Environment if row.environment.is_empty() => "-".to_owned(),
             Self::Environment => row.environment.clone(),
             Self::Version => row.processes[0].describe_versions(),
-            Self::Ready => row.least_ready().describe_ready(),
+            Self::Ready => row.describe_ready(),
             Self::Problems => truncated_list(&row.problems, PROBLEMS_NAMED),
             Self::Address => row.addresses.first().map_or("-", |address| &address.text).to_owned(),
             Self::Figure(figure) => figure.describe(&row.figures()),

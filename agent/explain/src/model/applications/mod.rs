@@ -20,6 +20,7 @@ use crate::hosts::HostRow;
 use crate::schedules::ScheduleRow;
 
 const UNUSED_NAMED: usize = 3;
+const READY_PARTS_SHOWN: usize = 2;
 
 #[derive(Clone, Debug, Default)]
 pub struct Applications {
@@ -78,10 +79,22 @@ impl ApplicationRow {
         self.processes.iter().any(|process| process.component == *component)
     }
 
-    /// Returns the process that fares worst, which is the main one if all are well.
+    /// Returns the process that fares worst, which is the main one if all are well or stopped.
     pub fn least_ready(&self) -> &Row {
-        let unwell = self.processes.iter().filter(|process| !process.is_well());
+        let unwell = self.processes.iter().filter(|process| !process.is_well() && !process.is_stopped());
         unwell.min_by_key(|process| process.ready).unwrap_or(&self.processes[0])
+    }
+
+    /// Says how many are ready, and which other processes an operator has turned off, as in `2 of 2, shop-jobs stopped`.
+    pub fn describe_ready(&self) -> String {
+        let counted = self.least_ready();
+        let mut parts = vec![counted.describe_ready()];
+        for process in self.processes.iter().filter(|process| process.component != counted.component) {
+            if process.is_stopped() || process.is_scaled_to_zero {
+                parts.push(format!("{} {}", process.component, process.describe_ready()));
+            }
+        }
+        truncated_list(&parts, READY_PARTS_SHOWN)
     }
 
     pub fn is_well(&self) -> bool {

@@ -1,8 +1,10 @@
 use std::sync::Arc;
 
+use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::TroubleKind;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::sample;
@@ -12,7 +14,7 @@ use serde_json::json;
 use super::{Applications, Column};
 use crate::Wording;
 use crate::health::components::Figure;
-use crate::health::sample::{add_component, add_trouble, fleet};
+use crate::health::sample::{add_component, add_trouble, bound_group, fleet};
 use crate::model::FleetModel;
 use crate::model::releases::{Releases, routine_rollouts};
 
@@ -136,4 +138,22 @@ fn a_stopped_or_live_change_of_variables_is_not_routine() {
     agent.node.rollouts[4].ending = Some(Ending::Stopped);
     agent.node.rollouts[5].ending = None;
     assert_eq!(routine_rollouts(&agent.node).len(), 1);
+}
+
+#[test]
+fn a_worker_that_is_turned_off_is_named_beside_the_ready_machines() {
+    let (mut agent, releases) = shop();
+    let ready_in_staging = |agent: &AgentStatus| {
+        let rows = applications(agent, &releases).rows;
+        let shop = rows.iter().find(|row| row.name.as_str() == "shop" && row.environment == "staging");
+        Column::Ready.text(shop.unwrap())
+    };
+    agent.health.reports[4].components[2].state = ComponentState::Stopped;
+    assert_eq!(ready_in_staging(&agent), "1 of 1, shop-jobs stopped");
+
+    agent.health.reports[4].components.remove(2);
+    let audience = groundswell_application::environment("staging");
+    let group = GroupStatus { audience, fixed: None, scaled_to: Some(0), ..bound_group("shop-jobs", &[]) };
+    agent.node.placement.groups.push(group);
+    assert_eq!(ready_in_staging(&agent), "1 of 1, shop-jobs scaled to 0");
 }

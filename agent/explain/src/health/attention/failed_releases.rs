@@ -1,4 +1,5 @@
-//! Finds first releases that have failed. No machine reports them as a trouble, since none has a version to watch.
+//! Finds failed releases that leave no wanted version running: first releases and rollbacks. No machine reports them
+//! as a trouble.
 
 use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::TroubleKind;
@@ -13,14 +14,26 @@ use super::survey::Survey;
 use crate::health::operation::{Operation, Verb};
 
 impl Survey<'_> {
-    pub(super) fn failed_first_release(&self, rollout: &RolloutStatus) -> Option<Item> {
-        if rollout.ending != Some(Ending::Stopped) || !leaves_nothing(&self.agent.node, rollout) {
+    pub(super) fn failed_release(&self, rollout: &RolloutStatus) -> Option<Item> {
+        let status = &self.agent.node;
+        if rollout.ending != Some(Ending::Stopped) {
+            return None;
+        }
+        if status.rollouts.iter().any(|later| audiences::follows(later, rollout)) {
             return None;
         }
         let vote = telling_vote(rollout)?;
 
         let component = &rollout.component;
-        let title = format!("the first release of {component} has failed");
+        let (title, advice) = if self.agent.rollbacks.contains(&rollout.rollout) {
+            let title = format!("the rollback of {component} to {} has failed", rollout.version);
+            (title, "roll back again, to this version or another, or deploy a fix".to_owned())
+        } else if leaves_nothing(status, rollout) {
+            let title = format!("the first release of {component} has failed");
+            (title, format!("deploy a fix, or remove it with `swell component remove {component}`"))
+        } else {
+            return None;
+        };
         let why = format!(
             "on {}: {}",
             self.wording.machine(&vote.node),
@@ -33,7 +46,7 @@ impl Survey<'_> {
             machines: vec![vote.node],
             rollout: Some(rollout.rollout),
             remedies: vec![logs],
-            advice: Some(format!("deploy a fix, or remove it with `swell component remove {component}`")),
+            advice: Some(advice),
             ..Item::new(TroubleKind::RolloutHeld, title, why)
         })
     }
@@ -53,9 +66,6 @@ fn leaves_nothing(status: &Status, rollout: &RolloutStatus) -> bool {
     use ComponentKind::{AiModel, Application, Service};
     // A machine has its settings, its system and its agent without any release.
     if !matches!(rollout.kind, Service | Application | AiModel) || rollout.component.as_str() == "swell" {
-        return false;
-    }
-    if status.rollouts.iter().any(|later| audiences::follows(later, rollout)) {
         return false;
     }
     !has_done_release(status, rollout) && !has_application_gone_back(status, rollout)
