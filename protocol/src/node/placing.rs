@@ -10,7 +10,7 @@ use super::outbox::Outbox;
 use super::record::Record;
 use super::rollout::Rollout;
 use super::writes::AfterWrite;
-use crate::bounds::{CLAIM_WITHIN, GROUPS_MAX, HEARTBEAT_EVERY, HEARTBEAT_PAUSE_MIN};
+use crate::bounds::{CLAIM_WITHIN, COMPONENTS_MAX, GROUPS_MAX, HEARTBEAT_EVERY, HEARTBEAT_PAUSE_MIN};
 use crate::committee::Committee;
 use crate::digest::{Digest, prefix_u64};
 use crate::facts::{Fact, Statement};
@@ -55,6 +55,20 @@ pub(super) struct Active {
     /// Since when a reboot waits for the replicas to leave.
     pub(super) reboot_since: Option<Time>,
     pub(super) deadline: Option<Time>,
+}
+
+impl Active {
+    /// Second claims come last, since a heartbeat may have no room for them.
+    fn claims(&self) -> impl Iterator<Item = &Replica> {
+        let second = self.replicas.values().filter_map(Replica::second_claim);
+        self.replicas.values().chain(second).take(COMPONENTS_MAX)
+    }
+
+    fn reports(&self, now: Time) -> Vec<Report> {
+        let mut reports: Vec<Report> = self.claims().map(|claim| claim.report(&self.context, now)).collect();
+        reports.sort_by_key(|report| report.group);
+        reports
+    }
 }
 
 impl Node {
@@ -241,8 +255,7 @@ impl Node {
     pub(super) fn heartbeat_if_due(&mut self, now: Time, out: &mut impl Outbox) {
         let Some(active) = self.placing.active.as_deref_mut() else { return };
         let context = &active.context;
-        let mut reports: Vec<Report> = active.replicas.values().map(|one| one.report(context, now)).collect();
-        reports.sort_by_key(|report| report.group);
+        let reports = active.reports(now);
         if !reports.is_empty() || active.grantor.is_some() && !context.groups.is_empty() {
             active.sends_until = now + context.period().times(2);
         }
@@ -253,7 +266,7 @@ impl Node {
         let period = if is_claiming { HEARTBEAT_EVERY } else { context.period() };
         let due = active.sent.0 + if is_news { HEARTBEAT_PAUSE_MIN } else { period };
         // Answers to a heartbeat from the very moment of a claim would not count.
-        let due = active.replicas.values().map(|replica| replica.since).fold(due, Time::max);
+        let due = active.claims().map(|claim| claim.since).fold(due, Time::max);
         // A retired machine claims no seat, not even from a grantor that has yet to learn of that.
         let sends = self.enrolled && self.signer.boot().is_some() && now < active.sends_until;
         if sends && now >= due {
@@ -302,9 +315,7 @@ impl Node {
         let Some(active) = self.placing.active.as_deref().filter(|active| now < active.sends_until) else {
             return;
         };
-        let mut reports: Vec<Report> =
-            active.replicas.values().map(|one| one.report(&active.context, now)).collect();
-        reports.sort_by_key(|report| report.group);
+        let reports = active.reports(now);
         self.send_heartbeat(now, reports, true, out);
     }
 
@@ -337,12 +348,17 @@ impl Node {
             (Message::Answer { round, verdicts }, _) if is_grantor => {
                 let is_own = Some(round.boot) == self.signer.boot() && round.sent <= active.sent.0;
                 for verdict in verdicts.into_iter().filter(|_| is_own) {
-                    let name = context.groups.get(&verdict.group).map(Group::component);
-                    let replica = name.and_then(|name| active.replicas.get_mut(name));
-                    if replica.is_some_and(|one| {
-                        one.group == verdict.group
-                            && one.take_verdict(context, now, from, round.sent, verdict)
-                    }) {
+                    let claim = match context.groups.get(&verdict.group) {
+                        Some(group) => {
+                            let replica = active.replicas.get_mut(group.component());
+                            replica.and_then(|replica| replica.claim_in(verdict.group))
+                        }
+                        None => {
+                            active.replicas.values_mut().find_map(|replica| replica.claim_in(verdict.group))
+                        }
+                    };
+                    if claim.is_some_and(|claim| claim.take_verdict(context, now, from, round.sent, verdict))
+                    {
                         self.schedule.mark_changed();
                     }
                 }

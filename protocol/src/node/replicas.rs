@@ -127,7 +127,9 @@ impl Node {
         let name = &rollout.manifest.component;
         match (rollout.replicas(), self.placing.active.as_deref(), self.replica(name)) {
             (Some(replicas), Some(active), Some(replica)) => {
-                replica.may_run(&active.context, now) && replica.reserved.covers(&replicas.needs)
+                replica.may_run(&active.context, now)
+                    && !replica.awaits_second_seat(&active.context, now)
+                    && replica.reserved.covers(&replicas.needs)
             }
             (Some(_), ..) => false,
             // The replica may be of a later release, whose rollout has just begun.
@@ -240,7 +242,15 @@ impl Node {
     /// At the start: an installed replica waits for the grantors, since it may have been replaced meanwhile.
     pub(super) fn defers_resume(&mut self, name: &ComponentName, now: Time) -> bool {
         let own = self.own_group(name).filter(|group| self.is_installed(name) && !self.has_outgrown(group));
-        let group = own.or_else(|| self.former_group(name));
+        let group = match own {
+            // Until the new group's first release is done, the exclusive seat in the old one counts.
+            Some(own) if !own.is_done && own.replicas().is_exclusive => {
+                self.running_group(name).or(Some(own))
+            }
+            Some(own) => Some(own),
+            None if self.own_done_release(name).is_none() => self.running_group(name),
+            None => None,
+        };
         let Some(replica) = group.map(|group| Replica::restored(group, now)) else { return false };
         self.placing.active.iter_mut().zip([replica]).for_each(|(active, replica)| {
             active.replicas.insert(name.clone(), replica);
@@ -258,14 +268,12 @@ impl Node {
         releases.any(|one| one.replicas().is_none() && one.manifest.order > group.manifest.order)
     }
 
-    /// The group of the release that runs here, although this machine's labels have changed.
-    fn former_group(&self, name: &ComponentName) -> Option<&Group> {
+    /// The group of the release that runs here, even if this machine's labels have changed.
+    fn running_group(&self, name: &ComponentName) -> Option<&Group> {
         let running = self.rollouts.get(self.components.get(name)?.installed.active.as_ref()?.rollout)?;
         let group =
             self.placing.active.as_ref()?.context.groups.get(&GroupId::of(name, &running.manifest.select));
-        group.filter(|group| {
-            group.is_done && running.replicas().is_some() && self.own_done_release(name).is_none()
-        })
+        group.filter(|group| group.is_done && running.replicas().is_some())
     }
 
     pub(super) fn set_step(&mut self, name: &ComponentName, step: ReplicaStep) {
@@ -375,8 +383,11 @@ impl Node {
     }
 
     fn review_replica(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {
-        if let Some(own) = self.own_group(name).map(|group| group.id) {
-            self.replica_mut(name).into_iter().for_each(|replica| replica.join(own, now));
+        if let Some(active) = self.placing.active.as_deref_mut()
+            && let Some(replica) = active.replicas.get_mut(name)
+        {
+            let own = active.own_groups.get(name).copied().unwrap_or(replica.group);
+            replica.join(own, &active.context, now);
         }
         self.reserve(name, now);
         let (Some(active), Some(replica)) = (self.placing.active.as_deref(), self.replica(name)) else {

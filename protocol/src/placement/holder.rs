@@ -1,6 +1,7 @@
 //! A machine's own replicas: it claims and renews their seats, and decides when each may run and when it must end.
 
 use std::collections::BTreeMap;
+use std::mem::swap;
 
 use super::context::{Context, Group};
 use super::message::{ReplicaState, Report, SeatAnswer, Usage, Verdict};
@@ -44,6 +45,14 @@ pub(crate) struct Situation {
     pub(crate) is_added: bool,
 }
 
+/// An exclusive replica that changes its group has a seat in both, so that neither starts another in its place.
+#[derive(Debug)]
+struct SecondClaim {
+    claim: Replica,
+    /// It is for the group that the replica has left, which some grantors may still know.
+    is_former: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
@@ -60,6 +69,18 @@ pub(crate) struct Replica {
     pub(crate) usage: Option<(Time, Usage)>,
     /// The seat and the end of the lease that the driver was last told.
     pub(crate) told: (Option<u16>, Option<Time>),
+    second: Option<Box<SecondClaim>>,
+}
+
+impl SecondClaim {
+    /// `own` is the group that its machine belongs to.
+    fn is_needed(&self, own: GroupId, context: &Context, now: Time) -> bool {
+        if self.is_former {
+            // A group that goes on for other machines gets its seat back.
+            return !context.groups.contains_key(&self.claim.group) && self.claim.has_lease(context, now);
+        }
+        self.claim.group == own && self.claim.phase != Phase::Ending
+    }
 }
 
 impl Replica {
@@ -75,13 +96,17 @@ impl Replica {
             vacates_until: Time(0),
             usage: None,
             told: (None, None),
+            second: None,
         };
         replica.claim(seat, now);
         replica
     }
 
     pub(crate) fn restored(group: &Group, now: Time) -> Self {
-        Self::new(group, Phase::Restored(now + RESUME_WITHIN), None, now)
+        let mut replica = Self::new(group, Phase::Restored(now + RESUME_WITHIN), None, now);
+        // Its process may have outlived the agent.
+        replica.situation.state = ReplicaState::Starting;
+        replica
     }
 
     fn claim(&mut self, number: Option<u16>, now: Time) {
@@ -91,16 +116,62 @@ impl Replica {
     }
 
     /// A later release for another audience has taken its machine over.
-    pub(crate) fn join(&mut self, group: GroupId, now: Time) {
+    pub(crate) fn join(&mut self, group: GroupId, context: &Context, now: Time) {
+        if self.phase == Phase::Ending && self.situation.is_exclusive {
+            return;
+        }
+        self.second.take_if(|second| !second.is_needed(group, context, now));
         if group == self.group {
             return;
         }
-        if self.situation.is_exclusive && self.situation.state != ReplicaState::Waiting {
-            self.phase = Phase::Ending;
-        } else {
+        if !self.situation.is_exclusive || self.situation.state == ReplicaState::Waiting {
             self.group = group;
+            self.second = None;
             self.claim(None, now);
+            return;
         }
+
+        let Some(group) = context.groups.get(&group) else { return };
+        if group.is_done {
+            self.take_second_seat(group.id, context, now);
+        } else if self.second.as_ref().is_none_or(|second| second.is_former) {
+            let claim = Self::new(group, Phase::Running, self.seat(), now);
+            self.second = Some(Box::new(SecondClaim { claim, is_former: false }));
+        }
+    }
+
+    /// Without a lease there, the replica ends, and the group fills its seats as usual.
+    fn take_second_seat(&mut self, group: GroupId, context: &Context, now: Time) {
+        let Some(second) = &mut self.second else {
+            self.phase = Phase::Ending;
+            return;
+        };
+        if second.claim.group != group || !second.claim.has_lease(context, now) {
+            self.phase = Phase::Ending;
+            return;
+        }
+        swap(&mut self.group, &mut second.claim.group);
+        swap(&mut self.seat, &mut second.claim.seat);
+        swap(&mut self.since, &mut second.claim.since);
+        swap(&mut self.verdicts, &mut second.claim.verdicts);
+        second.is_former = true;
+    }
+
+    /// Whether it has yet to get its seat in the group that it is joining.
+    pub(crate) fn awaits_second_seat(&self, context: &Context, now: Time) -> bool {
+        let Some(second) = &self.second else { return false };
+        !second.is_former && !second.claim.has_lease(context, now)
+    }
+
+    pub(crate) fn second_claim(&self) -> Option<&Self> {
+        self.second.as_ref().map(|second| &second.claim)
+    }
+
+    pub(crate) fn claim_in(&mut self, group: GroupId) -> Option<&mut Self> {
+        if self.group == group {
+            return Some(self);
+        }
+        self.second.as_mut()?.claim.claim_in(group)
     }
 
     pub(crate) fn seat(&self) -> Option<u16> {
@@ -190,6 +261,10 @@ impl Replica {
     pub(crate) fn review(&mut self, context: &Context, now: Time) {
         if self.phase == Phase::Ending {
             return;
+        }
+        if let Some(second) = &mut self.second {
+            second.claim.situation = Situation { is_added: true, must_leave: false, ..self.situation };
+            second.claim.review(context, now);
         }
         let recent = context.period().times(FRESH_PERIODS);
         self.verdicts.retain(|grantor, (sent, _)| now < *sent + recent && context.grantors.contains(grantor));

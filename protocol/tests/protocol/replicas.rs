@@ -10,6 +10,7 @@ use groundswell_protocol::placement::fit::{Capacity, Obstacle};
 use groundswell_protocol::placement::message::Usage;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::placement::{Autoscaling, Placement, Replicas};
@@ -327,4 +328,59 @@ fn a_component_that_is_scaled_to_zero_takes_a_release_without_running_it() {
         fleet.direct(Demand::Scale { group, component: web(), replicas: 1 });
         assert!(fleet.run_until(MINUTE, |fleet| fleet.holders("web-2").len() == 1));
     }
+}
+
+/// Places one exclusive replica on machine 1, and publishes a release that confines it.
+fn confine_exclusive(has_same_files: bool) -> (Fleet, RolloutId) {
+    let mut fleet = fleet(4);
+    let replicas = Replicas { is_exclusive: true, ..exactly(1) };
+    fleet.place("db", 1, replicas.clone(), &[], &[1]);
+
+    let mut manifest = fleet.manifest_of("db", 2, Plan { trial_s: 60, ..plan() });
+    if has_same_files {
+        manifest = Manifest { order: manifest.order, ..fleet.manifest_of("db", 1, plan()) };
+    }
+    manifest = fleet.with_replicas(manifest, replicas, &[1], &[]);
+    manifest.select.rings = vec!["r".to_owned()];
+    manifest.confines_to = manifest.select.rings.clone();
+    manifest.needs_agent = AgentVersion::UNRELEASED;
+    let rollout = fleet.publish_manifest(manifest);
+    (fleet, rollout)
+}
+
+#[track_caller]
+fn assert_stays_alone(fleet: &mut Fleet, rollout: RolloutId, ending: Ending) {
+    let runs_elsewhere =
+        |fleet: &Fleet| [0, 2, 3].iter().any(|node| fleet.machines[*node].runs.contains_key(&named("db")));
+    assert!(!fleet.run_until(MINUTE.times(3), runs_elsewhere));
+    assert_eq!(fleet.seen(rollout).ending, Some(ending));
+    assert_eq!(fleet.replicas_ended(), 0);
+    assert_eq!(fleet.status(0).placement.groups.len(), 1);
+    assert_eq!(fleet.group("db").unwrap().ready(), 1);
+}
+
+#[test]
+fn an_exclusive_replica_gets_another_audience_without_ending() {
+    for has_same_files in [true, false] {
+        let (mut fleet, rollout) = confine_exclusive(has_same_files);
+        assert_stays_alone(&mut fleet, rollout, Ending::Done);
+    }
+}
+
+#[test]
+fn an_exclusive_replica_keeps_its_seat_if_the_release_for_another_audience_is_stopped() {
+    let (mut fleet, rollout) = confine_exclusive(false);
+    fleet.advance(Span::seconds(30));
+    fleet.command(0, rollout, Instruction::Stop);
+    assert_stays_alone(&mut fleet, rollout, Ending::Stopped);
+}
+
+#[test]
+fn an_exclusive_replica_keeps_both_seats_when_its_agent_restarts_between_two_audiences() {
+    let (mut fleet, rollout) = confine_exclusive(false);
+    fleet.advance(Span::seconds(10));
+    fleet.crash(1);
+    fleet.start(1);
+    fleet.input(1, Input::Capacity(Capacity::default()));
+    assert_stays_alone(&mut fleet, rollout, Ending::Done);
 }

@@ -59,19 +59,18 @@ pub(in crate::fleet) fn run(args: &ConfineArgs, context: &Context) -> Result<Com
         context,
         what: UNCONFINED,
     };
-    let mut notes = reissuer.describe_restarts(&steps);
     let mut text = String::new();
     for step in &steps {
         text += &format!("{} stays in {}\n", title_of(&step.release.manifest), describe(&step.audience));
     }
     if args.dry_run {
-        return Ok(output(text + "nothing was signed, since this is a dry run\n", &steps, &notes));
+        return Ok(output(text + "nothing was signed, since this is a dry run\n", &steps, &[]));
     }
     if !args.yes && !context.screen.json && prompt::is_interactive() {
-        prompt::print_note(&(std::mem::take(&mut text) + &notes.join("\n")));
+        prompt::print_note(&std::mem::take(&mut text));
         prompt::confirm("Sign that?", "nothing was confined")?;
     }
-    notes.extend(reissuer.run(&steps)?);
+    let notes = reissuer.run(&steps)?;
     Ok(output(text + "no later environment gets them\n", &steps, &notes))
 }
 

@@ -51,13 +51,6 @@ impl Reissuer<'_> {
     /// Names the exceptions to the rule that everything keeps running.
     pub(super) fn describe_restarts(&self, steps: &[ReissueStep<'_>]) -> Vec<String> {
         let mut notes = Vec::new();
-        for ReissueStep { release, audience, .. } in steps {
-            let is_exclusive =
-                release.manifest.placement.as_ref().is_some_and(|placement| placement.replicas.is_exclusive);
-            if is_exclusive && !audience.is_same_as(release.audience()) {
-                notes.push(format!("{} is exclusive, so it stops and starts again", release.component()));
-            }
-        }
         if self.renaming.is_some()
             && steps.iter().any(|step| matches!(step.release.role(), Role::VariablesOf(_)))
         {

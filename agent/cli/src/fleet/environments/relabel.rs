@@ -83,6 +83,10 @@ impl RelabelArgs {
         let mut notes = vec![format!(
             "the environment {from} gets the name {to}, and keeps its applications, variables and state"
         )];
+        if steps.iter().any(|step| step.release.definition.is_exclusive) {
+            // An older agent ends an exclusive replica whose audience changes.
+            require_current_agents(survey.daemon, UNCHANGED, context)?;
+        }
         notes.extend(reissuer.describe_restarts(&steps));
         notes.extend(key_notes);
         self.confirm(&notes, context)?;
