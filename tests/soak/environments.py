@@ -144,7 +144,7 @@ class EnvironmentSoak:
         self.until_rollouts_end(via)
         # A crash on the only machine looks like a version that cannot run. The status must then ask for another try.
         if has_fault and "the rollback of shop to" in self.fleet.swell("status", via=via)[1]:
-            self.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
+            self.must("rollback", "shop", environment.versions[-1], "--yes", *self.ring(environment), via=via)
             self.until_rollouts_end(via)
 
     def until_rollouts_end(self, machine: Machine) -> None:

@@ -118,9 +118,11 @@ fn an_environments_key_cannot_ship_an_open_ended_secret_until_that_is_sealed_ane
     let key = key.split_whitespace().next().expect("a public key");
     fleet.ok(&format!("fleet rotate --add release={key} --name ci --environment default"));
 
+    // With the key for secrets, any change would seal them anew.
+    std::fs::rename(fleet.path("fleet/secrets.key"), fleet.path("safe.key")).unwrap();
     let as_ci = "env set jobs COLOUR=blue --plan quick.toml --key ci.key";
     fleet.says(as_ci, 6, &["open-ended release", "--force"]);
-    fleet.ok("env set jobs --force --plan quick.toml");
+    fleet.ok("env set jobs --force --plan quick.toml --secrets-key safe.key");
     fleet.ok(as_ci);
     assert!(starts(&fleet).ends_with("1 of-production\n"));
 }
@@ -140,7 +142,26 @@ fn a_rollback_that_fails_in_the_whole_environment_needs_attention_until_it_is_re
     fleet.until_prints("status", "the rollback of jobs to 1 has failed");
 
     std::fs::remove_file(&obstacle).unwrap();
-    fleet.ok("rollback jobs --yes");
+    fleet.until_prints("status", "`swell rollback jobs 1`");
+    fleet.ok("rollback jobs 1 --yes");
     until("the version before runs", || starts(&fleet).ends_with("1\n"));
     fleet.until_prints("status", "nothing needs attention");
+}
+
+#[test]
+#[ignore = "long"]
+fn an_exclusive_replica_is_confined_and_renamed_without_a_restart() {
+    let fleet = begin();
+    let starts = fleet.path("starts");
+    let definition = DEFINITION.replace("$CACHE_DIRECTORY/starts", starts.to_str().unwrap());
+    fleet.write("jobs/component.toml", format!("{definition}\nexclusive = true"));
+    deploy(&fleet, "1", "--everywhere");
+
+    fleet.ok("fleet confine");
+    for machine in fleet.all() {
+        fleet.ok(&enrol(&fleet, machine, "ring=production"));
+    }
+    until_all_releases_are_for(&fleet, "production");
+    deploy(&fleet, "2", "");
+    assert_eq!(std::fs::read_to_string(starts).unwrap(), "1\n2\n");
 }

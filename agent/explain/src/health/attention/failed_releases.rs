@@ -26,8 +26,13 @@ impl Survey<'_> {
 
         let component = &rollout.component;
         let (title, advice) = if self.agent.rollbacks.contains(&rollout.rollout) {
-            let title = format!("the rollback of {component} to {} has failed", rollout.version);
-            (title, "roll back again, to this version or another, or deploy a fix".to_owned())
+            let version = &rollout.version;
+            let options = audiences::options(&audiences::as_named(status, &rollout.select));
+            let title = format!("the rollback of {component} to {version} has failed");
+            (
+                title,
+                format!("repeat it with `swell rollback {component} {version}{options}`, or deploy a fix"),
+            )
         } else if leaves_nothing(status, rollout) {
             let title = format!("the first release of {component} has failed");
             (title, format!("deploy a fix, or remove it with `swell component remove {component}`"))
