@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use groundswell_delta::{Entry, EntryKind, Tree, TreePath};
 use groundswell_measuring::Machine;
 use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::definition::Definition;
 use groundswell_release::encryption::DataKey;
@@ -302,9 +303,18 @@ async fn the_end_of_a_restore_is_on_the_disk_when_it_returns() {
 
 #[tokio::test]
 async fn an_unbound_envelope_is_opened_for_a_limited_key_only_after_a_wider_one_has_shipped_it() {
+    check_needs_wider_key(None).await;
+}
+
+#[tokio::test]
+async fn an_open_ended_envelope_is_opened_for_an_environments_key_only_after_a_wider_one_has_shipped_it() {
+    check_needs_wider_key(Some(ComponentName::new("web").unwrap())).await;
+}
+
+async fn check_needs_wider_key(owner: Option<ComponentName>) {
     let bench = Bench::new();
     let key = DataKey::generate().unwrap();
-    let header = Header {
+    let mut header = Header {
         fleet: FleetId(Digest([0; 32])),
         census: 1,
         audience: Audience::default(),
@@ -312,6 +322,9 @@ async fn an_unbound_envelope_is_opened_for_a_limited_key_only_after_a_wider_one_
         kept: None,
         about: serde_json::Value::Null,
     };
+    if let Some(owner) = &owner {
+        header = header.bound_to(owner, &key);
+    }
     let envelope = Envelope::make(header, &key, &Census::new(1, 1, Digest([0; 32]), &[]), b"", &|| {});
     for slot in bench.slots.component("web").unwrap().slots() {
         std::fs::write(slot.path.join(KEYS_FILE), &envelope).unwrap();

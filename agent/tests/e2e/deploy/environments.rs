@@ -108,26 +108,6 @@ fn a_later_environment_is_not_given_the_key_of_a_confined_secret() {
 }
 
 #[test]
-fn an_environments_key_cannot_ship_an_open_ended_secret_until_that_is_sealed_anew() {
-    let fleet = begin();
-    deploy(&fleet, "1", "--everywhere");
-    fleet.ok("env set jobs PASSWORD=of-production --plan quick.toml");
-    fleet.ok("fleet confine");
-    until_all_releases_are_for(&fleet, "default");
-    let key = fleet.ok("fleet key --new ci.key");
-    let key = key.split_whitespace().next().expect("a public key");
-    fleet.ok(&format!("fleet rotate --add release={key} --name ci --environment default"));
-
-    // With the key for secrets, any change would seal them anew.
-    std::fs::rename(fleet.path("fleet/secrets.key"), fleet.path("safe.key")).unwrap();
-    let as_ci = "env set jobs COLOUR=blue --plan quick.toml --key ci.key";
-    fleet.says(as_ci, 6, &["open-ended release", "--force"]);
-    fleet.ok("env set jobs --force --plan quick.toml --secrets-key safe.key");
-    fleet.ok(as_ci);
-    assert!(starts(&fleet).ends_with("1 of-production\n"));
-}
-
-#[test]
 fn a_rollback_that_fails_in_the_whole_environment_needs_attention_until_it_is_repeated() {
     let fleet = begin();
     let obstacle = fleet.data("cache/jobs/fails-1");
