@@ -268,6 +268,9 @@ impl ComponentReport {
 pub struct Traits {
     /// `None` if it has no process.
     pub downtime: Option<Downtime>,
+    /// Why two versions did not fit at its latest start, which was therefore made in turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<String>,
     /// The least and the most instances that it may have.
     pub instances: (u16, u16),
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -528,6 +528,10 @@ impl Installation {
         self.record.warning = warning;
     }
 
+    pub(crate) fn set_shortage(&mut self, shortage: Option<String>) {
+        self.record.shortage = shortage;
+    }
+
     pub(crate) fn set_baseline(&mut self, tree: Digest, baseline: Distribution) {
         if let Some(version) = self.record.version_mut(tree) {
             version.baseline = Some(baseline);
@@ -643,7 +647,7 @@ impl Installation {
             status.has_process = definition.has_process();
             status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
-            status.traits = traits(&definition, &self.config);
+            status.traits = traits(&definition, &self.config, &self.record);
             status.schedules.clone_from(&definition.schedules);
             status.history = latest_history(&self.record);
             status.needs = definition.all_needs();

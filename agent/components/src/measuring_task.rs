@@ -112,7 +112,7 @@ impl MeasuringTask {
             is_released: version.is_released,
             is_agent: false,
             proxy: None,
-            uses_gpus: definition.resources.gpu_memory.is_some(),
+            uses_gpus: definition.resources.wants_gpu(),
             program: version.probe_program(&supervisor.own_ports()),
             container: None,
             ports: supervisor.ports(),

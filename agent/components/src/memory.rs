@@ -3,17 +3,13 @@
 use groundswell_measuring::container_memory;
 use groundswell_measuring::kernel_files::{field, read};
 use groundswell_release::definition::Definition;
-use groundswell_running::gpu;
+use groundswell_running::gpu::{self, Gpu};
+use groundswell_units::formatting::count;
 
-const NO_GPU: &str = "it wants GPU memory, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
+use crate::installation::Installation;
+use crate::version::Version;
 
-/// What becomes of the memory that is in use when a version starts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UsedMemory {
-    /// An old version ends first and frees its part, so only the totals can be checked.
-    PartlyFreed,
-    StaysUsed,
-}
+const NO_GPU: &str = "it wants a GPU, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
 
 /// Reads a line of /proc/meminfo.
 pub(crate) fn memory_mib(key: &str) -> Option<u64> {
@@ -55,7 +51,7 @@ fn wanted_mib(definition: &Definition, release_bytes: u64, instances: u16) -> Op
 
 /// Checks that the machine is large enough for these instances, whatever else runs on it.
 pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances: u16) -> Result<(), String> {
-    if definition.resources.gpu_memory.is_some() && !gpu::may_exist() {
+    if definition.resources.wants_gpu() && !gpu::may_exist() {
         return Err(NO_GPU.to_owned());
     }
     let Some(wanted) = wanted_mib(definition, release_bytes, instances) else { return Ok(()) };
@@ -74,27 +70,49 @@ pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances
     ))
 }
 
-/// Checks that enough is free right now for a release that is loaded into memory, or that wants a GPU's.
-pub(crate) async fn check_free(
-    definition: &Definition,
-    release_bytes: u64,
-    instances: u16,
-    used: UsedMemory,
-) -> Result<(), String> {
-    if definition.runs.loads_release()
-        && used == UsedMemory::StaysUsed
-        && let Some(wanted) = wanted_mib(definition, release_bytes, instances)
-        && let Some(free) = free_for_weights_mib()
-        && wanted > free
-    {
-        return Err(too_little_free("memory", wanted, free));
-    }
+/// What must be free when a version's instances start.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Footprint {
+    /// This counts only for a release that is loaded into memory.
+    memory_mib: u64,
+    gpu_mib: u64,
+    gpus: u64,
+}
 
-    if let Some(each) = definition.resources.gpu_memory {
-        let wanted = each.saturating_mul(instances.into()) >> 20;
-        check_gpus(wanted, used).await?;
+impl Footprint {
+    pub(crate) fn of(version: &Version, installed: &Installation) -> Self {
+        let definition = &version.definition;
+        let instances = installed.instance_count(version);
+        let memory_mib = wanted_mib(definition, installed.record().bytes_of(version.tree), instances);
+        Self {
+            memory_mib: if definition.runs.loads_release() { memory_mib.unwrap_or(0) } else { 0 },
+            gpu_mib: definition.resources.gpu_memory.unwrap_or(0).saturating_mul(instances.into()) >> 20,
+            gpus: definition.resources.gpus.map_or(0, u64::from) * u64::from(instances),
+        }
     }
-    Ok(())
+}
+
+/// Whether a new version has room. Each text says what it lacks.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Fit {
+    BesideOld,
+    InPlaceOfOld(String),
+    /// Other programs take too much, or the old version takes more than it has requested.
+    NotNow(String),
+    /// The machine does not have the GPUs.
+    Never(String),
+}
+
+/// Compares what is free right now with what a new version wants. `old` is the version that runs.
+pub(crate) async fn measure_fit(new: Footprint, old: Footprint) -> Fit {
+    if new.gpus == 0 && new.gpu_mib == 0 {
+        return fit(new, old, free_for_weights_mib(), &[]);
+    }
+    match gpu::all().await {
+        Ok(gpus) if gpus.is_empty() => Fit::Never(NO_GPU.to_owned()),
+        Ok(gpus) => fit(new, old, free_for_weights_mib(), &gpus),
+        Err(why) => Fit::Never(why),
+    }
 }
 
 fn free_for_weights_mib() -> Option<u64> {
@@ -105,12 +123,11 @@ fn free_for_weights_mib() -> Option<u64> {
     least_known(machine, container)
 }
 
-async fn check_gpus(wanted_mib: u64, used: UsedMemory) -> Result<(), String> {
-    let gpus = gpu::all().await?;
-    if gpus.is_empty() {
-        return Err(NO_GPU.to_owned());
+fn fit(new: Footprint, old: Footprint, free_memory_mib: Option<u64>, gpus: &[Gpu]) -> Fit {
+    let present = gpus.len() as u64;
+    if new.gpus > present {
+        return Fit::Never(format!("it wants {}, and this machine has {present}", count(new.gpus, "GPU")));
     }
-
     let mut total_mib = 0;
     let mut free_mib = 0;
     for (used_bytes, total_bytes) in gpus.iter().filter_map(|gpu| gpu.memory) {
@@ -118,21 +135,57 @@ async fn check_gpus(wanted_mib: u64, used: UsedMemory) -> Result<(), String> {
         free_mib += total_bytes.saturating_sub(used_bytes) >> 20;
     }
 
-    if total_mib == 0 {
-        // They share the machine's memory.
-        return Ok(());
+    // Each entry has what is wanted, in words and as a number, what is free, and what the old version would free.
+    let mut needs = Vec::new();
+    if let Some(free) = free_memory_mib {
+        needs.push((format!("{} MiB of memory", new.memory_mib), new.memory_mib, free, old.memory_mib));
     }
-    if wanted_mib > total_mib {
-        return Err(format!("it wants {wanted_mib} MiB of GPU memory, and this machine has {total_mib} MiB"));
+    // Versions can share a GPU only if it is known how much of it they take, and how much it has.
+    if new.gpu_mib > 0 && total_mib > 0 {
+        let what = format!("{} MiB of GPU memory", new.gpu_mib);
+        if new.gpu_mib > total_mib {
+            return Fit::Never(format!("it wants {what}, and this machine has {total_mib} MiB"));
+        }
+        needs.push((what, new.gpu_mib, free_mib, old.gpu_mib));
+    } else {
+        needs.push((count(new.gpus, "GPU"), new.gpus, present.saturating_sub(old.gpus), old.gpus));
     }
-    if wanted_mib > free_mib && used == UsedMemory::StaysUsed {
-        return Err(too_little_free("GPU memory", wanted_mib, free_mib));
+
+    let mut fit = Fit::BesideOld;
+    for (what, wanted, free, freed) in needs {
+        let why = format!("it wants {what}, and {free} are free");
+        if wanted > free.saturating_add(freed) {
+            return Fit::NotNow(why);
+        }
+        if wanted > free {
+            fit = Fit::InPlaceOfOld(why);
+        }
     }
-    Ok(())
+    fit
 }
 
-fn too_little_free(what: &str, wanted: u64, free: u64) -> String {
-    format!(
-        "it wants {wanted} MiB of {what}, and {free} MiB are free: free some, or write switch = \"in_turn\""
-    )
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_version_makes_way_only_if_that_is_needed_and_enough() {
+        let none = Footprint::default();
+        let weights = Footprint { memory_mib: 13_000, ..none };
+        assert_eq!(fit(weights, weights, Some(13_000), &[]), Fit::BesideOld);
+        assert!(matches!(fit(weights, weights, Some(2000), &[]), Fit::InPlaceOfOld(_)));
+        assert!(matches!(fit(weights, none, Some(2000), &[]), Fit::NotNow(_)));
+
+        let card = Gpu { memory: Some((16 << 30, 24 << 30)), millidegrees: None };
+        let whole = Footprint { gpus: 1, ..none };
+        assert_eq!(fit(whole, whole, None, &[card, card]), Fit::BesideOld);
+        assert!(matches!(fit(whole, whole, None, &[card]), Fit::InPlaceOfOld(_)));
+        assert!(matches!(fit(Footprint { gpus: 2, ..none }, none, None, &[card]), Fit::Never(_)));
+
+        let part = |gib: u64| Footprint { gpu_mib: gib << 10, ..whole };
+        assert_eq!(fit(part(8), part(16), None, &[card]), Fit::BesideOld);
+        assert!(matches!(fit(part(16), part(16), None, &[card]), Fit::InPlaceOfOld(_)));
+        assert!(matches!(fit(part(16), part(4), None, &[card]), Fit::NotNow(_)));
+        assert!(matches!(fit(part(25), part(16), None, &[card]), Fit::Never(_)));
+    }
 }

@@ -6,7 +6,7 @@ use crate::drivers::Drivers;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::Release;
-use crate::memory::{self, UsedMemory};
+use crate::memory::{Fit, Footprint, measure_fit};
 use crate::permission::Permitted;
 use crate::processes::Processes;
 use crate::record::StoppedBy;
@@ -98,8 +98,13 @@ async fn check_memory(
 ) -> Result<(), WorkError> {
     let old_version_ends_first =
         processes.supervisor().current().is_some() && !processes.can_overlap(drivers, version).await;
-    let used = if old_version_ends_first { UsedMemory::PartlyFreed } else { UsedMemory::StaysUsed };
-    let release_bytes = installed.record().bytes_of(version.tree);
-    let instances = installed.instance_count(version);
-    memory::check_free(&version.definition, release_bytes, instances, used).await.map_err(WorkError::Blocked)
+    match measure_fit(Footprint::of(version, installed), processes.footprint(installed)).await {
+        Fit::BesideOld => Ok(()),
+        Fit::Never(why) => Err(WorkError::Blocked(why)),
+        _ if old_version_ends_first => Ok(()),
+        Fit::InPlaceOfOld(_) if version.definition.overlaps_only_if_it_fits() => Ok(()),
+        Fit::InPlaceOfOld(why) | Fit::NotNow(why) => {
+            Err(WorkError::Blocked(format!("{why}: free some, or write switch = \"in_turn\"")))
+        }
+    }
 }

@@ -43,6 +43,9 @@ pub struct ComponentRecord {
     pub healed: Option<Replacement>,
     /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
     pub(crate) warning: Option<Warning>,
+    /// What the latest start lacked to run beside the processes that it replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shortage: Option<String>,
     /// The environment that its files and output belong to. Agents before 0.5.0 have not recorded it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) environment: Option<String>,

@@ -13,14 +13,19 @@ use crate::record::ComponentRecord;
 
 const ENTRIES_MAX: usize = 20;
 
-pub(crate) fn traits(definition: &Definition, config: &ComponentConfig) -> Traits {
+pub(crate) fn traits(definition: &Definition, config: &ComponentConfig, record: &ComponentRecord) -> Traits {
     let has_own_process = definition.has_process() && definition.runs.existing_unit().is_none();
     let is_root = match definition.user.as_deref() {
         Some(user) => ["root", "0"].contains(&user),
         None => rustix::process::geteuid().is_root(),
     };
     Traits {
-        downtime: Downtime::of(definition),
+        downtime: if record.shortage.is_some() {
+            Some(Downtime::ConnectionsWait)
+        } else {
+            Downtime::of(definition)
+        },
+        shortage: record.shortage.clone(),
         instances: (definition.instances.min, definition.instances.max),
         tasks: definition.tasks.keys().cloned().collect(),
         settings: definition.config.clone(),

@@ -76,6 +76,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_gpu_counts_even_if_it_reports_nothing() {
+        for absent in ["N/A", "[N/A]", "[Not Supported]", "[Insufficient Permissions]", "[Unknown Error]"] {
+            let found: Vec<_> = parse_nvidia(&format!("{absent}, {absent}, {absent}\n")).collect();
+            assert_eq!(found, [Gpu { memory: None, millidegrees: None }]);
+        }
+    }
+
+    #[test]
     fn both_makers_are_read() {
         let found: Vec<_> =
             parse_nvidia("1024, 24564, 61\r\n[N/A], [N/A], 40\nNo devices were found\n").collect();

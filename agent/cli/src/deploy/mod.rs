@@ -10,6 +10,7 @@ mod code;
 mod compose;
 mod homes;
 mod hosts;
+mod in_turn;
 mod keepers;
 mod overview;
 mod parts;

@@ -222,6 +222,9 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
     if serves_in_turn && part.before.is_some() {
         text += "back    if it fails, the old version must be restarted, since the two cannot overlap\n";
     }
+    if definition.overlaps_only_if_it_fits() && part.before.is_some() {
+        text += "switch  in turn where two versions do not fit; connections then wait while it loads\n";
+    }
     if definition.state.is_some() && !definition.has_project_state() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";
     }

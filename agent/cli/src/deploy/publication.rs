@@ -157,13 +157,16 @@ fn follow_and_report(
     if !parts.built.iter().any(has_process) && parts.built.iter().any(serves_nothing) {
         followed = followed.without_rules();
     }
-    let report = Report { result: Some(&followed), ..report };
+    let mut report = Report { result: Some(&followed), ..report };
     if followed.outcome != Outcome::Done {
         return followed.print(String::new(), &report, context);
     }
     let addresses =
         if screen.json { String::new() } else { super::ports::describe(&report.releases, context) };
-    report_hosts(parts, followed.describe(context) + &addresses, report)
+    let in_turn = super::in_turn::warnings(&report.releases, context);
+    let text = followed.describe(context) + &render_warnings(&in_turn, screen) + &addresses;
+    report.warnings.extend(in_turn);
+    report_hosts(parts, text, report)
 }
 
 /// Prints `text`, waits for the hosts of a deployment that is done, and prints the report.

@@ -292,6 +292,11 @@ fn add_downtime(manifest: &Manifest, effects: &mut Effects) {
         return;
     };
     match Downtime::of(&definition) {
+        Some(Downtime::None) if definition.overlaps_only_if_it_fits() => {
+            effects
+                .lines
+                .push(format!("where two versions do not fit, {}", of_switch(Downtime::ConnectionsWait)));
+        }
         Some(Downtime::None) => effects.lines.push(format!("on each machine, {}", of_switch(Downtime::None))),
         Some(downtime) => {
             effects.push_downtime(format!("downtime: on each machine, {}", of_switch(downtime)));

@@ -1,9 +1,10 @@
 //! Starts and stops a component's processes. `readiness` waits until a version is ready, and `traffic` moves the
-//! connections to it.
+//! connections to it. `room` stops the old version first if two do not fit.
 //!
 //! This is the only owner of the [`Supervisor`]. Everybody else sees it read-only.
 
 mod readiness;
+mod room;
 mod traffic;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::error::{WorkError, blocking};
 use crate::exits::Exits;
 use crate::installation::Installation;
 use crate::listing::{Listing, WITHDRAWAL_TIME};
+use crate::memory::Footprint;
 use crate::needs::wait_until_up;
 use crate::offer::Offer;
 use crate::outbox::Outbox;
@@ -237,6 +239,7 @@ impl Processes {
             return Err(WorkError::Blocked(format!("version {} is not started: {why}", version.name)));
         }
 
+        let old = self.footprint(installed);
         let is_first_start = self.running.is_none();
         self.running = Some(version.clone());
         if is_first_start {
@@ -248,7 +251,7 @@ impl Processes {
             self.stop().await;
             return Ok(());
         };
-        self.launch(installed, probes, version, &service, existing).await?;
+        self.launch(installed, probes, version, &service, existing, old).await?;
         self.await_readiness(installed, version).await
     }
 
@@ -260,6 +263,7 @@ impl Processes {
         version: &Version,
         service: &Service,
         existing: Existing,
+        old: Footprint,
     ) -> Result<(), WorkError> {
         let count = installed.instance_count(version);
         let sockets = self.sockets_for(installed, version);
@@ -270,6 +274,7 @@ impl Processes {
             self.supervisor.check_ports(service).await?;
             state_gate::prepare_admitted(installed, version).await?;
             self.settings.record_start(installed, version).await?;
+            self.make_room(installed, version, service, old).await;
             if !self.supervisor.can_overlap(service) {
                 self.hurry_proxies().await;
             }

@@ -209,7 +209,7 @@ impl Definition {
         Resources {
             cpu_milli: total(self.resources.cpu.map(u64::from)),
             memory_bytes: total(self.resources.memory),
-            gpus: total(self.container().map(gpus_of)),
+            gpus: total(self.container().map(gpus_of).max(self.resources.gpus.map(u64::from))),
             gpu_memory_bytes: total(self.resources.gpu_memory),
             ports,
         }

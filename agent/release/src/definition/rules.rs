@@ -56,7 +56,7 @@ impl Definition {
         let agent_opens = self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent);
         let overlaps = self.switch_mode() == SwitchMode::Overlap;
         let is_single = self.is_single();
-        let Resources { cpu, cpu_max, memory, memory_max, gpu_memory } = self.resources;
+        let Resources { cpu, cpu_max, memory, memory_max, gpu_memory, .. } = self.resources;
         let clashes = |(index, port): (usize, &Port)| {
             self.ports[..index].iter().any(|other| other.address == port.address && port.address.port() > 0)
         };

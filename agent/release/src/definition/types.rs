@@ -122,6 +122,9 @@ impl Definition {
         if self.has_project_state() || self.shares_state || ships_runtime {
             return AgentVersion::UNRELEASED;
         }
+        if self.resources.gpus.is_some() {
+            return AgentVersion::UNRELEASED;
+        }
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
         let has_processes = self.application.is_some() || !self.processes.is_empty();
@@ -191,6 +194,18 @@ impl Definition {
             && self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent)
     }
 
+    /// Returns whether a machine that has no room for two versions switches in turn. It does not if the definition asks
+    /// for two side by side.
+    pub fn overlaps_only_if_it_fits(&self) -> bool {
+        if self.switch.is_some() || self.switch_mode() != SwitchMode::Overlap {
+            return false;
+        }
+        match &self.runs {
+            Runs::Model { model, .. } => model.shadow.is_none() && model.ab.is_none(),
+            _ => self.resources.wants_gpu(),
+        }
+    }
+
     /// Returns how one version replaces another. By default they overlap if the agent opens all ports, and the state
     /// can be saved while one runs. A restore would drop what the old version wrote after the snapshot.
     pub fn switch_mode(&self) -> SwitchMode {
@@ -244,6 +259,14 @@ pub struct Resources {
     pub memory_max: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_memory: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpus: Option<u16>,
+}
+
+impl Resources {
+    pub fn wants_gpu(&self) -> bool {
+        self.gpu_memory.is_some() || self.gpus.is_some_and(|count| count > 0)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -63,6 +63,8 @@ pub struct ResourcesFile {
     /// The GPU memory that it requests, which is checked against all of the machine's GPUs together. A machine without
     /// a GPU refuses the release.
     gpu_memory: Option<Size>,
+    /// The number of [GPUs](../gpus.md) that it requests. It does not start on a machine with fewer. Needs agent 0.5.0.
+    gpus: Option<u16>,
 }
 
 impl ResourcesFile {
@@ -74,6 +76,7 @@ impl ResourcesFile {
             memory: self.memory.map(|size| size.0).or(base.memory),
             memory_max: self.memory_max.map(|size| size.0).or(base.memory_max),
             gpu_memory: self.gpu_memory.map(|size| size.0).or(base.gpu_memory),
+            gpus: self.gpus.or(base.gpus),
         }
     }
 }

@@ -6,6 +6,7 @@ mod deploying;
 mod environments;
 mod front_ends;
 mod fronts;
+mod gpus;
 mod judging;
 mod labels;
 mod migrations;

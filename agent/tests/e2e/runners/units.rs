@@ -18,6 +18,7 @@ async fn a_unit_has_its_limits_and_its_journal() {
     let fixture = Fixture::on_systemd();
     let resources = Resources {
         gpu_memory: None,
+        gpus: None,
         cpu: Some(500),
         cpu_max: Some(1_250),
         memory: Some(1 << 20),
