@@ -292,6 +292,7 @@ impl Project {
             runtime.ship(tree).map_err(|error| Problem::writing(tree, &error))?;
         }
         output.warnings.extend(contents::link_state(&context, &sources, tree)?);
+        output.warnings.extend(contents::warn_of_missing(&context, &sources, tree));
 
         sources.report(&context, output);
         files::normalise_modes(tree, &self.folder).map_err(|error| Problem::writing(tree, &error))?;

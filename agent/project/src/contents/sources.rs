@@ -131,6 +131,14 @@ impl Sources {
         self.is_built(path) && path.parent().is_some_and(|above| self.checkout.ignores(above))
     }
 
+    /// Whether [`Self::report`] warns of the path, as something that the build may have made.
+    pub(super) fn is_reported_as_doubtful(&self, path: &Path) -> bool {
+        let account = self.account.borrow();
+        let is_passed_over = path.ancestors().any(|above| account.ignored.contains(above));
+        let mut doubtful = self.verdicts.iter().flat_map(|verdict| &verdict.doubtful);
+        is_passed_over && doubtful.any(|file| file.starts_with(path))
+    }
+
     /// Fails if the checkout lacks a part of `path` that no `.swellignore` names.
     pub(super) fn require_whole(&self, path: &Path) -> Result<(), Problem> {
         let mut gaps =

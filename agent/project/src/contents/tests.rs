@@ -206,3 +206,17 @@ fn state_ships_only_what_is_tracked_or_named() {
         assert!(fixture.make(&format!("state.{key}")).is_err(), "{key}");
     }
 }
+
+#[test]
+fn what_the_definition_names_is_not_left_out_without_a_word() {
+    let fixture =
+        Fixture::new("ignore '*.gguf' target; put a.gguf b.gguf more/c.gguf more/d target/server; commit");
+    let warnings = |build: &str| {
+        let names = "environment = { A = '--model=./a.gguf', B = '${SWELL_SLOT}/more' }";
+        fixture.make(&format!("{names}\n{build}")).unwrap().1.warnings.concat()
+    };
+    assert!(warnings("").contains("leaves out a.gguf, more/c.gguf, target/server,"));
+    assert!(warnings("build.files = ['more', 'target']").contains("leaves out a.gguf,"));
+    fixture.shell("echo more/ > .swellignore");
+    assert_eq!(warnings("build.files = ['.', 'a.gguf', 'target']"), "");
+}
