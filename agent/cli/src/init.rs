@@ -21,8 +21,8 @@ const FIRST_PORT: u16 = 8080;
 #[derive(Args, Debug)]
 #[command(
     after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node (Next.js, Nuxt, SvelteKit, Nest,
-Astro, Vite), Go, Rust, a static site and a Procfile. If several match, it picks one and lists the others.
-A Compose file needs no component.toml.
+Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Modelfile. If several match, it picks one
+and lists the others. A Compose file needs no component.toml.
 
 EXAMPLES:
   swell init
@@ -56,11 +56,15 @@ struct Draft {
     text: String,
     notes: Vec<String>,
     choices: Vec<String>,
-    companion: Option<Companion>,
+    companions: Vec<Companion>,
 }
 
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let folder = args.folder.canonicalize().map_err(|error| Problem::reading(&args.folder, &error))?;
+    if folder.is_file() {
+        let what = format!("cannot describe {}", args.folder.display());
+        return Err(CliError::new(Code::Usage, what, "it is a file", "name the directory that it is in"));
+    }
     let place =
         if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
     let next = context.next(&format!("deploy{place}"));
@@ -81,12 +85,12 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
             "add --name",
         )
     })?;
-    let Draft { what, text, notes, choices, companion } = draft(&folder, &name, args)?;
+    let Draft { what, text, notes, choices, companions } = draft(&folder, &name, args)?;
     let file = write_definition(&args.folder, &text)?;
 
     let mut lines =
         format!("found   {what}\nwrote   {}\n", file.strip_prefix(".").unwrap_or(&file).display());
-    if let Some(companion) = companion {
+    for companion in companions {
         let path = args.folder.join(companion.path);
         // One from an earlier run may have been edited.
         if path.symlink_metadata().is_err() {
@@ -140,9 +144,9 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
         return Ok(Draft {
             what,
             text: found.definition(name, Clients { hosts: &args.hosts, port }),
+            companions: found.companions(name),
             notes: found.notes,
             choices: found.choices,
-            companion: found.companion,
         });
     }
 
@@ -159,7 +163,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
         text: heading(name) + &Clients { hosts: &args.hosts, port: None }.host_keys() + &template,
         notes: vec![note],
         choices: Vec::new(),
-        companion: None,
+        companions: Vec::new(),
     })
 }
 

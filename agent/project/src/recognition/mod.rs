@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `python`, `node`, `compiled` | recognise a language and its frameworks; the last has Go and Rust |
 //! | `dockerfile`, `procfile` | read those files |
+//! | `model` | recognises GGUF files and Modelfiles, and writes their definitions |
 //! | `foreign` | recognises the languages that only a Dockerfile can build |
 //! | `shell` | takes a line for a shell apart, and puts it together |
 //! | `sources` | reads source files, and searches them for routes and for `PORT` |
@@ -17,6 +18,7 @@ mod compiled;
 mod dockerfile;
 mod expressions;
 mod foreign;
+mod model;
 mod node;
 mod procfile;
 mod python;
@@ -29,6 +31,7 @@ mod written_paths;
 
 use std::path::Path;
 
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::{CliError, Code};
 
 use self::procfile::Procfile;
@@ -51,7 +54,8 @@ pub struct Recognised {
     /// The words by which the folder's candidates can be chosen.
     pub choices: Vec<String>,
     /// A file that the definition needs, and that the project does not have yet.
-    pub companion: Option<Companion>,
+    companion: Option<Companion>,
+    model: Option<model::ModelServer>,
     /// The port on which the program listens whatever `$PORT` says.
     pub fixed_port: Option<u16>,
     pub has_no_port: bool,
@@ -80,6 +84,14 @@ pub struct Recognised {
 }
 
 impl Recognised {
+    /// Returns the files that the definition of the component `name` needs.
+    pub fn companions(&self, name: &ComponentName) -> Vec<Companion> {
+        match &self.model {
+            Some(server) => server.companions(name),
+            None => Vec::from_iter(self.companion.clone()),
+        }
+    }
+
     fn has_state(&self) -> bool {
         !self.project_folders.is_empty() || !self.project_files.is_empty()
     }
@@ -98,7 +110,7 @@ struct FurtherProcess {
 }
 
 /// A file to write with the definition.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Companion {
     /// Its path within the project.
     pub path: String,
@@ -129,7 +141,7 @@ enum Evidence {
     Dockerfile,
     NamedByProcfile,
     Framework,
-    /// A program that seems to listen.
+    /// A program that seems to listen, or a model.
     Server,
     Program,
     /// Only the language is known.
@@ -226,6 +238,7 @@ fn candidates_in(folder: &Path) -> Vec<Candidate> {
     candidates.extend(foreign::candidate(folder));
     candidates.extend(compiled::candidates(folder, &procfile));
     candidates.extend(node::candidate(folder, &procfile));
+    candidates.extend(model::candidates(folder));
     // Beside a package.json, the bare command would lack its packages.
     let is_claimed = candidates.iter().any(|candidate| candidate.evidence == Evidence::NamedByProcfile);
     if !is_claimed && !folder.join("package.json").exists() {

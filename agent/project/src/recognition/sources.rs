@@ -100,7 +100,7 @@ pub(super) fn without_comments(text: &str, marker: &str) -> String {
 }
 
 /// Lists the entries of `folder`, which is empty or ends in a slash, without the hidden and skipped ones.
-fn paths_in(project: &Path, folder: &str) -> Vec<String> {
+pub(super) fn paths_in(project: &Path, folder: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for entry in readable_entries(&project.join(folder)) {
         let Ok(name) = entry.file_name().into_string() else { continue };

@@ -59,6 +59,9 @@ impl Clients<'_> {
 impl Recognised {
     /// Returns the definition of the component `name`.
     pub fn definition(&self, name: &ComponentName, clients: Clients<'_>) -> String {
+        if let Some(server) = &self.model {
+            return server.definition(name, clients);
+        }
         let text = match self.image {
             Some(file) => self.container_definition(name, clients, file),
             None => self.program_definition(name, clients),

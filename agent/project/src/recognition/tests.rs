@@ -27,6 +27,9 @@ fn describe(files: Files<'_>, choice: Option<&str>) -> String {
         Err(error) => return format!("refused: {}; {}", error.why, error.todo),
     };
     let name = ComponentName::new("web").unwrap();
+    for file in found.companions(&name) {
+        crate::files::write(&folder.path().join(file.path), file.text.as_bytes()).unwrap();
+    }
     let hosts = ["a.test".parse().unwrap()];
     let named = found.definition(&name, Clients { hosts: &hosts, port: found.fixed_port });
     assert_eq!(Definition::parse_in(&named, folder.path()).unwrap().has_host(), !found.has_no_port);
@@ -333,4 +336,29 @@ fn django_keeps_its_uploads_and_migrates_its_sqlite_file() {
             "nothing serves the uploads",
         ],
     );
+}
+
+#[test]
+fn a_model_gets_a_server_on_loopback_and_all_of_its_files() {
+    let first = ("a-00001-of-00002.gguf", "GGUF");
+    let second = ("a-00002-of-00002.gguf", "GGUF");
+    let adapter = "GGUF general.type\x08\0\0\0\x07\0\0\0\0\0\0\0adapter";
+    let projector = "GGUF general.architecture\x08\0\0\0\x04\0\0\0\0\0\0\0clip";
+    expect(
+        &[first, second, ("b.gguf", "GGUF"), ("0.gguf", projector), ("1.gguf", adapter)],
+        &[
+            r#""--model", "a-00001-of-00002.gguf", "--mmproj", "0.gguf", "--lora", "1.gguf""#,
+            r#""a-00002-of-00002.gguf", "0.gguf", "1.gguf", "validation.jsonl"]"#,
+            "choose `--use llama.cpp:b.gguf`",
+            "http = \"127.0.0.1:8080\"",
+        ],
+    );
+    expect(&[first, second, ("1.gguf", adapter), ("2.gguf", adapter)], &["to load 1.gguf or 2.gguf too"]);
+    expect(&[second], &["refused: a-00001-of-00002.gguf is missing"]);
+    expect(&[("a.gguf", "version https://git-lfs")], &["git lfs pull"]);
+    expect(
+        &[("models/a.gguf", "GGUF"), ("Modelfile", "FROM models/a.gguf")],
+        &["sh ollama-create.sh web Modelfile", "files = [\"validation.jsonl\"]", "llama.cpp:models/a.gguf"],
+    );
+    expect(&[FLASK, ("a.gguf", "GGUF")], &["\"app:app\""]);
 }
