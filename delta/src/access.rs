@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use crate::tree::{Private, TreePath};
+use crate::tree::{EntryKind, Private, TreePath};
 
 /// An entry returned by [`ReadTree::list`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +41,11 @@ pub trait ReadTree {
 
     /// Fails if the path is not a regular file.
     fn open(&self, path: &TreePath) -> io::Result<Self::File>;
+
+    /// Returns a file's entry if that is known already, so that [`scan`](crate::scan()) need not read the file.
+    fn indexed(&self, _path: &TreePath) -> Option<EntryKind> {
+        None
+    }
 }
 
 /// The destination of a new tree. A directory is always created before its contents.

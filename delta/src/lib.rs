@@ -35,8 +35,8 @@
 //! - **Applying streams** on one thread, in at most [`APPLY_MEMORY_BYTES`] plus the trees. Recompressing containers may
 //!   add [`Limits::container_memory_bytes`].
 //! - **Making a delta needs up to about ten times the larger file in memory.** Files above [`WINDOW_BYTES_MAX`] are
-//!   processed in windows and need no more.
-//! - **A file delta is at most 64 bytes larger than the `zstd -19` output** for the new file.
+//!   processed in windows and need no more. Large or quantised weights are [streamed](is_streamed) in a few megabytes.
+//! - **A file delta is at most 64 bytes larger than the `zstd -19` output** for the new file, unless it is streamed.
 //! - **Output is deterministic**, whatever the thread count. Deltas do depend on the cargo features.
 //! - **File formats are reached only through `Format` and `formats/registry.rs`.** Their markers in a delta never
 //!   change. `swell` is always built with all formats.
@@ -99,9 +99,10 @@ pub use access::{
 };
 pub use assemble::build_from_chunks;
 pub use blake3::Hash;
-pub use blob::{DELTA_MAGIC, DELTA_VERSION, DeltaSummary, DiffError, apply_tree, diff_trees};
+pub use blob::{DELTA_MAGIC, DELTA_VERSION, DeltaSummary, DiffError, apply_tree, diff_trees, forecast};
 pub use chunk::{CHUNK_BYTES_AVERAGE, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk, chunks};
 pub use error::{ApplyError, Fault, Reason};
+pub use formats::streaming::{is_streamed, is_truncated};
 pub use limits::{
     APPLY_MEMORY_BYTES, CONTAINER_MEMORY_BYTES, ENTRIES_MAX, Limits, NAME_BYTES_MAX, PATH_BYTES_MAX,
     TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, WINDOW_BYTES_MAX,

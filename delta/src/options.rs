@@ -1,7 +1,7 @@
 //! What a caller chooses when a delta is made.
 
 use crate::codec::Strength;
-use crate::limits::CONTAINER_MEMORY_BYTES;
+use crate::limits::{CONTAINER_MEMORY_BYTES, LOADED_BYTES_MAX};
 use crate::matching;
 
 /// The trade-off between encoding time and delta size.
@@ -38,6 +38,14 @@ impl Options {
         match self.effort {
             Effort::Fast => 1,
             Effort::Best => 2,
+        }
+    }
+
+    /// Up to this size, a single file is not streamed if a slower format makes a smaller patch.
+    pub(crate) fn slow_bytes_max(&self) -> u64 {
+        match self.effort {
+            Effort::Fast => LOADED_BYTES_MAX,
+            Effort::Best => 2 * LOADED_BYTES_MAX,
         }
     }
 

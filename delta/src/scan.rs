@@ -53,6 +53,10 @@ fn scan_file(files: &impl ReadTree, path: &TreePath, executable: bool) -> io::Re
         });
     }
 
+    if let Some(known) = files.indexed(path) {
+        return Ok(known);
+    }
+
     let mut hasher = Hasher::new();
     let mut total = 0;
     let mut refs = Vec::new();

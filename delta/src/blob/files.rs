@@ -33,6 +33,12 @@ pub(crate) fn files(tree: &Tree) -> impl Iterator<Item = File<'_>> {
     (0..).zip(tree.entries()).filter_map(|(at, _)| file(tree, at))
 }
 
+/// The files of `new` with content that `old` lacks, in the tree's order.
+pub(super) fn changed_files<'a>(old: &Tree, new: &'a Tree) -> Vec<File<'a>> {
+    let known = FilesByDigest::new(old);
+    files(new).filter(|file| file.bytes > 0 && known.get(file.digest).is_none()).collect()
+}
+
 pub(crate) struct FilesByDigest<'a> {
     first: BTreeMap<[u8; 32], File<'a>>,
 }

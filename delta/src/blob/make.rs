@@ -4,15 +4,16 @@ use std::io::{self, Write};
 
 use super::base::Base;
 use super::budget::WorkBudget;
-use super::files::{File, files};
+use super::files::{File, changed_files, files};
 use super::groups::{FileGroup, group_files};
 use super::plan::{GroupKind, PlannedGroup};
 use super::sources::choose;
+use super::streamed::{self, StreamedFile};
 use super::{body, framing};
 use crate::access::{ReadAt, ReadTree};
 use crate::hashing::{CopyError, HashingWriter, at_end, copy_exact, hash_reader};
 use crate::limits::LOADED_BYTES_MAX;
-use crate::options::Options;
+use crate::options::{Effort, Options};
 use crate::reading::Reading;
 use crate::tree::{Tree, TreePath};
 
@@ -47,6 +48,8 @@ pub enum DiffError {
 
 /// Writes the delta from `old` to `new`. A delta from [`Tree::empty`] contains every file. Calls `progress` with the
 /// bytes of the new tree done so far. Deterministic; uses as much memory as [`diff`](crate::diff).
+///
+/// [Streamed](crate::is_streamed) files come last, so a caller that gives up on the others has spent nothing on them.
 pub fn diff_trees(
     old: &Tree,
     old_files: &impl ReadTree,
@@ -58,10 +61,13 @@ pub fn diff_trees(
 ) -> Result<DeltaSummary, DiffError> {
     let mut out = HashingWriter::new(out);
     framing::write_header(old, new, &mut out).map_err(DiffError::Write)?;
-    let choices = choose(old, old_files, new, new_files)?;
-    let changed = choices.len() as u64;
-    let mut done = new.bytes() - choices.iter().map(|choice| choice.new.bytes).sum::<u64>();
+    let mut changed = changed_files(old, new);
+    let reused_files = (files(new).count() - changed.len()) as u64;
+    let mut done = new.bytes() - changed.iter().map(|file| file.bytes).sum::<u64>();
     progress(done);
+    let streamed = streamed::find(old, old_files, &changed, new_files)?;
+    changed.retain(|file| streamed.iter().all(|streamed| streamed.new.at != file.at));
+    let choices = choose(old, old_files, new, new_files, &changed)?;
     let groups = group_files(choices, &|file| has_known_format(new_files, file))?;
     let mut writer = DeltaWriter {
         old,
@@ -70,16 +76,26 @@ pub fn diff_trees(
         options,
         out,
         plan: Vec::new(),
-        summary: DeltaSummary { reused_files: files(new).count() as u64 - changed, ..Default::default() },
+        summary: DeltaSummary { reused_files, ..Default::default() },
         work: WorkBudget::new(old, new),
     };
+    for source in streamed.iter().filter_map(|file| file.source) {
+        writer.work.spend(source.bytes).map_err(|reason| DiffError::Write(reason.into_io()))?;
+    }
     for group in groups {
         writer.write_group(&group, &mut |bytes| progress(done + bytes))?;
         done += group.files.iter().map(|file| file.bytes).sum::<u64>();
         progress(done);
     }
+    for file in &streamed {
+        writer.write_streamed(file, &mut |bytes| progress(done + bytes))?;
+        done += file.new.bytes;
+    }
     let DeltaWriter { mut out, plan, summary, .. } = writer;
-    framing::write_trailer(old, new, &plan, options, &mut out).map_err(DiffError::Write)?;
+    // The index of changed weights is megabytes of new digests, which no effort compresses.
+    let effort = if streamed.is_empty() { options.effort } else { Effort::Fast };
+    framing::write_trailer(old, new, &plan, &Options { effort, ..*options }, &mut out)
+        .map_err(DiffError::Write)?;
     out.flush().map_err(DiffError::Write)?;
     Ok(DeltaSummary { bytes: out.bytes(), ..summary })
 }
@@ -114,6 +130,24 @@ impl<O: ReadTree, N: ReadTree, W: Write> DeltaWriter<'_, O, N, W> {
         let kind = if is_new { GroupKind::Whole } else { GroupKind::Patch { sources } };
         let files = row.files.iter().map(|file| file.at).collect();
         self.plan.push(PlannedGroup { kind, files, bytes: body.len() as u64 });
+        Ok(())
+    }
+
+    fn write_streamed(
+        &mut self,
+        file: &StreamedFile<'_>,
+        on_progress: &mut dyn FnMut(u64),
+    ) -> Result<(), DiffError> {
+        let start = self.out.bytes();
+        file.write(self.old_files, self.new_files, self.options.threads, on_progress, &mut self.out)?;
+        let kind = if let Some(source) = file.source {
+            self.summary.patched_files += 1;
+            GroupKind::Patch { sources: vec![source.at] }
+        } else {
+            self.summary.new_files += 1;
+            GroupKind::Whole
+        };
+        self.plan.push(PlannedGroup { kind, files: vec![file.new.at], bytes: self.out.bytes() - start });
         Ok(())
     }
 

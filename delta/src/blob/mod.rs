@@ -42,6 +42,7 @@ mod make;
 mod plan;
 mod sources;
 mod splitter;
+mod streamed;
 
 pub use apply::apply_tree;
 pub(crate) use apply::{write_groups, write_tree};
@@ -50,6 +51,7 @@ pub(crate) use framing::ParsedDelta;
 pub use framing::{DELTA_MAGIC, DELTA_VERSION};
 pub(crate) use inspect::inspect;
 pub use make::{DeltaSummary, DiffError, diff_trees};
+pub use streamed::forecast;
 
 #[cfg(test)]
 mod tests;

@@ -28,6 +28,36 @@ pub(crate) trait BodyCodec {
     ) -> Result<Box<dyn BodyHeader>, Reason>;
 }
 
+/// Writes a body while it reads the files. No other method is tried for a file that it accepts.
+pub(crate) trait StreamCodec {
+    /// A file up to `slow_bytes_max` is refused if a [`BodyCodec`] does better.
+    fn accepts(&self, file: &dyn ReadAt, slow_bytes_max: u64) -> bool;
+
+    /// Whether the file is of this format, and ends too early.
+    fn is_truncated(&self, file: &dyn ReadAt) -> bool;
+
+    /// Estimates the body's size from samples.
+    fn estimate(&self, old: &dyn ReadAt, new: &dyn ReadAt) -> io::Result<u64>;
+
+    /// Writes the body after its tag, and reports the bytes of `new` that are done. `old` may be any file.
+    fn write(
+        &self,
+        old: &dyn ReadAt,
+        new: &dyn ReadAt,
+        threads: usize,
+        on_progress: &mut dyn FnMut(u64),
+        out: &mut dyn Write,
+    ) -> io::Result<()>;
+
+    /// Like [`BodyCodec::read`].
+    fn read(
+        &self,
+        section: &mut SectionReader<'_>,
+        delta: &dyn ReadAt,
+        new_bytes: u64,
+    ) -> Result<Box<dyn BodyHeader>, Reason>;
+}
+
 /// A body that a format has made.
 pub(crate) enum Candidate {
     /// Use it without trying other formats or generic windows.

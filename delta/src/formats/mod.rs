@@ -2,7 +2,7 @@
 //!
 //! | format | what it does | hook |
 //! |---|---|---|
-//! | `tensors` | codes the weights of models as differences between numbers | [`BodyCodec`] |
+//! | `tensors` | codes the weights of models as differences between numbers | [`BodyCodec`], [`StreamCodec`] |
 //! | `wasm` | gives the numbers of a module fixed sizes, and predicts its indices | [`BodyCodec`] |
 //! | `containers` | decompresses streams, and recompresses them to the same bytes | [`BodyCodec`] |
 //! | `bitcode` | turns the bit fields of LLVM bitcode into whole bytes | [`EmbeddedCodec`] |
@@ -21,18 +21,24 @@ mod containers;
 mod executables;
 pub(crate) mod interface;
 pub(crate) mod registry;
+pub(crate) mod streaming;
 #[cfg(feature = "tensors")]
 mod tensors;
 #[cfg(feature = "wasm")]
 mod wasm;
 
 use crate::windows::FieldPredictor;
-use interface::{BodyCodec, EmbeddedCodec};
+use interface::{BodyCodec, EmbeddedCodec, StreamCodec};
 
 /// A file format. It provides the hook that matches its marker in the [`registry`].
 trait Format {
     /// The hook for whole files.
     fn body_codec(&self) -> Option<&dyn BodyCodec> {
+        None
+    }
+
+    /// The hook for whole files of any size.
+    fn stream_codec(&self) -> Option<&dyn StreamCodec> {
         None
     }
 

@@ -1,7 +1,7 @@
 //! The list of all formats, including those left out of this build, so that an error can name the missing feature.
 
 use super::Format;
-use super::interface::{BodyCodec, EmbeddedCodec};
+use super::interface::{BodyCodec, EmbeddedCodec, StreamCodec};
 use crate::error::Reason;
 use crate::windows::FieldPredictor;
 
@@ -38,6 +38,7 @@ macro_rules! entry {
 
 /// Formats are tried in this order, so changing it changes deltas.
 const FORMATS: &[FormatEntry] = &[
+    entry!("tensors", Marker::Body(5), super::tensors::StreamedTensors),
     entry!("tensors", Marker::Body(3), super::tensors::Tensors),
     entry!("wasm", Marker::Body(4), super::wasm::Wasm),
     entry!("containers", Marker::Body(2), super::containers::Containers),
@@ -64,6 +65,14 @@ pub(crate) fn body_codec(tag: u8) -> Result<&'static dyn BodyCodec, Reason> {
     lookup(Marker::Body(tag))?
         .and_then(Format::body_codec)
         .ok_or(Reason::Malformed("a body has an unknown kind"))
+}
+
+/// The stream codecs of this build, with their tags.
+pub(crate) fn stream_codecs() -> impl Iterator<Item = (u8, &'static dyn StreamCodec)> {
+    FORMATS.iter().filter_map(|entry| match entry.marker {
+        Marker::Body(tag) => Some((tag, entry.format?.stream_codec()?)),
+        _ => None,
+    })
 }
 
 /// The embedded codecs of this build, with their tags.

@@ -54,7 +54,10 @@ impl Body {
             }
             WINDOWS => read_windows(section, new_bytes).map(Self::Windows),
             tag => {
-                let header = registry::body_codec(tag)?.read(section, delta, old_bytes, new_bytes)?;
+                let header = match registry::stream_codecs().find(|(known, _)| *known == tag) {
+                    Some((_, codec)) => codec.read(section, delta, new_bytes)?,
+                    None => registry::body_codec(tag)?.read(section, delta, old_bytes, new_bytes)?,
+                };
                 let windows = read_windows(section, header.window_bytes())?;
                 Ok(Self::Format { header, windows })
             }

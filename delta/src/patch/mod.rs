@@ -27,6 +27,7 @@ use blake3::Hash;
 use crate::access::{ReadAt, Scratch};
 use crate::codec::SectionReader;
 use crate::error::{ApplyError, Reason};
+use crate::formats::streaming::Streamer;
 use crate::hashing::HashingWriter;
 use crate::limits::{BUFFER_BYTES, Limits};
 use crate::options::Options;
@@ -57,7 +58,7 @@ pub fn diff(
     new: &dyn ReadAt,
     options: &Options,
     on_progress: &mut dyn FnMut(Progress),
-    mut out: impl Write,
+    out: impl Write,
 ) -> io::Result<u64> {
     let header = Header {
         old_bytes: old.size(),
@@ -65,12 +66,16 @@ pub fn diff(
         new_bytes: new.size(),
         new_digest: digest(new)?,
     };
-    let header = header.encode();
-    let body = make(old, new, options, on_progress)?;
-    out.write_all(&header)?;
-    out.write_all(&body)?;
+    let mut out = HashingWriter::new(out);
+    out.write_all(&header.encode())?;
+    if let Some(streamer) = Streamer::of(new, options.slow_bytes_max()) {
+        let report = &mut |done| on_progress(Progress { done, total: new.size() });
+        streamer.write(old, new, options.threads, report, &mut out)?;
+    } else {
+        out.write_all(&make(old, new, options, on_progress)?)?;
+    }
     out.flush()?;
-    Ok((header.len() + body.len()) as u64)
+    Ok(out.bytes())
 }
 
 /// Applies an untrusted patch within [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES). The output is valid only on

@@ -11,7 +11,7 @@ use crate::access::{ReadAt, ReadTree};
 use crate::limits::{SOURCES_BYTES_MAX, SOURCES_MAX};
 use crate::tree::{Entry, Tree};
 
-use super::files::{File, FilesByDigest, file, files};
+use super::files::{File, file, files};
 use super::make::DiffError;
 use cover::cover;
 use fingerprints::{ChunkFingerprints, TreeFingerprints, fingerprint_file};
@@ -35,20 +35,20 @@ pub(super) struct SourceChoice<'a> {
     pub(super) sources: Vec<File<'a>>,
 }
 
-/// Chooses sources for every non-empty file with new content, in tree order.
+/// Chooses sources for the `changed` files of the new tree.
 pub(super) fn choose<'a>(
     old: &'a Tree,
     old_files: &impl ReadTree,
     new: &'a Tree,
     new_files: &impl ReadTree,
+    changed: &[File<'a>],
 ) -> Result<Vec<SourceChoice<'a>>, DiffError> {
-    let known = FilesByDigest::new(old);
     let chunks = ChunkFingerprints::new(old);
     let by_name = NameIndex::new(old);
-    let sampled = files_to_sample(old, new, &known);
+    let sampled = files_to_sample(old, new, changed);
     let mut content: Option<TreeFingerprints> = None;
     let mut choices = Vec::new();
-    for new in files(new).filter(|new| new.bytes > 0 && known.get(new.digest).is_none()) {
+    for &new in changed {
         let admits = |at: u32| file(old, at).is_some_and(|old| is_eligible_source(old.bytes, new.bytes));
         let same_path = old.entries().binary_search_by(|entry| entry.path.cmp(&new.entry.path)).ok();
         let same_path = same_path.and_then(|at| u32::try_from(at).ok());
@@ -76,13 +76,14 @@ pub(super) fn choose<'a>(
 
 /// Returns the old files that are searched for shared content. For a small change beside many packages, reading them
 /// all would take most of the time, and could save no more than the change's size.
-fn files_to_sample<'a>(old: &'a Tree, new: &Tree, known: &FilesByDigest<'_>) -> Vec<File<'a>> {
-    let new_bytes: u64 =
-        files(new).filter(|file| known.get(file.digest).is_none()).map(|file| file.bytes).sum();
+fn files_to_sample<'a>(old: &'a Tree, new: &Tree, changed: &[File<'_>]) -> Vec<File<'a>> {
+    let new_bytes: u64 = changed.iter().map(|file| file.bytes).sum();
+    let largest = changed.iter().map(|file| file.bytes).max().unwrap_or(0);
+    let eligible = files(old).filter(|file| is_eligible_source(file.bytes, largest));
     if old.entries().len() < MANY_ENTRIES || new_bytes >= old.bytes() / SMALL_CHANGE_DIVISOR {
-        return files(old).collect();
+        return eligible.collect();
     }
-    files(old).filter(|file| new.get(&file.entry.path) != Some(file.entry)).collect()
+    eligible.filter(|file| new.get(&file.entry.path) != Some(file.entry)).collect()
 }
 
 fn is_eligible_source(old: u64, new: u64) -> bool {
@@ -109,6 +110,7 @@ fn open(files: &impl ReadTree, entry: &Entry) -> Result<impl ReadAt, DiffError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::blob::files::changed_files;
     use crate::tree::{ChunkRef, EntryKind, TreePath};
 
     fn tree(count: usize, changed: usize) -> Tree {
@@ -131,10 +133,8 @@ mod tests {
             [(MANY_ENTRIES, 1, 1), (MANY_ENTRIES, 1_000, MANY_ENTRIES), (500, 1, 500)]
         {
             let old = tree(count, 0);
-            assert_eq!(
-                files_to_sample(&old, &tree(count, changed), &FilesByDigest::new(&old)).len(),
-                sampled
-            );
+            let new = tree(count, changed);
+            assert_eq!(files_to_sample(&old, &new, &changed_files(&old, &new)).len(), sampled);
         }
     }
 }

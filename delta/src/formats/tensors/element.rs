@@ -1,7 +1,7 @@
 //! Tensor element types and their order-preserving mapping to integers.
 
 /// Any bytes can be coded as any type: a wrong guess affects size, never correctness.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ElementType {
     Bf16,
     F16,

@@ -15,6 +15,8 @@
 //! | … | the plain bits, lowest bit first |
 //!
 //! `element` defines the element types, `model` the context model and `range` the range coder.
+//!
+//! That coder is slow, and knows no quantised blocks. Large or quantised weights go to [`streamed`] instead.
 
 mod decode;
 mod element;
@@ -24,10 +26,13 @@ mod format;
 mod model;
 mod pair;
 mod range;
+mod record;
+mod streamed;
 #[cfg(test)]
 mod tests;
 
 pub(super) use format::Tensors;
+pub(super) use streamed::StreamedTensors;
 
 use decode::Decoder;
 use encode::encode;

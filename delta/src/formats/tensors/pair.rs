@@ -20,14 +20,14 @@ use crate::numbers;
 
 /// A new tensor and the old one it is coded against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TensorPair {
+pub(crate) struct TensorPair<E = ElementType> {
     pub(crate) old_at: u64,
     pub(crate) new_at: u64,
     pub(crate) bytes: u64,
-    pub(crate) element: ElementType,
+    pub(crate) element: E,
 }
 
-impl TensorPair {
+impl<E> TensorPair<E> {
     pub(crate) fn old_range(&self) -> Range<u64> {
         self.old_at..self.old_at + self.bytes
     }
@@ -42,25 +42,23 @@ impl TensorPair {
 ///
 /// Duplicate names, which occur in subgraphs, pair in order. If sizes differ the common prefix is paired, because
 /// embedding tables grow at the end.
-pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<TensorPair> {
-    let mut by_name: BTreeMap<(&[u8], usize), VecDeque<&Tensor>> = BTreeMap::new();
+pub(crate) fn pairs<E: Copy + Ord>(old: &[Tensor<E>], new: &[Tensor<E>]) -> Vec<TensorPair<E>> {
+    let mut by_name: BTreeMap<(&[u8], E), VecDeque<&Tensor<E>>> = BTreeMap::new();
     for tensor in old.iter().filter(|tensor| !tensor.name.is_empty()) {
-        by_name.entry((&tensor.name, tensor.element.index())).or_default().push_back(tensor);
+        by_name.entry((&tensor.name, tensor.element)).or_default().push_back(tensor);
     }
-    let named: Vec<Option<&Tensor>> = new
-        .iter()
-        .map(|tensor| by_name.get_mut(&(&tensor.name[..], tensor.element.index()))?.pop_front())
-        .collect();
+    let named: Vec<Option<&Tensor<E>>> =
+        new.iter().map(|tensor| by_name.get_mut(&(&tensor.name[..], tensor.element))?.pop_front()).collect();
 
     let mut taken: Vec<u64> = named.iter().flatten().map(|tensor| tensor.at).collect();
     taken.sort_unstable();
-    let mut by_size: BTreeMap<(u64, usize), VecDeque<&Tensor>> = BTreeMap::new();
+    let mut by_size: BTreeMap<(u64, E), VecDeque<&Tensor<E>>> = BTreeMap::new();
     for tensor in old.iter().filter(|tensor| taken.binary_search(&tensor.at).is_err()) {
-        by_size.entry((tensor.bytes, tensor.element.index())).or_default().push_back(tensor);
+        by_size.entry((tensor.bytes, tensor.element)).or_default().push_back(tensor);
     }
     let mut found = Vec::new();
     for (tensor, named) in new.iter().zip(named) {
-        let in_turn = || by_size.get_mut(&(tensor.bytes, tensor.element.index()))?.pop_front();
+        let in_turn = || by_size.get_mut(&(tensor.bytes, tensor.element))?.pop_front();
         if let Some(old) = named.or_else(in_turn) {
             let bytes = tensor.bytes.min(old.bytes);
             found.push(TensorPair { old_at: old.at, new_at: tensor.at, bytes, element: tensor.element });
