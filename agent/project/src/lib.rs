@@ -152,12 +152,6 @@ impl Project {
             || build.is_some_and(|build| build.command.is_some() || build.dependencies.is_some())
     }
 
-    /// Whether its trees get an image or packages from the user's cache.
-    pub fn uses_cache(&self) -> bool {
-        let build = self.definition.build.as_ref();
-        self.definition.container().is_some() || build.is_some_and(|build| build.dependencies.is_some())
-    }
-
     /// Builds the project as the component `name`.
     pub fn make(
         &self,

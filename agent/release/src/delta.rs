@@ -1,7 +1,7 @@
 //! Makes one delta of a release within a time and memory budget.
 //!
 //! Compressors cannot be interrupted, so each attempt runs on a thread that is abandoned on timeout. The thread exits
-//! at its next write, or with the process.
+//! at its next write, or with the process. Weights come last and advance steadily, so they have no time limit.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -17,6 +17,7 @@ use groundswell_protocol::digest::Digest;
 
 use crate::directory::ReleasePaths;
 use crate::files::{ChunkedFiles, OverlaidFiles};
+use crate::forecast::{ChangedBytes, NoDelta};
 use crate::memory::{self, DiffWorkload};
 use crate::problem::Problem;
 use crate::tree_files::Directory;
@@ -72,6 +73,8 @@ impl DeltaBudget {
 struct Attempt {
     options: Options,
     timeout: Duration,
+    /// The timeout applies until more than this much of the new tree is done.
+    timed_bytes: u64,
     /// The estimated peak of its memory, in bytes.
     memory: u64,
     /// The file that the delta is written to, which lies at `path`.
@@ -85,9 +88,14 @@ pub(super) fn make(
     pair: VersionPair,
     paths: &ReleasePaths<'_>,
     budget: &mut DeltaBudget,
-    report: &dyn Fn(bool, u64, Duration),
+    report: &dyn Fn(bool, u64, Option<Duration>),
 ) -> Result<DeltaOutcome, Problem> {
     let files = pair.open_new()?;
+    let changed = ChangedBytes::between(&pair.old_tree, &pair.new_tree, &files);
+    if let Some(why) = pair.why_useless(changed, &files) {
+        return Ok(DeltaOutcome { blob: None, why_not: vec![why.to_string()] });
+    }
+    let timed_bytes = pair.new_tree.bytes() - changed.streamed;
     let workload = DiffWorkload::of_trees(&pair.old_tree, &pair.new_tree, &files);
     let best = Options { threads: memory::threads(), ..Options::default() };
     let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
@@ -107,14 +115,17 @@ pub(super) fn make(
         }
 
         let file = File::create_new(&partial).map_err(write_error)?;
-        let attempt = Attempt { options, timeout, memory: need, file, path: partial.clone() };
+        let attempt = Attempt { options, timeout, timed_bytes, memory: need, file, path: partial.clone() };
         let report = |done, left| report(options == quick, done, left);
         if let Some((blob, bytes)) = diff_with_timeout(budget, Arc::clone(&pair), attempt, &report)? {
             std::fs::rename(&partial, paths.blob(&blob)).map_err(write_error)?;
             return Ok(DeltaOutcome { blob: Some((blob, bytes)), why_not });
         }
         std::fs::remove_file(&partial).map_err(write_error)?;
-        why_not.push(format!("it takes longer than the {} s that --delta-seconds allows", timeout.as_secs()));
+        why_not.push(format!(
+            "it takes longer than {} s (`swell release build` has --delta-seconds)",
+            timeout.as_secs()
+        ));
     }
     Ok(DeltaOutcome { blob: None, why_not })
 }
@@ -124,9 +135,12 @@ fn diff_with_timeout(
     budget: &mut DeltaBudget,
     pair: Arc<VersionPair>,
     attempt: Attempt,
-    report: &dyn Fn(u64, Duration),
+    report: &dyn Fn(u64, Option<Duration>),
 ) -> Result<Option<(Digest, u64)>, Problem> {
-    let Attempt { options, timeout, memory, file, path } = attempt;
+    let Attempt { options, timeout, timed_bytes, memory, file, path } = attempt;
+    if timeout.is_zero() {
+        return Ok(None);
+    }
     let began = Instant::now();
     let done = Arc::new(AtomicU64::new(0));
     let (ended, outcome) = channel();
@@ -136,8 +150,13 @@ fn diff_with_timeout(
         let _ = ended.send(pair.write_delta(&options, file, &path, &progress));
     });
 
-    while let Some(left) = timeout.checked_sub(began.elapsed()) {
-        match outcome.recv_timeout(left.min(PROGRESS_INTERVAL)) {
+    loop {
+        let is_timed = done.load(Ordering::Relaxed) <= timed_bytes;
+        let left = if is_timed { Some(timeout.saturating_sub(began.elapsed())) } else { None };
+        if left == Some(Duration::ZERO) {
+            break;
+        }
+        match outcome.recv_timeout(left.unwrap_or(Duration::MAX).min(PROGRESS_INTERVAL)) {
             Ok(outcome) => return outcome.map(Some),
             Err(RecvTimeoutError::Timeout) => report(done.load(Ordering::Relaxed), left),
             Err(RecvTimeoutError::Disconnected) => {
@@ -158,6 +177,20 @@ impl VersionPair {
         let mut files = Directory::open(&self.new).map_err(|error| Problem::reading(&self.new, &error))?;
         files.definition.clone_from(&self.new_definition);
         Ok(files)
+    }
+
+    fn why_useless(&self, changed: ChangedBytes, new_files: &Directory) -> Option<NoDelta> {
+        let old = &self.old_tree;
+        let new = &self.new_tree;
+        match &self.old {
+            OldFiles::Plain(from) => {
+                let differing = &Directory::open(from).ok()?;
+                changed.forecast(old, &OverlaidFiles { old, differing, new, new_files }, new, new_files).err()
+            }
+            OldFiles::Chunks(from) => {
+                changed.forecast(old, &ChunkedFiles::new(old, from), new, new_files).err()
+            }
+        }
     }
 
     /// Writes the delta to `file`, which `path` names in errors. Returns its digest and size.

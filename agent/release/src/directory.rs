@@ -10,6 +10,8 @@
 //! | `blobs/` and 64 hexadecimal digits | the tree's index, the deltas, the chunks, each named by its BLAKE3 |
 //! | `original` | in a rollback, instead of blobs: the signed manifest that it repeats |
 //!
+//! The short-lived release of a deployment lacks the chunks of [`lent`] files.
+//!
 //! Opening an untrusted directory is safe: the manifest is read within size limits, and is not trusted until its
 //! signatures are checked. Whoever reads a blob must verify its digest.
 
@@ -30,6 +32,7 @@ use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::codec;
 
 use crate::disk::{open_regular, read_bounded, write_atomic};
+use crate::lent;
 use crate::problem::Problem;
 
 /// In the folder of a bundle, it holds a release for each component.
@@ -186,12 +189,30 @@ impl ReleaseDirectory {
         fs::create_dir_all(&folder).map_err(|error| Problem::writing(&folder, &error))?;
         let documents = [CENSUS_FILE, CENSUS_BEFORE_FILE, MANIFEST_BEFORE_FILE, ORIGINAL_FILE, LOSSES_FILE];
         let documents = documents.map(|name| (self.path.join(name), out.join(name)));
-        let blobs =
-            self.blobs()?.into_iter().map(|blob| (self.blob_path(&blob.digest), paths.blob(&blob.digest)));
+        let blobs = self.blobs()?.into_iter().filter(|blob| !lent::has_chunk(&blob.digest));
+        let blobs = blobs.map(|blob| (self.blob_path(&blob.digest), paths.blob(&blob.digest)));
         for (from, to) in documents.into_iter().filter(|(from, _)| from.exists()).chain(blobs) {
             link_or_copy(&from, &to)?;
         }
         write_atomic(&paths.manifest(), &codec::encode(manifest), MODE)
+    }
+
+    /// Completes a copy in `out` that must outlive this process.
+    pub(super) fn write_lent_chunks(&self, out: &Path) -> Result<(), Problem> {
+        for blob in self.blobs()? {
+            let Some(content) = lent::read_chunk(&blob.digest)? else { continue };
+            let path = ReleasePaths(out).blob(&blob.digest);
+            fs::write(&path, content).map_err(|error| Problem::writing(&path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Reads a blob of at most `bytes_max`, without verifying it.
+    pub fn read_blob(&self, digest: &Digest, bytes_max: usize) -> Result<Vec<u8>, Problem> {
+        match lent::read_chunk(digest)? {
+            Some(content) => Ok(content),
+            None => read_bounded(&self.blob_path(digest), bytes_max),
+        }
     }
 
     /// Returns where a blob belongs. The file may not exist.
@@ -236,7 +257,7 @@ impl ReleaseDirectory {
         let mut bytes = Vec::new();
         for chunk in chunks {
             let digest = Digest(*chunk.digest.as_bytes());
-            let blob = read_bounded(&self.blob_path(&digest), chunk.bytes as usize)?;
+            let blob = self.read_blob(&digest, chunk.bytes as usize)?;
             if Digest::of(&blob) != digest {
                 let what = format!("cannot read {path} in the release {}", self.path.display());
                 return Err(Problem::bad_input(what, "it is damaged", "build the release again"));
@@ -313,7 +334,7 @@ fn with_upgrade_hint(why: BadFact, problem: Problem) -> Problem {
 }
 
 /// Gives `to` the content of the regular file `from`, by a hard link if possible. Leaves an existing `to` alone.
-fn link_or_copy(from: &Path, to: &Path) -> Result<(), Problem> {
+pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Problem> {
     open_regular(from)?;
     if to.exists() {
         return Ok(());

@@ -12,7 +12,8 @@ fn invalid(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-fn list(tree: &Tree) -> Vec<Listed> {
+/// Lists the entries of an index.
+pub fn list(tree: &Tree) -> Vec<Listed> {
     let listed = tree.entries().iter().map(|entry| Listed {
         path: entry.path.clone(),
         private: entry.private,
@@ -164,6 +165,10 @@ impl<'a, T: ReadTree> ReadTree for ProgressTree<'a, T> {
 
     fn open(&self, path: &TreePath) -> io::Result<Self::File> {
         Ok(ProgressFile { file: self.files.open(path)?, read: self.read, report: self.report })
+    }
+
+    fn indexed(&self, path: &TreePath) -> Option<EntryKind> {
+        self.files.indexed(path)
     }
 }
 

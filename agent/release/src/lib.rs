@@ -11,8 +11,8 @@
 //! | who may sign | [`keys`], [`roles`], [`signers`], [`policy`], [`limits`] |
 //! | who is a member | [`fleet`], [`bundle`], [`census`], [`joining`], [`signed`], [`restores`] |
 //! | what people write | [`definition`], [`plan_file`], [`placeholders`], [`diagnostics`], [`text`], [`nearest`] |
-//! | a release's files | [`tree_files`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
-//! | making a release | [`build`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`] |
+//! | a release's files | [`tree_files`], [`lent`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
+//! | making a release | [`build`], [`forecast`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`] |
 //! | checking one | [`review`], [`changes`], [`dependencies`], [`exposure`], [`losses`], [`verified`] |
 //! | sending one | [`sign`], [`publish`], [`export`] |
 //!
@@ -52,6 +52,7 @@ pub mod exposure;
 mod fields;
 pub mod files;
 pub mod fleet;
+pub mod forecast;
 pub mod holders;
 pub mod ignoring;
 pub mod image;
@@ -59,6 +60,7 @@ mod inventory;
 pub mod joining;
 pub mod keys;
 pub mod lanes;
+pub mod lent;
 pub mod limits;
 pub mod losses;
 pub mod memory;
@@ -80,7 +82,7 @@ pub mod schedule;
 pub mod sign;
 pub mod signed;
 pub mod signers;
-mod size;
+pub mod size;
 pub mod text;
 pub mod tree_files;
 pub mod unfinished;

@@ -5,7 +5,9 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use groundswell_delta::{Effort, Entry, EntryKind, Options, ReadAt, ReadTree, Tree, WINDOW_BYTES_MAX};
+use groundswell_delta::{
+    Effort, Entry, EntryKind, Options, ReadAt, ReadTree, Tree, WINDOW_BYTES_MAX, is_streamed,
+};
 use rustix::process::{Resource, getrlimit};
 
 /// Compressors' tables and buffers.
@@ -33,6 +35,9 @@ pub struct DiffWorkload {
 
 impl DiffWorkload {
     pub fn of_file(old_bytes: u64, new: &impl ReadAt) -> Self {
+        if is_streamed(new) {
+            return Self { bytes: GROUP_BYTES, recompresses: false };
+        }
         let mut head = [0; MAGIC_BYTES_MAX];
         let has_head = new.read_exact_at(&mut head, 0).is_ok();
         let begins = |magics: &[&[u8]]| has_head && magics.iter().any(|magic| head.starts_with(magic));

@@ -12,7 +12,7 @@ use groundswell_protocol::trust::policy::Policy;
 
 use crate::bundle::FleetBundle;
 use crate::directory::{NamedBlob, ReleaseDirectory};
-use crate::disk::read_bounded;
+use crate::lent;
 use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::review::{SignatureReview, policy_of};
@@ -220,7 +220,7 @@ fn upload<R: Recipient>(
     let mut batch = Vec::new();
     let mut bytes = 0;
     for (blob, number) in small.iter().zip(1..) {
-        batch.push((blob.digest, read_bounded(&release.blob_path(&blob.digest), BATCHED_BYTES_MAX)?));
+        batch.push((blob.digest, release.read_blob(&blob.digest, BATCHED_BYTES_MAX)?));
         bytes += blob.bytes;
         if bytes >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == small.len() {
             let count = batch.len();
@@ -269,7 +269,7 @@ fn check_signatures(
 
 /// Checks that the release directory has each blob, with the right size.
 fn check_present(release: &ReleaseDirectory, blobs: &[NamedBlob]) -> Result<(), Problem> {
-    for blob in blobs {
+    for blob in blobs.iter().filter(|blob| !lent::has_chunk(&blob.digest)) {
         let path = release.blob_path(&blob.digest);
         let why = match path.metadata() {
             Ok(meta) if meta.is_file() && meta.len() == blob.bytes => continue,

@@ -6,6 +6,7 @@ use std::path::Path;
 use groundswell_delta::{CHUNK_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree};
 
 use crate::directory::chunks_of;
+use crate::lent;
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 
@@ -30,11 +31,17 @@ pub(super) fn measure(files: &Directory) -> Result<u64, Problem> {
     }
 }
 
+/// Returns the free space in `folder`, if its file system reports that.
+pub fn free_bytes(folder: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
 /// Checks that the tree's chunks fit in `folder`. Passes if the file system does not report its size.
 pub(super) fn check_free_space(tree: &Tree, folder: &Path) -> Result<(), Problem> {
-    let Some(disk) = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
-    let needed: u64 = chunks_of(tree).values().sum();
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let Some(free) = free_bytes(folder) else { return Ok(()) };
+    let written = chunks_of(tree).into_iter().filter(|(digest, _)| !lent::has_chunk(digest));
+    let needed: u64 = written.map(|(_, bytes)| bytes).sum();
     if needed <= free {
         return Ok(());
     }

@@ -17,6 +17,7 @@ use crate::build::{BuildRequest, BuiltRelease, ScratchTree, build, scan_tree};
 use crate::bundle::FleetBundle;
 use crate::census::enrol;
 use crate::directory::{NamedBlob, ReleaseDirectory};
+use crate::lent::{Stamp, lend};
 use crate::problem::{Problem, ProblemKind};
 use crate::publish::{Recipient, publish};
 use crate::review::review;
@@ -449,4 +450,41 @@ fn scratch_trees_give_the_same_release_without_the_unchanged_old_files() {
     for blob in quick.blobs().unwrap() {
         assert_eq!(Digest::of(&fs::read(quick.blob_path(&blob.digest)).unwrap()), blob.digest);
     }
+}
+
+#[test]
+fn a_lent_file_is_released_without_a_copy_and_refused_once_it_changes() {
+    let fixture = Fixture::new();
+    let tree = fixture.tree("new");
+    let mut content = vec![0; 300_000];
+    blake3::Hasher::new().update(b"lent").finalize_xof().fill(&mut content);
+    fs::write(tree.join("weights"), &content).unwrap();
+    let index = scan_tree(&tree, &|_| {}).unwrap();
+
+    let original = fixture.path("weights");
+    fs::rename(tree.join("weights"), &original).unwrap();
+    std::os::unix::fs::symlink(&original, tree.join("weights")).unwrap();
+    assert!(scan_tree(&tree, &|_| {}).is_err(), "it is not lent yet");
+    let stamp = Stamp::of(&original.metadata().unwrap());
+    let cache = tempfile::tempdir().unwrap();
+    lend(&original, stamp, cache.path(), || Ok(())).unwrap();
+    lend(&original, stamp, cache.path(), || panic!("it was read again")).unwrap();
+    assert_eq!(scan_tree(&tree, &|_| {}).unwrap(), index);
+
+    let scratch = [ScratchTree { path: tree.clone(), index: index.clone() }];
+    let out = fixture.path("out");
+    let request = BuildRequest { scratch_trees: &scratch, ..fixture.request(&tree, &[], &out) };
+    let release = build(&request, &|_| {}).unwrap().release;
+    assert_eq!(release.read_file(&index, "weights").unwrap().unwrap(), content);
+    let is_whole = |release: &ReleaseDirectory| {
+        release.blobs().unwrap().iter().all(|blob| release.blob_path(&blob.digest).exists())
+    };
+    assert!(!is_whole(&release));
+    let saved = fixture.path("saved");
+    crate::release_set::ReleaseSet::from(release.clone()).copy_to(&saved).unwrap();
+    assert!(is_whole(&ReleaseDirectory::open(&saved).unwrap()));
+
+    content[0] ^= 1;
+    fs::write(&original, &content).unwrap();
+    assert!(release.read_file(&index, "weights").unwrap_err().why.contains("has changed"));
 }

@@ -2,7 +2,8 @@
 //!
 //! [`Directory`] resolves paths from its own descriptor, one component at a time and without following symlinks.
 //! Concurrent changes therefore cannot redirect a read or write outside it. Owners, times and permission bits other
-//! than "executable" and "private" are deliberately not part of a version.
+//! than "executable" and "private" are deliberately not part of a version. Only a link that stands for a [`lent`] file
+//! is followed.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,10 +12,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use groundswell_delta::{ENTRIES_MAX, Listed, ListedKind, OpenFile, Private, ReadTree, TreePath};
+use groundswell_delta::{ENTRIES_MAX, EntryKind, Listed, ListedKind, OpenFile, Private, ReadTree, TreePath};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 
 use crate::ignoring::Ignoring;
+use crate::lent;
 
 const OPEN_DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
@@ -106,7 +108,7 @@ impl Directory {
     pub fn privileged(&self) -> io::Result<Vec<(TreePath, Privilege)>> {
         let mut found = Vec::new();
         for Listed { path, kind, .. } in self.list()? {
-            if !matches!(kind, ListedKind::File { .. }) {
+            if !matches!(kind, ListedKind::File { .. }) || lent::is_stand_in(&self.path.join(&path)) {
                 continue;
             }
             let directory = self.directory(path.parent())?;
@@ -126,7 +128,7 @@ impl Directory {
         let mut total = 0_u64;
         for entry in self.list()? {
             if matches!(entry.kind, ListedKind::File { .. }) {
-                let metadata = self.path.join(&entry.path).symlink_metadata()?;
+                let metadata = self.path.join(&entry.path).metadata()?;
                 total = total.saturating_add(metadata.len());
             }
         }
@@ -217,12 +219,19 @@ impl ReadTree for Directory {
         {
             return OpenFile::new(File::open(file)?);
         }
+        if let Some(file) = lent::behind(&self.path.join(path)) {
+            return OpenFile::new(file.open()?);
+        }
         let directory = self.directory(path.parent())?;
         let file = File::from(openat(directory, path.name(), OPEN_FILE, Mode::empty())?);
         if !file.metadata()?.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
         OpenFile::new(file)
+    }
+
+    fn indexed(&self, path: &TreePath) -> Option<EntryKind> {
+        Some(lent::behind(&self.path.join(path))?.entry.clone())
     }
 }
 
@@ -258,6 +267,9 @@ fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind
             let target = target.into_string().map_err(|_| {
                 io::Error::new(io::ErrorKind::InvalidFilename, "the target of this link is not UTF-8")
             })?;
+            if lent::at(Path::new(&target)).is_some() {
+                return Ok((ListedKind::File { executable: false }, None));
+            }
             Ok((ListedKind::Symlink { target }, None))
         }
         FileType::Socket => refused("socket"),

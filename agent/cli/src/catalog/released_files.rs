@@ -2,6 +2,7 @@
 //!
 //! Everything is verified by its digest, from the manifest down.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
@@ -11,14 +12,14 @@ use std::path::{Path, PathBuf};
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, request};
 use groundswell_delta::{
-    CHUNK_BYTES_MIN, ChunkRef, Entry, EntryKind, Private, TREE_ENCODING_BYTES_MAX, Tree,
+    CHUNK_BYTES_MIN, ChunkRef, Entry, EntryKind, Listed, Private, ReadAt, ReadTree, TREE_ENCODING_BYTES_MAX,
+    Tree, TreePath,
 };
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::disk::read_bounded;
 use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_release::rollback::PastRelease;
 
@@ -29,6 +30,8 @@ use crate::members::may_answer;
 /// How many members are asked for a blob, besides the agent itself.
 const MEMBERS_ASKED_MAX: usize = 4;
 const CHUNKS_AT_ONCE: usize = 256;
+/// A header is read in many small steps, which should not be a call each.
+const READ_AHEAD_BYTES: usize = 256 << 10;
 /// An index needs less than this for the names in an encrypted tree.
 const ENCRYPTED_NAMES_BYTES: u64 = 2_048;
 /// An index needs less than this for each chunk.
@@ -125,7 +128,7 @@ impl Blobs<'_> {
         let mut found = BTreeMap::new();
         if let Some(local) = self.local {
             for digest in digests {
-                if let Ok(content) = read_bounded(&local.blob_path(digest), TREE_ENCODING_BYTES_MAX) {
+                if let Ok(content) = local.read_blob(digest, TREE_ENCODING_BYTES_MAX) {
                     found.insert(Digest::of(&content), content);
                 }
             }
@@ -301,6 +304,47 @@ impl ReleasedFiles<'_> {
         let content = self.blobs.join(&wanted)?;
         let start = usize::try_from(offset - skipped).ok()?;
         let length = usize::try_from(bytes).ok()?;
-        Some(content.into_iter().skip(start).take(length).collect())
+        let rest = content.get(start..).unwrap_or_default();
+        Some(rest[..length.min(rest.len())].to_vec())
+    }
+}
+
+/// One file of a release, of which only the parts that are read are fetched.
+pub(crate) struct ReleasedFile<'a> {
+    files: &'a ReleasedFiles<'a>,
+    entry: &'a Entry,
+    /// The offset and content of the part that was fetched last.
+    fetched: RefCell<(u64, Vec<u8>)>,
+}
+
+impl<'a> ReadTree for &'a ReleasedFiles<'a> {
+    type File = ReleasedFile<'a>;
+
+    fn list(&self) -> io::Result<Vec<Listed>> {
+        Ok(groundswell_release::files::list(&self.tree))
+    }
+
+    fn open(&self, path: &TreePath) -> io::Result<Self::File> {
+        let entry = self.tree.get(path).ok_or(io::ErrorKind::NotFound)?;
+        Ok(ReleasedFile { files: self, entry, fetched: RefCell::default() })
+    }
+}
+
+impl ReadAt for ReleasedFile<'_> {
+    fn size(&self) -> u64 {
+        self.entry.bytes()
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let (start, content) = &mut *self.fetched.borrow_mut();
+        if offset < *start || offset - *start + buffer.len() as u64 > content.len() as u64 {
+            let bytes = buffer.len().max(READ_AHEAD_BYTES) as u64;
+            *content = self
+                .files
+                .read_part(self.entry.path.as_str(), offset, bytes)
+                .ok_or(io::ErrorKind::NotFound)?;
+            *start = offset;
+        }
+        content.read_exact_at(buffer, offset - *start)
     }
 }

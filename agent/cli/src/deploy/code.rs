@@ -1,8 +1,8 @@
 //! The part of a deployment that is code or an image: whether it has changed, its version, and the base of its delta.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use groundswell_application::plan::{ProcessChanges, deploy, listed_processes};
 use groundswell_delta::Tree;
@@ -15,8 +15,11 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_release::build::{PlatformTree, ScratchTree, scan_tree};
 use groundswell_release::definition::{Definition, read_text};
+use groundswell_release::forecast::{ChangedBytes, NoDelta};
 use groundswell_release::image::{CONFIG_FILE, FOLDER, ImageConfig};
-use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_release::problem::Problem;
+use groundswell_release::tree_files::{DEFINITION_FILE, Directory};
+use groundswell_release::{audiences, size};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
 
@@ -30,6 +33,12 @@ use crate::release::build_args::BuildArgs;
 
 /// No delta is made if other components have brought all but this part of what is new.
 const SHARED_DIVISOR: u64 = 20;
+/// Above this size, fetching the version before takes a while, and the smallest delta more than its time.
+const LARGE_BYTES: u64 = 256 << 20;
+/// A large version is not fetched for changes of less than this part of it.
+const CHANGE_DIVISOR: u64 = 64;
+/// Even the quick delta of more would run out of time: programs take it a second for 10 MB (docs/measured/deltas.md).
+const COMPARED_BYTES_MAX: u64 = 1 << 30;
 const TAG_BYTES_MAX: usize = 48;
 
 /// Code that the fleet does not have yet, ready to be built.
@@ -227,10 +236,22 @@ impl<'a> Parts<'a> {
             if old.tree == *index || is_mostly_shared {
                 continue;
             }
+            let differing = differing_part(&old.tree, index);
+            let files = Directory::open(&tree.path).map_err(|error| Problem::reading(&tree.path, &error))?;
+            let changed = ChangedBytes::between(&old.tree, index, &files);
+            let base_bytes = differing.as_ref().unwrap_or(&old.tree).bytes();
+            let forecast = || changed.forecast(&old.tree, &&old, index, &files);
+            if let Err(why) = self.check_delta(changed, base_bytes, missing.from_machine, forecast) {
+                self.warn_of_no_delta(&why);
+                continue;
+            }
+            if changed.compared > LARGE_BYTES {
+                args.smallest_delta_seconds = Some(0);
+            }
             // Given the whole index, the build reads unchanged files from the new tree, so they need not be written.
             let mut whole = None;
             if !args.scratch_trees.is_empty()
-                && let Some(differing) = differing_part(&old.tree, index)
+                && let Some(differing) = differing
             {
                 whole = Some(std::mem::replace(&mut old.tree, differing));
             }
@@ -241,17 +262,48 @@ impl<'a> Parts<'a> {
                     }
                     args.from_by_platform.push(base);
                 }
-                Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),
+                Err(error) => self.warn_of_no_delta(&error),
             }
         }
 
         let position = self.built.len();
         self.build(&args, &before)?;
+        for base in &args.from_by_platform {
+            // The rollout may take hours. What cannot be removed now goes with the scratch folder.
+            let _ = fs::remove_dir_all(&base.path);
+        }
         self.add_processes(&args, &processes, &process_changes)?;
         let part = &mut self.built[position];
         part.changes = changes;
         part.new_bytes = new_bytes;
         Ok(part)
+    }
+
+    /// Decides whether a delta is worth fetching `base_bytes` of the version before.
+    fn check_delta(
+        &self,
+        changed: ChangedBytes,
+        base_bytes: u64,
+        missing_bytes: u64,
+        forecast: impl FnOnce() -> Result<u64, NoDelta>,
+    ) -> Result<(), NoDelta> {
+        if base_bytes > LARGE_BYTES {
+            let agent = &self.session.node;
+            if audiences::members(agent, &self.audience).all(|member| member.node == agent.node) {
+                return Err(NoDelta::NoReceiver);
+            }
+            if missing_bytes < base_bytes / CHANGE_DIVISOR {
+                return Err(NoDelta::SavesLittle(missing_bytes));
+            }
+        }
+        if changed.compared > COMPARED_BYTES_MAX {
+            return Err(NoDelta::TooSlow(changed.compared));
+        }
+        let needed = base_bytes + forecast()?;
+        if size::free_bytes(&self.session.path("")).is_some_and(|free| free < needed) {
+            return Err(NoDelta::NoSpace(needed));
+        }
+        Ok(())
     }
 
     /// Writes the files of `old` to disk. Those that the new tree has too are not fetched.

@@ -154,8 +154,8 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
 
     let mut project = args.open_project()?;
     let name = args.component_name(project.as_ref())?;
-    let uses_cache = project.as_ref().is_some_and(Project::uses_cache);
-    let scratch = if uses_cache { ScratchLocation::Cache } else { ScratchLocation::Temporary };
+    let may_be_large = project.as_ref().is_some_and(|project| !project.definition.is_settings());
+    let scratch = if may_be_large { ScratchLocation::Cache } else { ScratchLocation::Temporary };
     let session = Session::open(&args.fleet, &args.folder, scratch, context)?;
     let audience = session.audience(&args.fleet, &name)?;
     let mut subjects = vec![Subject::new(&audience.rings, Some(&name))];

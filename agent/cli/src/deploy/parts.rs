@@ -32,6 +32,8 @@ use crate::secrets_key::SecretsKeyArgs;
 
 /// A deployment should not wait long for a smaller delta. The quick one saves most of the bytes, and is waited for.
 const SMALLEST_DELTA_SECONDS: u32 = 20;
+/// Nobody misses the delta of a smaller release.
+const NOTABLE_BYTES: u64 = 1 << 20;
 
 /// The unsigned release of one component, and what the overview says of it.
 #[derive(Serialize)]
@@ -163,6 +165,11 @@ impl<'a> Parts<'a> {
         let built = build_release(args, Some(&session.daemon), &session.context)
             .map_err(|error| session.error_with_project_paths(error))?;
         self.warnings.extend(built.warnings.iter().map(|warning| session.with_project_paths(warning)));
+        if built.output.release.manifest().bytes >= NOTABLE_BYTES {
+            for why in built.output.deltas.iter().filter_map(|delta| delta.why_none.as_ref()) {
+                self.warn_of_no_delta(why);
+            }
+        }
 
         let replaced = before.in_force.iter().find(|release| !self.has_only_failed(release));
         let index = self.built.len();
@@ -177,6 +184,10 @@ impl<'a> Parts<'a> {
             published_note: None,
         });
         Ok(&mut self.built[index])
+    }
+
+    pub(super) fn warn_of_no_delta(&mut self, why: &impl std::fmt::Display) {
+        self.warnings.push(format!("it has no delta from the version before: {why}"));
     }
 
     /// Refuses to take the place of a rollout that somebody may be watching.

@@ -54,7 +54,7 @@ pub(super) struct Session {
 #[derive(Clone, Copy)]
 pub(super) enum ScratchLocation {
     Temporary,
-    /// Beside the cache of images and packages, their files are only linked.
+    /// Beside the cache of images and packages, their files are only linked. Unlike `/tmp`, it is not in memory.
     Cache,
 }
 

@@ -5,20 +5,24 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
+use groundswell_release::contents::check_file;
 use groundswell_release::definition::{Build, Definition, Dependencies, read_text};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::ignoring::Ignoring;
+use groundswell_release::lent::{self, Stamp};
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
 use super::{Sources, conventions};
 use crate::files::is_virtual_environment;
-use crate::{UNBUILT, credentials, git};
+use crate::{UNBUILT, cache, credentials, git};
 
 /// Copies what `files` in `[build]` names, or else the whole project.
 pub(crate) fn copy(sources: &Sources, project: &Path, build: &Build, tree: &Path) -> Result<(), Problem> {
     let rules = Rules { drops_modules: build.dependencies == Some(Dependencies::Node), mends_links: true };
     let mut copier = Copier::new(sources, project, tree, rules);
+    // The command for the next platform may overwrite a file, and the layout of Node packages rewrites links.
+    copier.lends = build.command.is_none() && !rules.drops_modules;
     for path in build.files.clone().unwrap_or_else(|| vec![".".into()]) {
         copier.copy_named(&path)?;
     }
@@ -40,6 +44,7 @@ pub(crate) fn copy_paths(project: &Path, paths: Vec<PathBuf>, tree: &Path) -> Re
     };
     let mut copier =
         Copier::new(&sources, &project, tree, Rules { drops_modules: false, mends_links: false });
+    copier.lends = true;
     for path in paths {
         copier.copy_named(&path)?;
     }
@@ -70,11 +75,21 @@ pub(super) struct Copier<'a> {
     swellignore: Ignoring,
     /// These links were followed to get here.
     followed: Vec<PathBuf>,
+    /// Whether large files stay where they are.
+    lends: bool,
 }
 
 impl<'a> Copier<'a> {
     pub(super) fn new(sources: &'a Sources, folder: &'a Path, tree: &'a Path, rules: Rules) -> Self {
-        Self { sources, folder, tree, rules, swellignore: Ignoring::new(folder), followed: Vec::new() }
+        Self {
+            sources,
+            folder,
+            tree,
+            rules,
+            swellignore: Ignoring::new(folder),
+            followed: Vec::new(),
+            lends: false,
+        }
     }
 
     /// Copies a relative path whatever git says of it, or for `.` the source and output of the whole folder.
@@ -100,7 +115,8 @@ impl<'a> Copier<'a> {
     /// Copies a file, link or folder. A file that the tree has already stays as it is.
     fn copy(&mut self, from: &Path, to: &Path, selection: Selection) -> Result<(), Problem> {
         let failed = |error: io::Error| Problem::reading(from, &error);
-        let kind = from.symlink_metadata().map_err(failed)?.file_type();
+        let metadata = from.symlink_metadata().map_err(failed)?;
+        let kind = metadata.file_type();
         self.sources.account.borrow_mut().copied.insert(from.to_owned());
         if kind.is_dir() {
             fs::create_dir_all(to).map_err(|error| Problem::writing(to, &error))?;
@@ -113,10 +129,23 @@ impl<'a> Copier<'a> {
         // Any other kind is left out, such as a development server's socket.
         if kind.is_symlink() {
             self.copy_link(from, to)?;
+        } else if self.lends && lent::can_lend(&metadata) {
+            self.lend(from, Stamp::of(&metadata), to)?;
         } else if kind.is_file() {
             fs::copy(from, to).map_err(failed)?;
         }
         Ok(())
+    }
+
+    fn lend(&self, from: &Path, stamp: Stamp, to: &Path) -> Result<(), Problem> {
+        let mut key = cache::Key::default();
+        key.add(from.as_os_str().as_encoded_bytes());
+        key.add(format!("{stamp:?}"));
+        let cache = cache::folder("index", &key, |_| Ok(()))
+            .map_err(|error| Problem::local(error.what, error.why, error.todo))?;
+        let project = self.sources.root();
+        lent::lend(from, stamp, &cache, || check_file(project, from))?;
+        symlink(from, to).map_err(|error| Problem::writing(to, &error))
     }
 
     fn copy_entries(&mut self, from: &Path, to: &Path, selection: Selection) -> Result<(), Problem> {
@@ -216,6 +245,7 @@ impl<'a> Copier<'a> {
             return Ok(false);
         }
         let mut copier = Copier::new(sources, target, to, self.rules);
+        copier.lends = self.lends;
         copier.followed.clone_from(&self.followed);
         copier.followed.push(link.to_owned());
         copier.copy_named(Path::new(""))?;

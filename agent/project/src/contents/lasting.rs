@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::contents::name_some;
 use groundswell_release::definition::{State, state_link_target};
+use groundswell_release::lent;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::{SHIPPED_STATE, STATE_LINK};
 
@@ -60,13 +61,14 @@ fn check_places(state: &State, tree: &Path) -> Result<(), Problem> {
     let refusal = |path: &Path, what: &str, todo: &str| {
         Err(Problem::bad_input(UNBUILT, format!("{} {what}", path.display()), todo))
     };
+    let is_link = |path: &Path| path.is_symlink() && !lent::is_stand_in(path);
     for name in [SHIPPED_STATE, STATE_LINK] {
         if tree.join(name).symlink_metadata().is_ok() {
             return refusal(name.as_ref(), "is a name that the release needs", "list it in .swellignore");
         }
     }
     for path in state.project_folders.iter().chain(&state.project_files) {
-        if let Some(link) = path.ancestors().find(|above| tree.join(above).is_symlink()) {
+        if let Some(link) = path.ancestors().find(|above| is_link(&tree.join(above))) {
             return refusal(
                 link,
                 "is a symbolic link",
@@ -148,7 +150,7 @@ impl Linker<'_> {
             self.left.push(name);
             return fs::remove_file(from);
         }
-        if found.is_symlink() {
+        if found.is_symlink() && !lent::is_stand_in(&from) {
             return Err(io::Error::other(format!(
                 "the link {name} cannot be shipped as state; list it in .swellignore"
             )));

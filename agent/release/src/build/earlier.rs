@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::transfer::BLOB_BYTES_MAX;
 use groundswell_protocol::trust::manifest::DeltaOffer;
 use groundswell_protocol::trust::names::ComponentName;
 
@@ -13,7 +14,8 @@ use super::{
     BuildProgress, BuildRequest, BuildStep, BuiltDelta, ProgressFn, open_directory, scan_with_progress,
 };
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
-use crate::directory::{ReleaseDirectory, ReleasePaths};
+use crate::directory::{ReleaseDirectory, ReleasePaths, link_or_copy};
+use crate::forecast::NoDelta;
 use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::tree_files::Directory;
@@ -118,8 +120,7 @@ pub(super) fn copy_deltas(
         return Ok(Vec::new());
     };
     for offer in &build.deltas {
-        let path = paths.blob(&offer.blob);
-        fs::copy(release.blob_path(&offer.blob), &path).map_err(|error| Problem::writing(&path, &error))?;
+        link_or_copy(&release.blob_path(&offer.blob), &paths.blob(&offer.blob))?;
     }
     Ok(build.deltas)
 }
@@ -177,13 +178,15 @@ pub(super) fn write_deltas(
         };
 
         let why_quick = why_not.pop();
-        if bytes >= new.bytes() {
+        if bytes >= new.bytes() || bytes > BLOB_BYTES_MAX {
             let path = paths.blob(&blob);
             fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
-            deltas.push(BuiltDelta {
-                why_quick,
-                ..no_delta("it would be no smaller than the files themselves")
-            });
+            let dropped = if bytes > BLOB_BYTES_MAX {
+                no_delta(&NoDelta::TooLarge(bytes).to_string())
+            } else {
+                no_delta("it would be no smaller than the files themselves")
+            };
+            deltas.push(BuiltDelta { why_quick, ..dropped });
             continue;
         }
         offers.push(DeltaOffer { from, blob, bytes });

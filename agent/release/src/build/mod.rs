@@ -146,8 +146,8 @@ pub enum BuildStep {
     Diff {
         /// Whether this is the quick fallback attempt.
         quick: bool,
-        /// Time until the attempt is abandoned.
-        left: Duration,
+        /// Time until the attempt is abandoned; `None` once it will not be.
+        left: Option<Duration>,
     },
 }
 

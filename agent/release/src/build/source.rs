@@ -6,12 +6,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use groundswell_delta::{EntryKind, ReadAt, ReadTree, Reading, ScanError, Tree, chunks, scan};
+use groundswell_delta::{EntryKind, ReadAt, ReadTree, ScanError, Tree, scan};
 use groundswell_protocol::digest::Digest;
 
 use super::{BuildProgress, BuildStep, ProgressFn, write_file};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::files::ProgressTree;
+use crate::lent;
 use crate::problem::Problem;
 use crate::tree_files::{Directory, Privilege};
 
@@ -93,32 +94,35 @@ pub(crate) fn write_chunks(
     report: ProgressFn<'_>,
 ) -> Result<usize, Problem> {
     let mut written = BTreeSet::new();
+    let mut buffer = Vec::new();
     let mut done = 0;
     for entry in new.entries() {
-        let EntryKind::File { chunks: expected, .. } = &entry.kind else { continue };
+        let EntryKind::File { chunks, bytes, .. } = &entry.kind else { continue };
         let reading = |error: io::Error| Problem::reading(&path.join(entry.path.as_str()), &error);
-        let mut expected = expected.iter();
-        for chunk in chunks(Reading::new(files.open(&entry.path).map_err(reading)?)) {
-            let chunk = chunk.map_err(reading)?;
-            if expected.next().map(|expected| expected.digest) != Some(chunk.digest) {
+        let file = files.open(&entry.path).map_err(reading)?;
+        if file.size() != *bytes {
+            return Err(files_changed_problem(path));
+        }
+        let start = done;
+        for chunk in chunks {
+            buffer.resize(chunk.bytes as usize, 0);
+            file.read_exact_at(&mut buffer, done - start).map_err(reading)?;
+            if blake3::hash(&buffer) != chunk.digest {
                 return Err(files_changed_problem(path));
             }
             let digest = Digest(*chunk.digest.as_bytes());
             if written.insert(digest) {
-                write_file(&paths.blob(&digest), &chunk.bytes)?;
+                write_file(&paths.blob(&digest), &buffer)?;
             }
-            done += chunk.bytes.len() as u64;
+            done += u64::from(chunk.bytes);
             report(BuildProgress { step: BuildStep::Chunk, number: 0, done, total: Some(new.bytes()) });
-        }
-        if expected.next().is_some() {
-            return Err(files_changed_problem(path));
         }
     }
     Ok(written.len())
 }
 
 /// Like [`write_chunks`], for files that nothing changes. They are cut where their index says, and one that is a
-/// single chunk is only linked. Whoever receives a chunk verifies it.
+/// single chunk is only linked. The chunks of lent files stay where they are. Whoever receives a chunk verifies it.
 pub(super) fn link_chunks(
     paths: &ReleasePaths<'_>,
     index: &Tree,
@@ -142,7 +146,7 @@ pub(super) fn link_chunks(
             let digest = Digest(*chunk.digest.as_bytes());
             let blob = paths.blob(&digest);
             // Another platform's build may have linked the blob, and then it must not be written to.
-            if !written.insert(digest) || blob.exists() {
+            if !written.insert(digest) || lent::has_chunk(&digest) || blob.exists() {
                 continue;
             }
             if can_link && fs::hard_link(&path, &blob).is_ok() {

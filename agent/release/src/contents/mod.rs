@@ -16,8 +16,9 @@ use groundswell_protocol::digest::Digest;
 use groundswell_units::formatting::truncated_list;
 
 use crate::directory::ReleaseDirectory;
-use crate::disk::read_bounded;
+use crate::disk::{open_regular, read_bounded};
 use crate::ignoring::IGNORE_FILE;
+use crate::lent;
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 pub use own_keys::holds_key;
@@ -78,6 +79,11 @@ pub(crate) fn check(files: &Directory) -> Result<(), Problem> {
         if !matches!(entry.kind, ListedKind::File { .. }) {
             continue;
         }
+        // It was searched when it was lent.
+        if let Some(file) = lent::behind(&tree.join(path)) {
+            file.check_unchanged()?;
+            continue;
+        }
 
         let unreadable = |error| Problem::reading(&tree.join(path), &error);
         let file = files.open(&entry.path).map_err(unreadable)?;
@@ -86,6 +92,14 @@ pub(crate) fn check(files: &Directory) -> Result<(), Problem> {
         }
     }
     refuse_keys(tree, keys)
+}
+
+/// Refuses one file of the folder `tree` if it holds a key.
+pub fn check_file(tree: &Path, file: &Path) -> Result<(), Problem> {
+    if !holds_key(open_regular(file)?).map_err(|error| Problem::reading(file, &error))? {
+        return Ok(());
+    }
+    refuse_keys(tree, vec![file.strip_prefix(tree).unwrap_or(file).display().to_string()])
 }
 
 /// Refuses a release with key files, as an older program may have built. What cannot be read is left to others.

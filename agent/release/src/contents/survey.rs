@@ -1,9 +1,9 @@
-//! Looks through a folder before a build, for what its builder may not mean to release. Findings are only warnings.
+//! Looks through a folder before a build, for what its builder may not mean to release.
 
 use std::io::Read;
 use std::path::Path;
 
-use groundswell_delta::{ListedKind, ReadAt, ReadTree, Reading, TreePath};
+use groundswell_delta::{ListedKind, ReadAt, ReadTree, Reading, TreePath, is_truncated};
 
 use super::{credentials, name_some, package_logins};
 use crate::ignoring::{IGNORE_FILE, Ignoring};
@@ -20,6 +20,8 @@ pub struct Survey {
     pub ignored_above: Vec<String>,
     /// Links in settings, which are followed, that lead out of the folder or to what is left out.
     pub links_out: Vec<String>,
+    /// Weights that are shorter than their header says.
+    pub truncated: Vec<String>,
 }
 
 impl Survey {
@@ -33,6 +35,12 @@ impl Survey {
         let mut survey = Self { left_out: listing.left_out, ..Self::default() };
         for entry in &listing.found {
             let path = entry.path.as_str();
+            if matches!(entry.kind, ListedKind::File { .. })
+                && !credentials::is_of_installed_package(Path::new(path))
+                && files.open(&entry.path).is_ok_and(|file| is_truncated(&file))
+            {
+                survey.truncated.push(path.to_owned());
+            }
             // A pattern with `!` says that the entry is meant to go.
             if listing.ignoring.as_ref().is_some_and(|patterns| patterns.is_wanted(Path::new(path), false)) {
                 continue;
@@ -57,6 +65,7 @@ impl Survey {
         survey.credentials.sort();
         survey.ignored_above.sort();
         survey.links_out.sort();
+        survey.truncated.sort();
         survey
     }
 

@@ -86,6 +86,9 @@ fn check_file(tree: &Path, file: &Path) -> Result<(), String> {
     let shown = file.display();
     let path = tree.join(file);
     let Ok(real) = path.canonicalize() else { return Err(describe_missing(tree, file)) };
+    if crate::lent::at(&real).is_some() {
+        return Ok(());
+    }
 
     if let Ok(root) = tree.canonicalize() {
         let is_absolute_link = path.read_link().is_ok_and(|target| target.is_absolute());

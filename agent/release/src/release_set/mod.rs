@@ -98,6 +98,7 @@ impl ReleaseSet {
                 pending.path().to_owned()
             };
             release.copy_into(&folder, release.signed())?;
+            release.write_lent_chunks(&folder)?;
         }
         pending.finish()
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_release::build::PlatformTree;
-use groundswell_release::contents::{Survey, programs};
+use groundswell_release::contents::{Survey, name_some, programs};
 use groundswell_release::definition::Definition;
 use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
@@ -36,6 +36,15 @@ pub(super) fn take(
     warnings.extend(check_programs(inputs, plan, &before)?);
 
     let survey = Survey::of(args.tree(), inputs.is_settings());
+    if !survey.truncated.is_empty() {
+        let why =
+            format!("weights are truncated, by what their header says: {}", name_some(&survey.truncated));
+        if !args.force {
+            let todo = "download or copy them again; or --force if they are meant to be so";
+            return Err(Problem::bad_input(UNBUILT, why, todo));
+        }
+        warnings.push(why);
+    }
     warnings.extend(survey.warnings(args.encrypt));
     Ok(Precautions { losses, ignored: survey.left_out })
 }

@@ -142,7 +142,7 @@ fn describe_seals(release: &ReleaseDirectory) -> String {
 }
 
 pub(crate) fn report_progress(progress: &ProgressDisplay, at: BuildProgress) {
-    if let BuildStep::Diff { left, .. } = at.step {
+    if let BuildStep::Diff { left: Some(left), .. } = at.step {
         progress.set_deadline(left);
     }
     progress.set_bytes(&label(at), at.done, at.total);
@@ -154,6 +154,7 @@ fn label(at: BuildProgress) -> String {
         BuildStep::ScanFrom => format!("reading earlier version {}", at.number),
         BuildStep::Encrypt => "encrypting".to_owned(),
         BuildStep::Chunk => "writing chunks".to_owned(),
+        BuildStep::Diff { left: None, .. } => format!("adding the weights to delta {}", at.number),
         BuildStep::Diff { quick: false, .. } => format!("making delta {}", at.number),
         BuildStep::Diff { quick: true, .. } => format!("making a quicker delta {} instead", at.number),
     }
@@ -165,7 +166,8 @@ mod tests {
 
     #[test]
     fn the_fallback_has_its_own_label() {
-        let steps = [false, true].map(|quick| BuildStep::Diff { quick, left: std::time::Duration::ZERO });
+        let steps =
+            [false, true].map(|quick| BuildStep::Diff { quick, left: Some(std::time::Duration::ZERO) });
         let [best, quick] = steps.map(|step| label(BuildProgress { step, number: 1, done: 0, total: None }));
         assert_ne!(best, quick);
     }
