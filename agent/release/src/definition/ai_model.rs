@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use groundswell_protocol::measure::{ONE, Unit, read_amount};
 use groundswell_protocol::trust::probe::ProbeAction;
+use groundswell_protocol::version::AgentVersion;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::Runs;
 use super::mistakes::{Mistake, bad_times, is_outside, missing_file, mistakes_if};
 use super::types::{Definition, OpenedBy, Ready, SwitchMode};
-use super::validation::read_cases;
+use super::validation::{Case, read_cases};
 use super::values::{Texts, Time, command_line, text_of};
 
 const PER_CENT: i64 = ONE / 100;
@@ -29,10 +31,39 @@ pub struct Model {
     pub ab: Option<Ab>,
     pub drift: Option<DriftRule>,
     pub proxy: bool,
+    compare: Option<bool>,
+}
+
+impl Definition {
+    pub fn model(&self) -> Option<&Model> {
+        if let Runs::Model { model, .. } = &self.runs { Some(model) } else { None }
+    }
 }
 
 impl Model {
-    fn validation_file(&self) -> Option<&Path> {
+    /// Whether a version fails if it generates much worse than the one before.
+    pub fn is_compared(&self) -> bool {
+        self.compare.unwrap_or(true)
+    }
+
+    /// Whether agents before 0.5.0 would refuse it.
+    pub(super) fn has_newer_keys(&self) -> bool {
+        let has_pointer = self.answers.label.is_some() || self.answers.score.is_some();
+        let has_agreement = self.shadow.is_some_and(|shadow| shadow.agreement.is_some());
+        self.compare.is_some() || (has_agreement && !has_pointer)
+    }
+
+    /// Returns the first agent that reads its validation file in `tree`.
+    pub fn min_agent_for_validation(&self, tree: &Path) -> AgentVersion {
+        let cases = self.validation_file().and_then(|file| read_cases(&tree.join(file), &self.answers).ok());
+        if cases.iter().flatten().any(Case::searches_text) {
+            AgentVersion::UNRELEASED
+        } else {
+            AgentVersion::FIRST
+        }
+    }
+
+    pub fn validation_file(&self) -> Option<&Path> {
         if let ValidationBy::File(file) = &self.validation.as_ref()?.by { Some(file) } else { None }
     }
 
@@ -90,8 +121,11 @@ impl Model {
         }
         let has_limit = self.validation.as_ref().is_some_and(|validation| validation.at_least.is_some());
         let faults = match read_cases(&tree.join(file), &self.answers) {
-            Ok(cases) if has_limit && cases.iter().all(|case| case.expect.is_none()) => {
-                vec!["no line has `expect`, so there is no score for `at_least`".to_owned()]
+            Ok(cases) if has_limit && !cases.iter().any(Case::is_scored) => {
+                vec![
+                    "no line has `expect`, `contains` or `matches`, so there is no score for `at_least`"
+                        .to_owned(),
+                ]
             }
             read => read.err().unwrap_or_default(),
         };
@@ -107,7 +141,8 @@ impl Model {
             );
         }
         let only_compares = self.validation.as_ref().is_some_and(|validation| validation.at_least.is_none());
-        if only_compares && !definition.can_split_traffic() {
+        // The score of a file is recorded for the next version.
+        if only_compares && self.validation_file().is_none() && !definition.can_split_traffic() {
             warnings.push("no old version runs beside it to compare with, so any score passes: set `at_least` in [model.validation]");
         }
         warnings
@@ -194,13 +229,16 @@ struct ModelFile {
     /// `false` leaves the proxy out, for a server that inherits its socket. It then has no `shadow`, `ab` or `drift`.
     /// Default: `true`.
     proxy: Option<bool>,
+    /// `false` accepts a language model that is much slower than the version before, or whose answers are much longer,
+    /// shorter or more often unfinished. Default: `true`.
+    compare: Option<bool>,
 }
 
 impl TryFrom<ModelFile> for Model {
     type Error = &'static str;
 
     fn try_from(file: ModelFile) -> Result<Self, Self::Error> {
-        let ModelFile { path, label, score, tolerance, validation, shadow, ab, drift, proxy } = file;
+        let ModelFile { path, label, score, tolerance, validation, shadow, ab, drift, proxy, compare } = file;
         let proxy = proxy.unwrap_or(true);
         let can_read_answers = label.is_some() || score.is_some();
         let path = path.map(|paths| paths.0).unwrap_or_default();
@@ -218,14 +256,13 @@ impl TryFrom<ModelFile> for Model {
         if !proxy && (shadow.is_some() || ab.is_some() || drift.is_some()) {
             return Err("`shadow`, `ab` and `drift` need the proxy");
         }
-        let compares_answers = drift.is_some() || shadow.is_some_and(|shadow| shadow.agreement.is_some());
-        if compares_answers && !can_read_answers {
-            return Err("`drift` and `agreement` need a `label` or a `score` in [model]");
+        if drift.is_some() && !can_read_answers {
+            return Err("for `drift`, answers need a `label` or a `score` in [model]");
         }
 
         let [label, score] = [label, score].map(|pointer| pointer.map(|pointer| pointer.0));
         let answers = Answers { paths: path, label, score, tolerance };
-        Ok(Self { answers, validation, shadow, ab: ab.map(|ab| ab.0), drift, proxy })
+        Ok(Self { answers, validation, shadow, ab: ab.map(|ab| ab.0), drift, proxy, compare })
     }
 }
 
@@ -312,7 +349,7 @@ impl TryFrom<Value> for Validation {
             command: Vec<String>,
             /// How far the score may be below that of the old version. Default: `"1%"`, which is 0.01.
             worse_by: Option<Number>,
-            /// The lowest score that passes. This is the only limit where no old version runs.
+            /// The lowest score that passes, whatever the old version scores.
             at_least: Option<Number>,
             /// How long validation may take for each version, at most a day. Default: 10 min.
             timeout: Option<Time>,
@@ -347,7 +384,7 @@ impl TryFrom<Value> for Shadow {
             /// NaN. Required.
             share: Number,
             /// The release also fails if a smaller share of the copies gets the same label as from the old version, or
-            /// without `label` the same score within `tolerance`.
+            /// without `label` the same score within `tolerance`. Generated text must be the same at temperature 0.
             agreement: Option<Number>,
         }
         let File { share, agreement } = table_or("share", value)?;

@@ -37,7 +37,7 @@ fn a_model_without_an_old_version_beside_it_is_warned_to_set_a_least_score() {
     let warnings = |more| {
         let top =
             "run = ['s', '${SWELL_PORT_HTTP}']\nswitch = 'in_turn'\nports.http = 80\nready.exec = ['up']";
-        Definition::parse(&format!("{top}\n[model]\npath = '/p'\nvalidation.file = 'set'\n{more}"))
+        Definition::parse(&format!("{top}\n[model]\npath = '/p'\nvalidation.command = ['score']\n{more}"))
             .unwrap()
             .warnings()
     };

@@ -125,6 +125,9 @@ impl Definition {
         if self.resources.gpus.is_some() {
             return AgentVersion::UNRELEASED;
         }
+        if self.model().is_some_and(super::Model::has_newer_keys) {
+            return AgentVersion::UNRELEASED;
+        }
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
         let has_processes = self.application.is_some() || !self.processes.is_empty();

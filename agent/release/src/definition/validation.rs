@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use groundswell_protocol::measure::ONE;
+use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -23,8 +24,12 @@ pub struct Case {
     pub line: usize,
     pub request: Value,
     pub expect: Option<Value>,
+    /// A part of the answer's text.
+    contains: Option<String>,
+    /// A regular expression that is found in the answer's text.
+    matches: Option<String>,
     pub tolerance: Option<f64>,
-    pub path: Option<String>,
+    path: Option<String>,
 }
 
 /// Reads a validation set. The errors name their lines.
@@ -76,10 +81,22 @@ fn parse_case(text: &str, answers: &Answers) -> Result<Case, String> {
     if case.tolerance.is_some_and(|tolerance| tolerance < 0.0) {
         return Err("`tolerance` is 0 or more".to_owned());
     }
+    if case.contains.as_deref() == Some("") || case.matches.as_deref() == Some("") {
+        return Err("an empty `contains` or `matches` would pass any answer".to_owned());
+    }
+    if let Some(Err(error)) = case.matches.as_deref().map(Regex::new) {
+        // The lines before the last one draw the pattern.
+        let error = error.to_string();
+        return Err(format!(
+            "`matches` is no regular expression: {}",
+            error.lines().last().unwrap_or_default()
+        ));
+    }
     if let Some(expect @ (Value::String(_) | Value::Number(_) | Value::Bool(_))) = &case.expect
         && answers.pointer_for(expect).is_none()
     {
-        let why = "`expect` is a single value, so [model] needs a `label` that says where an answer has it";
+        let why = "`expect` is a single value, so [model] needs a `label` that says where an answer has it; \
+            for generated text, write `contains`";
         return Err(why.to_owned());
     }
     Ok(case)
@@ -177,15 +194,47 @@ pub enum Outcome {
 }
 
 impl Case {
-    /// Compares an answer with what this case expects. Returns `None` if it expects nothing, unless the answer is
-    /// NaN.
-    pub fn judge(&self, answer: &Answer, answers: &Answers) -> Option<Outcome> {
+    pub fn path<'a>(&'a self, answers: &'a Answers) -> &'a str {
+        self.path.as_ref().or(answers.paths.first()).map_or("/", String::as_str)
+    }
+
+    pub fn is_scored(&self) -> bool {
+        self.expect.is_some() || self.searches_text()
+    }
+
+    pub(super) fn searches_text(&self) -> bool {
+        self.contains.is_some() || self.matches.is_some()
+    }
+
+    /// Compares an answer, and the text that it has `generated`, with all that this case expects. Returns `None` if it
+    /// expects nothing, unless the answer is NaN.
+    pub fn judge(&self, answer: &Answer, generated: Option<&str>, answers: &Answers) -> Option<Outcome> {
+        if *answer == Answer::NotANumber {
+            return Some(Outcome::NotANumber);
+        }
+        self.judge_value(answer, generated, answers).max(self.judge_text(answer, generated, answers))
+    }
+
+    fn judge_text(&self, answer: &Answer, generated: Option<&str>, answers: &Answers) -> Option<Outcome> {
+        if !self.searches_text() {
+            return None;
+        }
+        let label = if let Answer::Json(json) = answer { answers.label_of(json) } else { None };
+        let Some(text) = generated.or(label.as_deref()) else { return Some(Outcome::Absent) };
+        let has_part = self.contains.as_deref().is_none_or(|part| text.contains(part));
+        let has_match = self
+            .matches
+            .as_deref()
+            .is_none_or(|pattern| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text)));
+        Some(if has_part && has_match { Outcome::Right } else { Outcome::Wrong })
+    }
+
+    fn judge_value(&self, answer: &Answer, generated: Option<&str>, answers: &Answers) -> Option<Outcome> {
+        let expect = self.expect.as_ref()?;
         let tolerance = self.tolerance.unwrap_or(answers.usual_tolerance());
-        let (expect, json) = match (&self.expect, answer) {
-            (_, Answer::NotANumber) => return Some(Outcome::NotANumber),
-            (None, _) => return None,
-            (Some(_), Answer::Other) => return Some(Outcome::Absent),
-            (Some(expect), Answer::Json(json)) => (expect, json),
+        let Answer::Json(json) = answer else {
+            // No pointer leads into a stream, so its text stands for the label.
+            return Some(compare(expect, generated.map(Value::from).as_ref(), tolerance));
         };
         let found = match expect {
             Value::Array(_) | Value::Object(_) => Some(json),
@@ -235,7 +284,7 @@ mod tests {
 
     fn judge(expect: &str, answer: &str) -> Option<Outcome> {
         let case = parse_case(&format!(r#"{{"request": 1{expect}}}"#), &answers()).unwrap();
-        case.judge(&answers().read(answer.as_bytes()), &answers())
+        case.judge(&answers().read(answer.as_bytes()), None, &answers())
     }
 
     #[test]
@@ -254,6 +303,21 @@ mod tests {
             assert_eq!(judge(&format!(r#", "expect": {expect}"#), answer), Some(outcome), "{expect}");
         }
         assert_eq!(judge("", answer), None);
+    }
+
+    #[test]
+    fn text_must_have_all_that_a_line_asks_for() {
+        let line = r#"{"request": 1, "contains": "Paris", "matches": "(?i)^it"}"#;
+        let case = parse_case(line, &Answers::default()).unwrap();
+        for (text, outcome) in [
+            (Some("It is Paris."), Outcome::Right),
+            (Some("It is Rome."), Outcome::Wrong),
+            (Some("Paris"), Outcome::Wrong),
+            (None, Outcome::Absent),
+        ] {
+            assert_eq!(case.judge(&Answer::Other, text, &Answers::default()), Some(outcome), "{text:?}");
+        }
+        assert_eq!(judge(r#", "contains": "at""#, r#"[{"label": "cat"}]"#), Some(Outcome::Right));
     }
 
     #[test]
@@ -278,6 +342,7 @@ mod tests {
             (r#"{"expect": 1}"#, "line 2: missing field `request`"),
             (r#"{"request": {"#, "line 2: it is cut off"),
             (r#"{"request": 1, "path": "predict"}"#, "line 2: `path`"),
+            (r#"{"request": 1, "matches": "("}"#, "line 2: `matches` is no regular"),
         ] {
             let mistakes = parse_cases(&format!("{good}\n{line}\n{good}"), &answers()).unwrap_err();
             assert!(mistakes.len() == 1 && mistakes[0].starts_with(why), "{mistakes:?}");

@@ -13,6 +13,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::build::{PlatformTree, min_agent_for, min_agent_for_tree};
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::Definition;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
@@ -69,6 +70,9 @@ fn min_agent(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<AgentVersi
         audiences::min_agent(&inputs.select),
         fleet.newest_policy().needs_agent,
     ];
+    if let Some(model) = inputs.definition().and_then(Definition::model) {
+        versions.extend(args.trees.iter().map(|tree| model.min_agent_for_validation(&tree.path)));
+    }
     if let Some(census) = fleet.census() {
         versions.push(census.needs_agent);
     }

@@ -190,6 +190,13 @@ fn allow_time_for_definition(
     if inputs.plan_file.is_none() {
         allow_for_start(plan, definition);
     }
+    let is_first = matches!(inputs.args.purpose, Purpose::Deploy { is_first: true });
+    let is_unvalidated = definition.model().is_some_and(|model| model.validation.is_none());
+    if is_first && is_unvalidated && inputs.plan_file.is_none() {
+        // Only a client's answer can show that the model works, and that has twice the trial to come.
+        const MODEL_TRIAL_MIN_S: u32 = 30;
+        plan.trial_s = plan.trial_s.max(MODEL_TRIAL_MIN_S);
+    }
     if definition.migrates() && inputs.plan_file.is_none() {
         // No machine advances while the migration runs.
         let timeout_s = u32::try_from(definition.hooks.migrate_timeout.as_secs()).unwrap_or(0);
