@@ -13,6 +13,7 @@ use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_proxy::control::Served;
+use groundswell_proxy::model::figures::{Figures, Mean};
 use groundswell_running::gpu::{self, Gpu};
 
 use crate::StandIn;
@@ -21,6 +22,7 @@ use crate::source::{Findings, failure, share};
 /// Rounds whose routes are kept. They are all that an application's first variables can be compared with.
 const ROUNDS_KEPT: usize = 16;
 const DRIFT: &str = "drift";
+const GENERATED: [&str; 4] = ["first_token", "token_gap", "answer_tokens", "unfinished"];
 const GPU_MEMORY: &str = "gpu_memory";
 const GPU_TEMPERATURE: &str = "gpu_temperature";
 
@@ -34,7 +36,10 @@ pub(super) fn supplies(proxy: Option<&ProxyLog>, uses_gpus: bool, metric: &Metri
         Metric::Exposed { selector, .. } if selector == GPU_MEMORY || selector == GPU_TEMPERATURE => {
             uses_gpus
         }
-        Metric::Exposed { selector, .. } => selector == DRIFT && proxy.is_some_and(|log| log.of_model),
+        Metric::Exposed { selector, .. } => {
+            let is_of_model = selector == DRIFT || GENERATED.contains(&selector.as_str());
+            is_of_model && proxy.is_some_and(|log| log.of_model)
+        }
         _ => metric.is_from_endpoint() && proxy.is_some(),
     }
 }
@@ -67,7 +72,7 @@ impl PartialEq for ProxyLog {
 impl Eq for ProxyLog {}
 
 impl ProxyLog {
-    /// Creates the log of a model's proxy, which also reports drift.
+    /// Creates the log of a model's proxy, which also reports drift and what the model generates.
     pub fn of_model() -> Self {
         Self { of_model: true, ..Self::default() }
     }
@@ -141,6 +146,13 @@ impl ProxyReader {
             let has_reported = now.time > before.time || self.rate.is_some();
             let drift = if has_reported { now.drift } else { None };
             samples.push((named(DRIFT), level(drift, "it needs more answers with a `label` or `score`")));
+
+            let Figures { first_token, token_gap, answer_tokens, unfinished, .. } = served.generated;
+            let means = [first_token, token_gap, answer_tokens, unfinished];
+            for (name, Mean { sum, count }) in GENERATED.into_iter().zip(means) {
+                let sum = Value::try_from(sum).unwrap_or(Value::MAX);
+                samples.push((named(name), Ok(Sample::Mean { sum, count })));
+            }
         }
         let quantiles = needed.iter().filter(|metric| matches!(metric, Metric::Latency(_))).cloned();
         let quantiles: BTreeSet<Metric> = quantiles.chain([Metric::Latency(950)]).collect();

@@ -24,6 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use crate::distribution::Distribution;
+use crate::model::figures::Figures;
 
 const MESSAGE_MAX: u64 = 64 << 10;
 const FAILING_NAMED_MAX: usize = 16;
@@ -52,6 +53,10 @@ pub struct Route {
     pub repeats: bool,
     /// The version has passed a trial, so it is ready as soon as it listens.
     pub is_proven: bool,
+    /// The model has lately answered within seconds, so a request that waits longer counts as unanswered.
+    pub answers_quickly: bool,
+    /// A stream with more tokens is counted at once, since it may never end.
+    pub overlong_tokens: Option<u64>,
 }
 
 /// A proxy's state, and what it has counted since its last report.
@@ -66,6 +71,12 @@ pub struct Report {
     /// fail to load the application.
     pub is_loading: bool,
     pub served: Served,
+    /// The part of `served` that was for the model, and not refused. Read it with [`Self::for_model`].
+    pub(crate) for_model: Option<Served>,
+    /// Requests that have waited seconds for a model which may be that slow.
+    pub waiting: u64,
+    /// Requests that are still open as the time to finish them runs out.
+    pub cut: usize,
     /// The labels and scores that a model has answered with.
     pub answers: Distribution,
     pub copies: Copies,
@@ -77,7 +88,7 @@ pub struct Report {
     pub failing: BTreeMap<RouteId, String>,
 }
 
-/// Counts the requests that the proxy's own server got. For a model's server, only those for the model count.
+/// Counts the requests that the proxy's own server got.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Served {
@@ -87,7 +98,8 @@ pub struct Served {
     pub microseconds: Value,
     /// The number of requests in each bucket of [`LATENCY_BOUNDS`].
     buckets: Vec<u64>,
-    /// Empty from a model's proxy, and from one before 0.4.0.
+    pub generated: Figures,
+    /// Empty from a proxy before 0.4.0, and from a model's before 0.5.0.
     routes: BTreeMap<RouteId, Outcomes>,
 }
 
@@ -111,6 +123,23 @@ static LATENCY_BOUNDS: LazyLock<Vec<Value>> = LazyLock::new(|| {
 });
 
 impl Report {
+    /// Returns the requests for the model. A model's proxy before 0.5.0 counts no others.
+    pub fn for_model(&self) -> &Served {
+        self.for_model.as_ref().unwrap_or(&self.served)
+    }
+
+    /// Adds the counts of another proxy of the same model.
+    pub fn merge(&mut self, other: &Self) {
+        self.for_model.get_or_insert_default().merge(other.for_model());
+        self.served.merge(&other.served);
+        self.answers.merge(&other.answers);
+        self.copies.merge(other.copies);
+        self.waiting = self.waiting.saturating_add(other.waiting);
+        self.other_posts = self.other_posts.saturating_add(other.other_posts);
+        self.refused = self.refused.saturating_add(other.refused);
+        self.failing.extend(other.failing.clone());
+    }
+
     /// Remembers the name of a route that has failed, unless the report has enough of them.
     pub(crate) fn name_failing(&mut self, route: RouteId, name: impl FnOnce() -> String) {
         if self.failing.len() < FAILING_NAMED_MAX {
@@ -160,6 +189,7 @@ impl Served {
             requests: self.requests.saturating_sub(earlier.requests),
             errors: self.errors.saturating_sub(earlier.errors),
             microseconds: self.microseconds.saturating_sub(earlier.microseconds),
+            generated: self.generated.since(&earlier.generated),
             buckets: self
                 .buckets
                 .iter()
@@ -174,6 +204,7 @@ impl Served {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);
         self.microseconds = self.microseconds.saturating_add(other.microseconds);
+        self.generated.merge(&other.generated);
         self.buckets.resize(LATENCY_BUCKETS as usize, 0);
         for (count, added) in self.buckets.iter_mut().zip(&other.buckets) {
             *count = count.saturating_add(*added);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use groundswell_http::Body;
 use hyper::body::{Body as HttpBody, Bytes, Frame, Incoming, SizeHint};
-use hyper::header::{HeaderValue, LOCATION};
+use hyper::header::{HeaderMap, HeaderValue, LOCATION};
 use hyper::{Request, Response, StatusCode, Version};
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -129,10 +129,13 @@ impl HttpBody for Upload {
 }
 
 /// What has become of a request.
+#[derive(Clone)]
 pub(crate) struct Outcome {
     /// The response's status, or `None` if the client has left before it came.
     pub(crate) status: Option<StatusCode>,
     pub(crate) is_error: bool,
+    /// The answer's body has come to its end.
+    pub(crate) is_complete: bool,
     /// From the request's last byte to the answer's head, so that neither a slow client nor a long stream counts.
     pub(crate) wait: Duration,
     /// Set if the client has left while it waited for the program.
@@ -143,6 +146,11 @@ pub(crate) struct Outcome {
 
 /// Gets an answer's bytes, and at last its outcome.
 pub(crate) trait Counter: Send + Unpin + 'static {
+    /// The client waits for each event of a stream, as it does for a model's tokens.
+    const AWAITS_EVENTS: bool = false;
+
+    /// Gets the answer's headers, and how long they took to come.
+    fn begin(&mut self, _headers: &HeaderMap, _wait: Duration) {}
     fn read(&mut self, _data: &[u8]) {}
     fn count(&mut self, outcome: &Outcome);
 }
@@ -154,13 +162,22 @@ pub(crate) struct Tap<C: Counter> {
     /// The response's status, and how long it took to come.
     head: Option<(StatusCode, Duration)>,
     has_failed: bool,
+    is_complete: bool,
     events: Option<EventReader>,
     location: Option<HeaderValue>,
 }
 
 impl<C: Counter> Tap<C> {
     pub(crate) fn new(counter: C, progress: Progress) -> Self {
-        Self { counter, progress, head: None, has_failed: false, events: None, location: None }
+        Self {
+            counter,
+            progress,
+            head: None,
+            has_failed: false,
+            is_complete: false,
+            events: None,
+            location: None,
+        }
     }
 
     fn wait(&self) -> Duration {
@@ -171,14 +188,18 @@ impl<C: Counter> Tap<C> {
     pub(crate) fn watch(mut self, answer: io::Result<Response<Incoming>>, busy: Busy) -> Response<Body> {
         match answer {
             Ok(response) => {
-                self.head = Some((response.status(), self.wait()));
+                let wait = self.wait();
+                self.head = Some((response.status(), wait));
+                self.counter.begin(response.headers(), wait);
+                self.is_complete = response.body().is_end_stream();
                 self.has_failed = is_grpc_error(response.headers());
                 self.events = EventReader::for_answer(response.headers());
                 if response.status().is_redirection() {
                     self.location = response.headers().get(LOCATION).cloned();
                 }
                 self.progress.state().has_head = true;
-                let may_pause = is_stream(response.headers());
+                let is_awaited = C::AWAITS_EVENTS && self.events.is_some();
+                let may_pause = is_stream(response.headers()) && !is_awaited;
                 response.map(|body| Body::new(Download { body, tap: self, may_pause, _busy: busy }))
             }
             Err(_) if self.progress.state().is_cut_off => cut_off(),
@@ -203,7 +224,8 @@ impl<C: Counter> Drop for Tap<C> {
             let has_given_up = status.is_none() || for_program >= BODY_GIVEN_UP_AFTER;
             let given_up_after = has_given_up.then_some(for_program);
             let location = self.location.take();
-            self.counter.count(&Outcome { status, is_error, wait, given_up_after, location });
+            let is_complete = self.is_complete;
+            self.counter.count(&Outcome { status, is_error, is_complete, wait, given_up_after, location });
         }
     }
 }
@@ -228,14 +250,17 @@ impl<C: Counter> HttpBody for Download<C> {
         let polled = Pin::new(&mut self.body).poll_frame(task);
         if !self.may_pause {
             let mut state = self.tap.progress.state();
-            if polled.is_pending() {
-                state.body_awaited_at.get_or_insert_with(Instant::now);
-            } else {
-                state.body_awaited_at = None;
+            match &polled {
+                Poll::Pending => {
+                    state.body_awaited_at.get_or_insert_with(Instant::now);
+                }
+                Poll::Ready(Some(Ok(frame))) if self.tap.events.is_some() && is_comment(frame) => {}
+                Poll::Ready(_) => state.body_awaited_at = None,
             }
         }
 
         let frame = ready!(polled);
+        self.tap.is_complete = frame.is_none() || self.body.is_end_stream();
         let tap = &mut self.tap;
         match &frame {
             Some(Ok(frame)) => {
@@ -260,6 +285,11 @@ impl<C: Counter> HttpBody for Download<C> {
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
+}
+
+/// Whether a part of an event stream only keeps the connection open.
+fn is_comment(frame: &Frame<Bytes>) -> bool {
+    frame.data_ref().is_some_and(|data| data.starts_with(b":") && !data.trim_ascii_end().contains(&b'\n'))
 }
 
 impl Tap<()> {

@@ -20,7 +20,7 @@ pub(crate) fn has_type(headers: &HeaderMap, beginning: &str) -> bool {
     written.is_some_and(|written| written.eq_ignore_ascii_case(beginning.as_bytes()))
 }
 
-fn has_events(headers: &HeaderMap) -> bool {
+pub(crate) fn has_events(headers: &HeaderMap) -> bool {
     has_type(headers, "text/event-stream") || has_type(headers, "application/x-ndjson")
 }
 

@@ -87,7 +87,7 @@ impl Client {
             let may_route = !matches!(self.origin, Origin::OtherVersion);
             let request = model::ModelRequest { request, progress, busy, may_route };
             Box::pin(model::answer(&self.proxy, &self.upstream, request)).await
-        } else if is_from_agent || serves_model {
+        } else if is_from_agent || (serves_model && model::is_validation(&request)) {
             Tap::uncounted(progress).watch(self.upstream.send(request, start.idle).await, busy)
         } else if self.is_for_hashed_file(&request) {
             let tracking = Tracking { progress, busy, idle: start.idle };

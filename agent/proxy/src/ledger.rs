@@ -12,6 +12,8 @@ use crate::counting::Progress;
 use crate::redirects::{PendingRedirects, RecentRedirects};
 
 const UNANSWERED: Duration = Duration::from_millis(UNANSWERED_AFTER.0);
+/// The same for a model that is not known to answer quickly.
+const UNANSWERED_BY_SLOW_MODEL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(crate) struct Ledger {
@@ -24,8 +26,8 @@ pub(crate) struct Ledger {
 }
 
 struct OpenRequest {
-    /// `None` for a model, whose requests are not told apart.
-    route: Option<RouteId>,
+    route: RouteId,
+    is_for_model: bool,
     progress: Progress,
     /// How long it had waited when that was last recorded as a latency.
     recorded_wait: Duration,
@@ -35,9 +37,10 @@ struct OpenRequest {
 
 impl Ledger {
     /// Adds a request, and returns the number by which to close it.
-    pub(crate) fn open(&mut self, route: Option<RouteId>, progress: &Progress) -> u64 {
+    pub(crate) fn open(&mut self, route: RouteId, progress: &Progress, is_for_model: bool) -> u64 {
         let open = OpenRequest {
             route,
+            is_for_model,
             progress: progress.clone(),
             recorded_wait: Duration::ZERO,
             is_unanswered: false,
@@ -51,13 +54,17 @@ impl Ledger {
         self.open.remove(&number);
     }
 
+    pub(crate) fn open_requests(&self) -> usize {
+        self.open.len()
+    }
+
     pub(crate) fn is_counted_as_unanswered(&self, number: u64) -> bool {
         self.open.get(&number).is_some_and(|open| open.is_unanswered)
     }
 
     /// Adds to the report the requests that hang, and the redirects that nobody has followed. They would otherwise
     /// never be counted.
-    pub(crate) fn count_overdue(&mut self, report: &mut Report) {
+    pub(crate) fn count_overdue(&mut self, report: &mut Report, model_answers_quickly: bool) {
         while let Some(request) = self.pending_redirects.take_overdue() {
             report.served.of_route(request.route).successes += 1;
         }
@@ -67,11 +74,13 @@ impl Ledger {
             if wait < UNANSWERED {
                 continue;
             }
-            if let Some(route) = open.route
-                && !open.is_unanswered
-            {
+            if open.is_for_model && !model_answers_quickly && wait < UNANSWERED_BY_SLOW_MODEL {
+                report.waiting += 1;
+                continue;
+            }
+            if !open.is_unanswered {
                 open.is_unanswered = true;
-                report.served.of_route(route).times.add_unanswered(1);
+                report.served.of_route(open.route).times.add_unanswered(1);
             }
             // A long poll is entered when it ends. Only what waits far longer is entered now, at each doubling.
             if wait >= 2 * self.longest_wait.max(open.recorded_wait) {

@@ -104,7 +104,8 @@ impl State {
 
     /// Returns the report, and resets its counts.
     pub(crate) fn take_report(&mut self) -> Report {
-        self.ledger.count_overdue(&mut self.report);
+        let answers_quickly = self.route().is_some_and(|route| route.answers_quickly);
+        self.ledger.count_overdue(&mut self.report, answers_quickly);
         let Report { address, is_loading, .. } = self.report;
         let waits_for = self.report.waits_for.clone();
         std::mem::replace(&mut self.report, Report { address, waits_for, is_loading, ..Report::default() })
@@ -161,6 +162,9 @@ impl Proxy {
             let make_report = |route| {
                 let mut state = self.state();
                 state.set_route(route);
+                if self.answers.is_some() {
+                    state.report.for_model.get_or_insert_default();
+                }
                 state.take_report()
             };
             match listener.accept().await {

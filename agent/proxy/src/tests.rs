@@ -488,7 +488,24 @@ async fn a_model_is_judged_despite_an_upgrade_gets_a_local_host_and_no_credit_fo
         "{head}"
     );
     pair.exchange(GET, "HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\nno", "\nno").await;
-    assert_eq!((pair.counts().await, pair.proxy.state().report.refused), ((1, 1), 1));
+    assert_eq!((pair.counts().await, pair.proxy.state().report.refused), ((2, 1), 1));
+    let mut report = pair.proxy.state().take_report();
+    assert_eq!((report.for_model().requests, report.served.take_traffic().total().refused), (1, 1));
+}
+
+#[tokio::test]
+async fn a_models_stream_passes_at_once_and_its_stall_counts_if_the_model_was_quick() {
+    let answers = Answers { paths: vec!["/".to_owned()], ..Answers::default() };
+    let pair = Pair::with(Passing::default(), Some(answers)).await;
+    let begun =
+        "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\n\r\n{\"response\":\"a\",\"done\":false}\n";
+    let _ends = pair.exchange("POST / HTTP/1.1\r\nHost: models.example\r\n\r\n", begun, "false}").await;
+    skip(Duration::from_secs(8)).await;
+    for (answers_quickly, expected) in [(false, (1, 0)), (true, (0, 1))] {
+        pair.proxy.state().set_route(Route { answers_quickly, ..Route::default() });
+        let mut report = pair.proxy.state().take_report();
+        assert_eq!((report.waiting, report.served.take_traffic().total().times.unanswered()), expected);
+    }
 }
 
 #[tokio::test]

@@ -16,26 +16,26 @@ use crate::shared::{Proxy, State};
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// A request is in the ledger while this is kept.
-pub(crate) struct Ticket {
-    pub(crate) proxy: Arc<Proxy>,
+struct Ticket {
+    proxy: Arc<Proxy>,
     number: u64,
 }
 
 impl Ticket {
-    pub(crate) fn new(proxy: &Arc<Proxy>, route: Option<RouteId>, progress: &Progress) -> Self {
-        let number = proxy.state().ledger.open(route, progress);
+    fn new(proxy: &Arc<Proxy>, route: RouteId, progress: &Progress, is_for_model: bool) -> Self {
+        let number = proxy.state().ledger.open(route, progress, is_for_model);
         Self { proxy: Arc::clone(proxy), number }
     }
 
-    /// Enters the request into the totals, with its `time`. One that its client gave up is no success.
-    pub(crate) fn close(&self, outcome: &Outcome, time: Duration, is_error: bool) {
+    /// Enters the request into the totals. One that its client gave up is no success.
+    fn close(&self, outcome: &Outcome, is_error: bool) {
         let state = &mut *self.proxy.state();
         match outcome.given_up_after {
             Some(wait) if !is_error && wait >= GIVEN_UP_AFTER => state.report.served.add_time(wait),
             Some(_) if !is_error => {}
             _ => {
-                state.ledger.longest_wait = state.ledger.longest_wait.max(time);
-                state.report.served.add(time, is_error);
+                state.ledger.longest_wait = state.ledger.longest_wait.max(outcome.wait);
+                state.report.served.add(outcome.wait, is_error);
             }
         }
     }
@@ -47,7 +47,7 @@ impl Drop for Ticket {
     }
 }
 
-/// Counts a request to a program that serves no model.
+/// Counts a request under its route.
 pub(crate) struct RouteCounter {
     ticket: Ticket,
     request: RequestInfo,
@@ -55,7 +55,11 @@ pub(crate) struct RouteCounter {
 
 impl RouteCounter {
     pub(crate) fn new(proxy: &Arc<Proxy>, request: RequestInfo, progress: &Progress) -> Self {
-        Self { ticket: Ticket::new(proxy, Some(request.route), progress), request }
+        Self { ticket: Ticket::new(proxy, request.route, progress, false), request }
+    }
+
+    pub(crate) fn for_model(proxy: &Arc<Proxy>, request: RequestInfo, progress: &Progress) -> Self {
+        Self { ticket: Ticket::new(proxy, request.route, progress, true), request }
     }
 
     /// Counts the request that was redirected to this one, if any: as refused if this page is missing, else as a success.
@@ -82,7 +86,7 @@ impl Counter for RouteCounter {
             Some(StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED)
         );
         let is_error = outcome.is_error && !is_unsupported;
-        self.ticket.close(outcome, outcome.wait, is_error);
+        self.ticket.close(outcome, is_error);
 
         let state = &mut *proxy.state();
         let has_recorded_time = state.ledger.is_counted_as_unanswered(self.ticket.number);

@@ -2,41 +2,45 @@
 //!
 //! During a trial the old version's proxy can involve the new version in two ways. With *A/B*, that answers a share of
 //! the clients. With *shadow*, it gets copies of some requests, and its answers are only compared.
+//!
+//! | module | job |
+//! |---|---|
+//! | `bodies` | buffers a request, so that it can be sent twice |
+//! | `formats`, `reading`, [`figures`] | find the text in an answer or a stream, and time it |
+//! | `counter` | counts a client's request, and sends its shadow copy |
+//! | `asking`, `first_prompt`, [`validating`] | requests of our own: one at each start, and the validation set |
 
+mod asking;
 mod bodies;
+mod counter;
+pub mod figures;
+pub(crate) mod first_prompt;
+mod formats;
+mod reading;
 pub mod validating;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use groundswell_http::Body;
-use groundswell_http::budget::Share;
 use groundswell_protocol::measure::ONE;
-use groundswell_release::definition::validation::Answer;
-use groundswell_release::definition::{Ab, Answers};
+use groundswell_release::definition::Ab;
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT_ENCODING, HOST, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, Uri};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
 
-use self::bodies::{BODY_MAX, KEPT, Upload, read_if_small};
-use self::validating::VALIDATION_HEADER;
+use self::asking::VALIDATION_HEADER;
+use self::bodies::{Upload, read_if_small};
+use self::counter::AnswerCounter;
+use self::formats::Sampling;
 use crate::activity::Busy;
-use crate::control::Copies;
-use crate::counting::{Counter, Outcome, Progress, Tap, cut_off};
+use crate::counting::{Progress, Tap, cut_off};
 use crate::failures::has_type;
 use crate::forwarded::{FORWARDED_FOR, FORWARDED_HOST};
+use crate::routes::RequestInfo;
 use crate::shared::{Proxy, State};
-use crate::tickets::Ticket;
 use crate::upstream::Upstream;
-
-const COPY_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Limits the shadow copies that are under way.
-static COPIES: Semaphore = Semaphore::const_new(8);
 
 /// Returns a proxy of the new version, if A/B gives this client to that.
 fn ab_target(state: &mut State, headers: &HeaderMap) -> Option<SocketAddr> {
@@ -112,7 +116,7 @@ fn has_model_path(proxy: &Proxy, request: &Request<Body>) -> bool {
     answers.paths.iter().any(|path| path == request.uri().path())
 }
 
-fn is_validation(request: &Request<Body>) -> bool {
+pub(crate) fn is_validation(request: &Request<Body>) -> bool {
     request.headers().contains_key(VALIDATION_HEADER)
 }
 
@@ -128,6 +132,7 @@ pub(crate) struct ModelRequest {
 /// fails.
 pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, request: ModelRequest) -> Response<Body> {
     let ModelRequest { request, progress, busy, may_route } = request;
+    let info = RequestInfo::of(&request, proxy.serves_files);
     let (mut head, body) = request.into_parts();
     head.headers.remove(ACCEPT_ENCODING);
     let new_version = if may_route { ab_target(&mut proxy.state(), &head.headers) } else { None };
@@ -135,13 +140,6 @@ pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, request: Model
 
     // A call of gRPC may wait for an answer before it sends the rest.
     let is_grpc = has_type(&head.headers, "application/grpc");
-    let counting_tap = |copy| {
-        let share = (!is_grpc).then(|| KEPT.share());
-        let ticket = Ticket::new(proxy, None, &progress);
-        let counter = AnswerCounter { ticket, began: Instant::now(), body: Vec::new(), share, copy };
-        Tap::new(counter, progress.clone())
-    };
-
     let upload = if is_grpc { Ok(Upload::Large(body)) } else { read_if_small(body).await };
     let body = match upload {
         Ok(Upload::Whole(body)) => body,
@@ -152,7 +150,10 @@ pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, request: Model
                 Some(new_version) => {
                     Tap::uncounted(progress).watch(new_version.send_once(request).await, busy)
                 }
-                None => counting_tap(None).watch(server.send_once(request).await, busy),
+                None => {
+                    let tap = Tap::new(AnswerCounter::new(proxy, info, &progress), progress);
+                    tap.watch(server.send_once(request).await, busy)
+                }
             };
         }
         Err(_) => return cut_off(),
@@ -160,92 +161,17 @@ pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, request: Model
 
     if let Some(new_version) = new_version
         && let Ok(answer) = new_version.send_once(request_of(&head, &body)).await
-        && !answer.status().is_server_error()
+        && answer.status().as_u16() < 400
     {
         return Tap::uncounted(progress).watch(Ok(answer), busy);
     }
 
     let shadow = if may_route { shadow_target(&mut proxy.state()) } else { None };
-    let tap = counting_tap(shadow.map(|to| (to, request_of(&head, &body))));
+    let mut counter = AnswerCounter::new(proxy, info, &progress);
+    counter.sampling = Sampling::of(&body);
+    counter.copy = shadow.map(|to| (to, request_of(&head, &body)));
+    let tap = Tap::new(counter, progress);
     tap.watch(server.send_once(request_of(&head, &body)).await, busy)
-}
-
-/// Sends a shadow copy to the new version, and compares its answer with this version's `own`.
-async fn compare_with_copy(answers: &Answers, to: SocketAddr, request: Request<Body>, own: Answer) -> Copies {
-    let mut copies = Copies { sent: 1, ..Copies::default() };
-    let answer = match timeout(COPY_TIMEOUT, Upstream::new(to, None).fetch(request, 32 * BODY_MAX)).await {
-        Ok(Ok((status, body))) if status.is_success() => Some(answers.read(&body)),
-        _ => None,
-    };
-    match (own, answer) {
-        (_, None | Some(Answer::NotANumber)) => copies.failed = 1,
-        (Answer::Json(own), Some(answer)) => {
-            let other = if let Answer::Json(other) = answer { other } else { serde_json::Value::Null };
-            let agree = answers.agree(&own, &other);
-            copies.compared = agree.is_some().into();
-            copies.agreed = (agree == Some(true)).into();
-        }
-        _ => {}
-    }
-    copies
-}
-
-/// Keeps an answer of the proxy's own server, and judges it when it is complete.
-struct AnswerCounter {
-    ticket: Ticket,
-    began: Instant,
-    body: Vec<u8>,
-    /// The body's part of the memory budget. It is `None` if the body is not kept, whose content is then not judged.
-    share: Option<Share>,
-    /// The shadow copy to send once this answer has succeeded, and where to.
-    copy: Option<(SocketAddr, Request<Body>)>,
-}
-
-impl Counter for AnswerCounter {
-    fn read(&mut self, data: &[u8]) {
-        let data = &data[..data.len().min(BODY_MAX - self.body.len())];
-        if let Some(share) = &mut self.share
-            && share.try_grow(data.len())
-        {
-            self.body.extend_from_slice(data);
-        } else {
-            self.share = None;
-            self.body = Vec::new();
-        }
-    }
-
-    fn count(&mut self, outcome: &Outcome) {
-        let proxy = &self.ticket.proxy;
-        let Some(answers) = &proxy.answers else { return };
-        // The model has not seen it, so it is evidence neither for nor against.
-        if outcome.status.is_some_and(|status| status.is_client_error()) {
-            proxy.state().report.refused += 1;
-            return;
-        }
-
-        let is_whole = outcome.status.is_some_and(|status| status.is_success()) && self.share.is_some();
-        let answer = is_whole.then(|| answers.read(&self.body));
-        let is_error = outcome.is_error || answer == Some(Answer::NotANumber);
-        self.ticket.close(outcome, self.began.elapsed(), is_error);
-        if let Some(Answer::Json(json)) = &answer {
-            proxy.state().report.answers.add(answers.label_of(json).as_deref(), answers.score_of(json));
-        }
-
-        if let Some((to, request)) = self.copy.take()
-            && let Some(own) = answer
-            && !is_error
-            && let Ok(permit) = COPIES.try_acquire()
-            && !proxy.ending.is_cancelled()
-        {
-            let proxy = Arc::clone(proxy);
-            let answers = answers.clone();
-            tokio::spawn(async move {
-                let copies = compare_with_copy(&answers, to, request, own).await;
-                proxy.state().report.copies.merge(copies);
-                drop(permit);
-            });
-        }
-    }
 }
 
 #[cfg(test)]

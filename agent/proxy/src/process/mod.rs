@@ -28,6 +28,7 @@ use crate::connections::{Target, accept};
 use crate::control::{self, Report};
 use crate::folder::FOLDER_COMMAND;
 use crate::kept;
+use crate::model::first_prompt;
 use crate::readiness::{self, CLOSED_MAX, ReadyCheck};
 use crate::shared::Proxy;
 
@@ -36,9 +37,19 @@ pub const PROXY_COMMAND: &str = "proxy";
 pub const MODEL_PROXY_COMMAND: &str = "model-proxy";
 /// Passes the [`Settings`] to the proxy, as JSON.
 pub const SETTINGS_VARIABLE: &str = "SWELL_MODEL_PROXY";
+/// Names a model's validation file. It is not among the [`Settings`], since a change in those restarts a running model.
+pub const VALIDATION_VARIABLE: &str = "SWELL_MODEL_VALIDATION";
+/// The share of a service's grace in which its requests may finish. The program needs the rest.
+pub const GRACE_FOR_REQUESTS: f64 = 0.9;
+/// Open requests are reported this long before they are cut, since the agent cannot ask a proxy that has ended.
+const CUT_NOTICE: Duration = Duration::from_secs(2);
 /// The ports that programs are given. They lie below the kernel's range for outgoing connections, one of which could
 /// take the port while the program starts.
 const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
+/// The wait status of a failed start. An error would give the code of a program that was not found.
+const EXITED_WITH_1: i32 = 1 << 8;
+/// How long a server that never had clients may take to end. The runner kills what is left.
+const FAILED_SERVER_TIME: Duration = Duration::from_secs(5);
 /// How long to wait for an ended server's last bytes, and for the error answers to requests that it took with it.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
 
@@ -143,6 +154,9 @@ async fn serve(
 
     let serving = async {
         let targets = wait_for_ports(&proxy, &settings, addresses).await;
+        if let Some(first) = targets.first() {
+            first_prompt::wait_for_answer(&proxy, first.address).await?;
+        }
         let first = accept_clients(&proxy, direct, sockets, targets)?;
         readiness::until_closed(first.address).await;
         Ok::<_, io::Error>(())
@@ -151,7 +165,12 @@ async fn serve(
     let has_closed_port = loop {
         tokio::select! {
             outcome = &mut serving => {
-                outcome?;
+                if let Err(error) = outcome {
+                    // The server's last output comes first, so that the reason ends the log.
+                    let _ = tokio::time::timeout(FAILED_SERVER_TIME, stop_server(&mut server)).await;
+                    print_error(&error);
+                    return Ok(ExitStatus::from_raw(EXITED_WITH_1));
+                }
                 break true;
             }
             Some(reload) = reloads.recv() => {
@@ -171,7 +190,7 @@ async fn serve(
         }
     };
 
-    proxy.finish(settings.finish_within).await;
+    finish_requests(&proxy, settings.finish_within).await;
     let status = stop_server(&mut server).await;
     proxy.finish(LAST_ANSWERS_TIME).await;
     if has_closed_port {
@@ -180,6 +199,24 @@ async fn serve(
         )));
     }
     status
+}
+
+/// Lets the open requests finish, and tells the agent and the log of those that do not.
+async fn finish_requests(proxy: &Proxy, within: Duration) {
+    let mut finishing = std::pin::pin!(proxy.finish(within));
+    if tokio::time::timeout(within.saturating_sub(CUT_NOTICE), &mut finishing).await.is_ok() {
+        return;
+    }
+    let open = proxy.state().ledger.open_requests();
+    proxy.state().report.cut = open;
+    finishing.await;
+
+    let open = proxy.state().ledger.open_requests();
+    if open > 0 {
+        print_error(&format_args!(
+            "`grace` has run out, which cuts the requests that are still open: {open}"
+        ));
+    }
 }
 
 /// Waits until the server is ready on its ports, and returns where to send the clients of each.
@@ -307,7 +344,9 @@ fn spawn(command: &[String], adjust: impl FnOnce(&mut Command) -> &mut Command) 
         command.split_first().ok_or_else(|| io::Error::other("no server was named"))?;
     let mut server = Command::new(program);
     adjust(server.args(arguments).process_group(0));
-    for name in [SETTINGS_VARIABLE, "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "WATCHDOG_PID"] {
+    for name in
+        [SETTINGS_VARIABLE, VALIDATION_VARIABLE, "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "WATCHDOG_PID"]
+    {
         server.env_remove(name);
     }
     server.spawn().map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))
