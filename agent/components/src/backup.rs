@@ -133,6 +133,7 @@ impl Schedule {
             Job::Act(..)
             | Job::BackUp(..)
             | Job::Settings(..)
+            | Job::TakeFiles(..)
             | Job::Drain { .. }
             | Job::GiveWay(_)
             | Job::StandAside { .. } => self.interrupt().await,

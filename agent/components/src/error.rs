@@ -1,6 +1,6 @@
 //! The error of all work on a component, and a way to run disk work that fails with it.
 
-use groundswell_api::output::without_output;
+use groundswell_api::output::{OUTPUT_ELSEWHERE, WithOutput, without_output};
 use groundswell_protocol::node::DriverError;
 use groundswell_running::service::ServiceError;
 use groundswell_storage::slots::SlotError;
@@ -16,6 +16,9 @@ pub(crate) enum WorkError {
     Blocked(String),
     #[error("{0}")]
     Failed(String),
+    /// A model has failed its validation. Its `answers` count as a program's output.
+    #[error("{}", WithOutput::new(why.clone(), answers, answers.len()))]
+    BadAnswers { why: String, answers: Vec<String> },
 }
 
 impl From<std::io::Error> for WorkError {
@@ -34,7 +37,7 @@ impl WorkError {
         match self {
             Self::Blocked(_) => true,
             Self::Service(error) => error.is_local_problem(),
-            Self::Slots(_) | Self::Failed(_) => false,
+            Self::Slots(_) | Self::Failed(_) | Self::BadAnswers { .. } => false,
         }
     }
 
@@ -45,7 +48,11 @@ impl WorkError {
 
     /// Returns the last output of the program that failed, if the error has it.
     pub(crate) fn last_lines(&self) -> &[String] {
-        if let Self::Service(error) = self { error.last_lines() } else { &[] }
+        match self {
+            Self::Service(error) => error.last_lines(),
+            Self::BadAnswers { answers, .. } => answers,
+            _ => &[],
+        }
     }
 
     /// Returns a message that the whole fleet may read, so without any program's output.
@@ -59,6 +66,7 @@ impl WorkError {
             Self::Service(error) => DriverError::Local(error.redacted_message()),
             Self::Slots(error) => error.to_driver_error(),
             Self::Blocked(why) | Self::Failed(why) => DriverError::Local(without_output(why)),
+            Self::BadAnswers { why, .. } => DriverError::Local(format!("{why}{OUTPUT_ELSEWHERE}")),
         }
     }
 }

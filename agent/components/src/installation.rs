@@ -42,7 +42,7 @@ use crate::outbox::Outbox;
 use crate::permission::{Commands, Permitted, Verdict, check_version};
 use crate::record::{
     ComponentRecord, Direction, DriverRecords, Purpose, Replacement, StoppedBy, SwitchRecord, SwitchStep,
-    VersionRecord, parse_definition,
+    Validated, VersionRecord, parse_definition,
 };
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
@@ -538,6 +538,12 @@ impl Installation {
         }
     }
 
+    pub(crate) fn set_validated(&mut self, tree: Digest, validated: Option<Validated>) {
+        if let Some(version) = self.record.version_mut(tree) {
+            version.validated = validated;
+        }
+    }
+
     pub(crate) fn driver_records(&mut self) -> &mut DriverRecords {
         &mut self.record.drivers
     }
@@ -637,6 +643,7 @@ impl Installation {
                 trials: self.record.trials_of(tree),
                 has_shared_links: self.as_reader().links(tree, &definition).are_shared(),
                 linked: self.linked_trees(),
+                is_validated: definition.model().is_some_and(|model| model.validation.is_some()),
             };
         }
 

@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::entrance::Entrance;
-use crate::offer::Handover;
+use crate::offer::{Change, Handover};
 
 /// A version that the core asks for.
 #[derive(Clone, Debug)]
@@ -70,6 +70,8 @@ pub enum Job {
     BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
     /// Checks or takes new settings. It comes from the task of those settings.
     Settings(Handover, oneshot::Sender<Result<(), String>>),
+    /// Restarts the service with the changed files of this component, from whose task it comes.
+    TakeFiles(ComponentName, Change, oneshot::Sender<Result<(), String>>),
     /// Applies the component's changed section of `agent.toml`.
     Configure(Box<ComponentConfig>),
     /// Stops its service before a reboot, or starts it again.

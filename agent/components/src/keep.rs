@@ -72,6 +72,7 @@ mod tests {
             snapshot: None,
             labels: None,
             baseline: None,
+            validated: None,
             displaced: None,
             trials: 0,
             is_limited: false,

@@ -14,7 +14,7 @@ use groundswell_settings::flags::FlagSet;
 use groundswell_settings::secrets::About;
 use groundswell_settings::variables::Readers;
 
-use crate::record::{KeptSettings, Purpose};
+use crate::record::{Direction, KeptSettings, SwitchRecord};
 
 /// A version of settings as this machine has it.
 pub(crate) struct Offer {
@@ -107,6 +107,8 @@ pub(crate) struct ReaderState {
     pub(crate) has_shared_links: bool,
     /// The versions that it can go back to.
     pub(crate) linked: Vec<Digest>,
+    /// It is a model that validates whatever it reads.
+    pub(crate) is_validated: bool,
 }
 
 /// What settings ask of a reader.
@@ -124,6 +126,26 @@ pub(crate) enum HandoverStep {
     Take {
         /// The settings before these. A reader that an earlier agent started is taken to have them.
         before: Option<Arc<Offer>>,
-        purpose: Purpose,
+        change: Change,
     },
+}
+
+/// Why a reader gets other settings or files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// They are new, so the reader's drivers test them.
+    New,
+    /// They have been in use before, as after a rollback.
+    Known,
+    /// Newer ones have failed, and there is no alternative to these.
+    Revert,
+}
+
+impl Change {
+    pub(crate) fn of(switch: SwitchRecord) -> Self {
+        if switch.is_revert {
+            return Self::Revert;
+        }
+        if switch.direction == Some(Direction::Forward) { Self::New } else { Self::Known }
+    }
 }

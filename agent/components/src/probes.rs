@@ -379,11 +379,13 @@ impl Probes {
 
     /// Fails the service if its liveness probe has failed. Returns whether the verdict may have changed.
     fn handle_liveness_report(&mut self, site: &Site<'_>, report: HealthReport) -> bool {
-        if let Some(Ready::Probe { within, .. }) = site.running().map(|version| &version.definition.ready)
+        if let Some(version) = site.running()
+            && matches!(version.definition.ready, Ready::Probe { .. })
             && self.round.awaits_readiness
         {
             // This report is from the readiness probe, which runs in the liveness probe's place.
-            let has_timed_out = u128::from(report.numbers.after_ms) >= within.as_millis();
+            let has_timed_out =
+                u128::from(report.numbers.after_ms) >= site.time_to_start(version).as_millis();
             if report.health == Health::Healthy || has_timed_out {
                 self.round.awaits_readiness = false;
                 self.round.liveness.stop();
@@ -453,5 +455,9 @@ fn judge_trial_progress(site: &Site<'_>, drivers: &Drivers, report: &mut HealthR
         && let Some(step) = steps.under_way
     {
         report.note = step;
+    } else if let Some(why) = steps.doubt
+        && site.installed().outbox().status().is_on_trial()
+    {
+        worsen(report, Health::Unknown, why);
     }
 }

@@ -10,6 +10,7 @@ use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_proxy::distribution::Distribution;
+use groundswell_proxy::model::validating::Score;
 use groundswell_release::definition::{Definition, Keep};
 use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
@@ -196,6 +197,8 @@ pub struct VersionRecord {
     /// What a model's drift is measured against; empty while it learns its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Distribution>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub validated: Option<Validated>,
     /// Name and definition of the release that had these files before, if its definition was another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub displaced: Option<(String, Option<String>)>,
@@ -208,6 +211,14 @@ pub struct VersionRecord {
     /// An open-ended release has had these files, so a key that has all environments has signed them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_open_ended: bool,
+}
+
+/// How a model did in its latest validation, for a successor that cannot run beside it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Validated {
+    /// The digest of the validation file.
+    pub set: Digest,
+    pub score: Score,
 }
 
 /// Parses a release's `component.toml`, if it has one.
@@ -231,6 +242,7 @@ impl VersionRecord {
             snapshot: None,
             labels: None,
             baseline: None,
+            validated: None,
             displaced: None,
             trials: 0,
             is_limited: false,

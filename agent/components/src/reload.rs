@@ -9,6 +9,7 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_release::definition::ReloadBy;
 use groundswell_release::placeholders::secret_names;
@@ -21,9 +22,9 @@ use crate::delivered_settings::{check_readable, note_secrets, secrets_from};
 use crate::drivers::Site;
 use crate::error::WorkError;
 use crate::lifecycle::Lifecycle;
-use crate::offer::{Handover, HandoverStep, Offer};
+use crate::offer::{Change, Handover, HandoverStep, Offer};
 use crate::probes::ProbeRun;
-use crate::record::{Purpose, StoppedBy};
+use crate::record::StoppedBy;
 use crate::version::Version;
 use crate::workers::is_worker;
 
@@ -50,6 +51,29 @@ pub(crate) async fn answer(
     Ok(())
 }
 
+/// Restarts the service with the changed files of `source`. The error is like that of [`answer`].
+pub(crate) async fn take_files(
+    component: &mut Lifecycle,
+    source: &ComponentName,
+    change: Change,
+) -> Result<(), String> {
+    let Some(tree) = component.installed().current() else { return Ok(()) };
+    if component.installed().record().stopped == Some(StoppedBy::Operator) {
+        return Ok(());
+    }
+
+    let outcome = match component.installed().load(tree).await {
+        Ok(version) => component.restart_for_settings(&version, change).await,
+        Err(error) => Err(error),
+    };
+    let (step, what) = match &outcome {
+        Ok(()) => (ServiceStep::Reload, format!("took the files of {source} by a restart")),
+        Err(error) => (ServiceStep::Failure, format!("it did not take the files of {source}: {error}")),
+    };
+    component.installed_mut().note(step, what).await;
+    outcome.map_err(|error| error.redacted_message())
+}
+
 async fn run_step(
     component: &mut Lifecycle,
     tree: Digest,
@@ -62,15 +86,15 @@ async fn run_step(
         offer.variables.is_some() && version.variables_source.as_ref() == Some(&offer.component);
     match step {
         HandoverStep::Check if are_variables => Ok(()),
-        HandoverStep::Take { purpose, .. } if are_variables => {
-            take_variables(component, &version, offer, purpose).await
+        HandoverStep::Take { change, .. } if are_variables => {
+            take_variables(component, &version, offer, change).await
         }
         HandoverStep::Check => check(&mut component.site(), &version, offer).await,
-        HandoverStep::Take { before, purpose } => {
+        HandoverStep::Take { before, change } => {
             installed.as_reader().keep_links_of(&installed.trees_in_use(), &offer.component);
             // Its version may have changed while this waited in the queue.
             let due = installed.as_reader().offer_for(tree, &offer.component);
-            take(component, &version, due.as_ref().unwrap_or(offer), before, purpose).await
+            take(component, &version, due.as_ref().unwrap_or(offer), before, change).await
         }
     }
 }
@@ -103,7 +127,7 @@ async fn take(
     version: &Version,
     offer: &Arc<Offer>,
     before: Option<Arc<Offer>>,
-    purpose: Purpose,
+    change: Change,
 ) -> Result<(), WorkError> {
     // Even a reload that fails may have changed something, so going back repeats it.
     let previous = component.record_settings(version.tree, offer).or(before);
@@ -118,10 +142,15 @@ async fn take(
     if reloaded_by.is_some() {
         note_secrets(component.installed_mut(), version, offer, previous, &secrets).await;
     } else {
-        component.restart_for_settings(version).await?;
+        component.restart_for_settings(version, change).await?;
     }
 
-    judge(component, version, offer, reloaded_by.as_deref().unwrap_or("a restart"), purpose).await
+    judge(component, version, offer, reloaded_by.as_deref().unwrap_or("a restart"), change).await?;
+    if reloaded_by.is_some() {
+        // The watch has given it time to load them.
+        component.test_change(version, change).await?;
+    }
+    Ok(())
 }
 
 /// Restarts the service if its variables have changed, which no reload could give it.
@@ -129,7 +158,7 @@ async fn take_variables(
     component: &mut Lifecycle,
     version: &Version,
     offer: &Offer,
-    purpose: Purpose,
+    change: Change,
 ) -> Result<(), WorkError> {
     let processes = component.processes();
     let wanted = &version.application_variables;
@@ -139,8 +168,8 @@ async fn take_variables(
     if given == *wanted && !is_in_doubt {
         return Ok(());
     }
-    component.restart_for_settings(version).await?;
-    judge(component, version, offer, "a restart", purpose).await
+    component.restart_for_settings(version, change).await?;
+    judge(component, version, offer, "a restart", change).await
 }
 
 /// Watches a service that has taken settings, and notes in the history `how` it did.
@@ -149,11 +178,11 @@ async fn judge(
     version: &Version,
     offer: &Offer,
     how: &str,
-    purpose: Purpose,
+    change: Change,
 ) -> Result<(), WorkError> {
-    let watched = match purpose {
-        Purpose::Attempt => watch(&component.site(), version).await,
-        Purpose::Revert => Ok(()),
+    let watched = match change {
+        Change::New | Change::Known => watch(&component.site(), version).await,
+        Change::Revert => Ok(()),
     };
     // What failed with the settings before says nothing about these.
     component.judge_afresh();

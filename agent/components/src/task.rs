@@ -108,7 +108,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         Job::Act(_, answer) => reply(answer, Err(ActionError::Failed(error.to_string()))),
         Job::Enter(answer) => reply(answer, Err(Failure::local(error.to_string()))),
         Job::BackUp(_, answer) => reply(answer, BackupOutcome::Failed(error.to_string())),
-        Job::Settings(_, answer) => reply(answer, Err(error.to_string())),
+        Job::Settings(_, answer) | Job::TakeFiles(.., answer) => reply(answer, Err(error.to_string())),
         Job::Confirm { .. }
         | Job::Probe { .. }
         | Job::Drain { .. }
@@ -264,6 +264,11 @@ impl Task {
             Job::BackUp(request, answer) => reply(answer, self.back_up(request).await),
             Job::Settings(handover, answer) => {
                 let outcome = reload::answer(&mut self.component, handover).await;
+                self.end_job();
+                reply(answer, outcome);
+            }
+            Job::TakeFiles(source, change, answer) => {
+                let outcome = Box::pin(reload::take_files(&mut self.component, &source, change)).await;
                 self.end_job();
                 reply(answer, outcome);
             }
@@ -442,6 +447,7 @@ impl Task {
                 | Job::Act(..)
                 | Job::BackUp(..)
                 | Job::Settings(..)
+                | Job::TakeFiles(..)
                 | Job::StandAside { .. }
         );
         self.outbox.show(|status| &mut status.is_switching, is_switching);

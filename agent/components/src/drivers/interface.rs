@@ -87,6 +87,12 @@ pub(crate) trait Driver: Observer {
         Ok(())
     }
 
+    /// Runs when the version has taken new settings or files of another component. If that took a restart, the new
+    /// processes get traffic if this succeeds.
+    async fn test_change(&mut self, site: &mut Site<'_>, version: &Version) -> Result<(), WorkError> {
+        Ok(())
+    }
+
     /// Whether something that the kind runs on has been down since then. A switch is then waited for, or made again.
     async fn has_had_outage(&self, since: SystemTime) -> bool {
         false
@@ -202,5 +208,7 @@ pub(crate) struct TrialSteps {
     pub(crate) left: usize,
     /// The step for which the shares wait, in words.
     pub(crate) under_way: Option<String>,
+    /// Why the trial must not pass yet.
+    pub(crate) doubt: Option<&'static str>,
     pub(crate) failure: Option<String>,
 }

@@ -62,7 +62,7 @@ impl Drivers {
         let exports = || Exports::new(Arc::clone(context.flags));
         Self(vec![
             // What is installed.
-            Box::new(files::Files::new(exports())),
+            Box::new(files::Files::new(exports(), context.shutdown.clone())),
             Box::new(packages::Packages::new(context.demand.clone())),
             Box::new(settings::Settings::new(exports(), context.demand.clone(), context.shutdown.clone())),
             Box::new(boot::Boot::new(Arc::clone(context.machine), context.shutdown.clone())),

@@ -13,10 +13,14 @@ use groundswell_running::service::runner::Program;
 
 use crate::error::WorkError;
 use crate::installation::Installation;
-use crate::record::{DriverRecords, Purpose};
+use crate::record::{DriverRecords, Purpose, Validated};
 use crate::state_gate::prepare_admitted;
 use crate::version::Version;
 use crate::warning::{Condition, Warning};
+
+/// A model's first prompt has this long, and the time to load its weights from a slow disk.
+const FIRST_PROMPT_TIME: Duration = Duration::from_secs(60);
+const LOADED_BYTES_PER_SECOND: u64 = 20_000_000;
 
 /// One component on this machine, as it is lent to a driver for one call.
 pub(crate) struct Site<'a> {
@@ -53,6 +57,18 @@ impl<'a> Site<'a> {
         self.running.filter(|version| self.installed.current() == Some(version.tree))
     }
 
+    /// Returns how long a version may take to become ready.
+    pub(crate) fn time_to_start(&self, version: &Version) -> Duration {
+        let definition = &version.definition;
+        if !definition.runs.has_proxy() {
+            return definition.ready.within();
+        }
+        // The weights may be outside of the release.
+        let requested = definition.resources.memory.max(definition.resources.gpu_memory).unwrap_or(0);
+        let bytes = self.installed.record().bytes_of(version.tree).max(requested);
+        definition.ready.within() + FIRST_PROMPT_TIME + Duration::from_secs(bytes / LOADED_BYTES_PER_SECOND)
+    }
+
     /// Returns what the drivers keep across restarts.
     pub(crate) fn records(&self) -> &DriverRecords {
         &self.installed.record().drivers
@@ -65,6 +81,10 @@ impl<'a> Site<'a> {
 
     pub(crate) fn set_baseline(&mut self, tree: Digest, baseline: Distribution) {
         self.installed.set_baseline(tree, baseline);
+    }
+
+    pub(crate) fn set_validated(&mut self, tree: Digest, validated: Option<Validated>) {
+        self.installed.set_validated(tree, validated);
     }
 
     pub(crate) async fn save(&mut self) -> Result<(), WorkError> {

@@ -22,7 +22,7 @@ use crate::drivers::{Drivers, Flow, Request, Site};
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::Release;
-use crate::offer::Offer;
+use crate::offer::{Change, Offer};
 use crate::permission::Permitted;
 use crate::preflight;
 use crate::probes::{ProbeEvent, Probes};
@@ -320,19 +320,34 @@ impl Lifecycle {
             self.processes.set_shares(None);
         }
         if self.processes.supervisor().current().is_some() {
-            self.replace_processes(version).await?;
+            self.replace_processes(version, Change::Known).await?;
         }
         self.switch().start_current().await
     }
 
-    pub(crate) async fn restart_for_settings(&mut self, version: &Version) -> Result<(), WorkError> {
+    pub(crate) async fn restart_for_settings(
+        &mut self,
+        version: &Version,
+        change: Change,
+    ) -> Result<(), WorkError> {
         self.start_afresh();
-        let outcome = match self.replace_processes(version).await {
+        let outcome = match self.replace_processes(version, change).await {
             Ok(()) => self.switch().start_current().await,
             failed => failed,
         };
         self.start_probes().await;
         outcome
+    }
+
+    /// Lets the drivers test the version with the settings or files that it has just taken, if those are new.
+    pub(crate) async fn test_change(&mut self, version: &Version, change: Change) -> Result<(), WorkError> {
+        if change != Change::New {
+            return Ok(());
+        }
+        for driver in self.drivers.handling(&version.definition) {
+            driver.test_change(&mut self.processes.site(&mut self.installed), version).await?;
+        }
+        Ok(())
     }
 
     fn start_afresh(&mut self) {
@@ -342,8 +357,11 @@ impl Lifecycle {
     }
 
     /// Starts new processes of the version. If they fail, the old ones go on where they can.
-    async fn replace_processes(&mut self, version: &Version) -> Result<(), WorkError> {
-        let outcome = self.start(version, Existing::Replace).await;
+    async fn replace_processes(&mut self, version: &Version, change: Change) -> Result<(), WorkError> {
+        let mut outcome = self.start(version, Existing::Replace).await;
+        if outcome.is_ok() {
+            outcome = self.test_change(version, change).await;
+        }
         if outcome.is_err() {
             self.processes.fall_back();
             self.processes.set_must_start(true);

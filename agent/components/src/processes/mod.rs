@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::event::ServiceStep;
 use groundswell_proxy::control::{Route, ask_all};
+use groundswell_proxy::process::{GRACE_FOR_REQUESTS, VALIDATION_VARIABLE};
 use groundswell_release::definition::{Definition, Hook, Ready};
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::{
@@ -350,6 +352,10 @@ impl Processes {
         relabelled.program.version.clone_from(&current.program.version);
         // An earlier agent's runner keeps to the limit. Healing starts a service again that has reached it.
         relabelled.program.restarts_for_ever &= current.program.restarts_for_ever;
+        // A model that an earlier agent has started is not loaded again only to get a first prompt.
+        if !current.program.environment.contains_key(VALIDATION_VARIABLE) {
+            relabelled.program.environment.remove(VALIDATION_VARIABLE);
+        }
         Ok(Some(if relabelled == *current { relabelled } else { wanted }))
     }
 
@@ -414,13 +420,15 @@ impl Processes {
         let began = Instant::now();
         self.pause().await;
 
-        if let Some(Program { version, grace, .. }) = old
-            && began.elapsed() >= grace
-        {
+        let Some(Program { version, grace, is_proxy, .. }) = old else { return };
+        if began.elapsed() >= grace {
             let what = format!(
                 "version {version} did not exit within its grace period of {grace:?}, and was killed"
             );
             installed.warn(what).await;
+        } else if is_proxy && began.elapsed() >= grace.mul_f64(GRACE_FOR_REQUESTS) {
+            let what = format!("the `grace` of version {version} ran out, which cut its open answers");
+            installed.note(ServiceStep::Traffic, what).await;
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Resu
     let supervisor = site.supervisor();
     supervisor.wait_until_running().await?;
 
-    let within = version.definition.ready.within();
+    let within = site.time_to_start(version);
     let mut why = "its probe gave no answer".to_owned();
     tokio::select! {
         biased;
@@ -26,9 +26,6 @@ pub(super) async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Resu
         outcome = supervisor.watch_current(within) => outcome?,
     }
 
-    if version.definition.runs.has_proxy() {
-        why += "; it may still load, not listen on ${SWELL_PORT_…}, or not speak plain HTTP";
-    }
     why += "; if it needs longer, raise `within` in [ready]";
     let name = format!("{} {}", site.installed().name(), version.name);
     Err(ServiceError::NotReady { name, within, why })

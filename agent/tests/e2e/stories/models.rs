@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{begin, http_service};
-use crate::support::{Fleet, assert_root, read, set_mode, signal, until, write};
+use crate::support::{Fleet, SLEEPS, assert_root, read, set_mode, signal, until, write};
 
 /// Takes long enough to be under way when its version ends.
 const SLOW: u32 = 999_999;
@@ -157,6 +157,7 @@ fn bad_models_reach_no_client_and_a_good_one_takes_over_without_a_gap() {
     let clients = Clients::start(model.address);
     model.fleet.plan = "trial_s = 15\njudge = 2".to_owned();
     model.refuse("2", "worse", VALIDATED, "2 scores 97 % in validation, and 1 scores 100 %");
+    model.fleet.until_history(r#"the answer to line 1: {"label": "other""#);
     model.refuse("3", "nan", VALIDATED, "it answers NaN to line 8");
     model.refuse("4", "live-nan", "shadow = '50%'", "it failed in the shadow");
     let command = r#"validation.command = ['python3', '-c', 'import os, urllib.request as u; at = os.environ["SWELL_MODEL_URL"]; print("hello\n", int(b"5" not in u.urlopen(at, b"1").read() and at.endswith(os.environ["SWELL_PORT_HTTP"])))']"#;
@@ -363,4 +364,32 @@ fn a_client_may_ask_again_after_a_stream_that_outlasts_its_version() {
     });
     model.fleet.act("web", &Action::Restart);
     assert_eq!(client.join().expect("no panic").expect("both answers"), "1");
+}
+
+#[test]
+#[ignore = "long"]
+fn weights_of_another_component_must_load_and_stream_right_and_in_time() {
+    let Model { fleet, ports, .. } = Model::begin();
+    let publish_weights = |version: &str, words: &str| {
+        fleet.add_files("db", version, &[("weights", words)]);
+        fleet.publish("db", version, SLEEPS, "");
+    };
+    publish_weights("1", "It is Paris.");
+    fleet.until_confirmed("db", "1");
+    let set = r#"{"request": {}, "contains": "Paris"}"#;
+    fleet.add_files("web", "1", &[("model.py", include_str!("language_model.py")), ("set.jsonl", set)]);
+    let definition = format!("{ports}config = ['db']\n[model]\npath = '/api/generate'\n{VALIDATED}");
+    fleet.release("web", "1", "exec python3 model.py", &definition);
+
+    for (version, words, why) in [
+        ("2", "zz zz", "the answer to line 1: zz zz"),
+        ("3", "", "the weights are truncated"),
+        ("4", "slowly Paris", "its time between tokens is"),
+    ] {
+        publish_weights(version, words);
+        fleet.until_history(why);
+        fleet.until_stopped(version);
+    }
+    publish_weights("5", "Paris, of course.");
+    fleet.until_confirmed("db", "5");
 }

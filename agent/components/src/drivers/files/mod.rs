@@ -4,22 +4,25 @@
 
 use async_trait::async_trait;
 use groundswell_release::definition::Definition;
+use tokio_util::sync::CancellationToken;
 
 use super::exports::Exports;
+use super::settings::hand_files_to_models;
 use super::{Driver, Observer, Site};
 use crate::error::WorkError;
 use crate::links::Links;
-use crate::offer::KeptOffers;
-use crate::record::SwitchRecord;
+use crate::offer::{Change, KeptOffers};
+use crate::record::{SwitchRecord, SwitchStep};
 use crate::version::Version;
 
 pub(super) struct Files {
     exports: Exports,
+    shutdown: CancellationToken,
 }
 
 impl Files {
-    pub(super) fn new(exports: Exports) -> Self {
-        Self { exports }
+    pub(super) fn new(exports: Exports, shutdown: CancellationToken) -> Self {
+        Self { exports, shutdown }
     }
 }
 
@@ -33,7 +36,7 @@ impl Driver for Files {
         &mut self,
         site: &mut Site<'_>,
         version: &Version,
-        _: SwitchRecord,
+        switch: SwitchRecord,
     ) -> Result<(), WorkError> {
         let installed = site.installed();
         let links = Links::shared(installed.data());
@@ -42,7 +45,12 @@ impl Driver for Files {
             tracing::warn!(component = installed.name(), "its link `current` cannot be made: {error}.");
         }
         self.exports.set(installed, None, KeptOffers::new());
-        Ok(())
+
+        if switch.next == SwitchStep::Done || switch.from.is_none() || version.definition.is_removal() {
+            return Ok(());
+        }
+        let taken = hand_files_to_models(installed, &self.shutdown, Change::of(switch)).await;
+        site.tolerate(switch.purpose(), taken).await
     }
 
     async fn stop(&mut self, site: &mut Site<'_>) -> Result<(), WorkError> {

@@ -4,12 +4,15 @@
 //! |---|---|
 //! | `validation` | scores the new and the old version before any client reaches the new one |
 //! | `steps` | shadow and A/B, which come before the trial's shares of traffic |
+//! | `clients`, `comparison` | what clients have got lately; whether a version generates much worse than that |
 //! | `baseline`, `drift` | what a version's answers are compared with, and how far they have moved |
 //! | `unjudged` | hints that the definition does not fit the server |
 //!
 //! The proxy is a process of its own: see [`groundswell_proxy`]. Its driver starts it, and this one talks to it.
 
 mod baseline;
+mod clients;
+mod comparison;
 mod drift;
 mod steps;
 mod unjudged;
@@ -21,7 +24,8 @@ use async_trait::async_trait;
 use groundswell_measuring::{ProxyLog, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_proxy::control::{Report, Route, Served, ask_all};
+use groundswell_proxy::control::{Report, Route, ask_all};
+use groundswell_proxy::process::VALIDATION_VARIABLE;
 use groundswell_release::definition::{Definition, Model, Runs};
 use groundswell_running::service::runner::Program;
 use groundswell_running::service::{ServiceError, Supervisor};
@@ -29,10 +33,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::baseline::Baseline;
+use self::clients::Clients;
 use self::steps::{Progress, Steps};
 use self::unjudged::Unjudged;
+use self::validation::Before;
+use super::proxy::FailedRoutes;
 use super::{Driver, Flow, Observer, Request, Site, TrialSteps};
 use crate::error::WorkError;
+use crate::jobs::Release;
 use crate::permission::Permitted;
 use crate::status::Remarks;
 use crate::version::Version;
@@ -47,6 +55,8 @@ pub(super) struct ModelServer {
     asked_at: Option<Instant>,
     steps: Option<Steps>,
     unjudged: Unjudged,
+    clients: Clients,
+    failed_routes: FailedRoutes,
     baseline: Baseline,
     /// The version that was validated last, and its scores in words.
     scores: Option<(Digest, String)>,
@@ -57,17 +67,13 @@ pub(super) struct ModelServer {
 struct Round {
     /// What the new version has answered, to clients and to the copies of requests in the shadow.
     new: Report,
-    old: Served,
-}
-
-fn model_of(version: &Version) -> Option<&Model> {
-    if let Runs::Model { model, .. } = &version.definition.runs { Some(model) } else { None }
+    old: Report,
 }
 
 /// Returns the current version and its model, if that runs behind a proxy.
 fn behind_proxy<'a>(site: &Site<'a>) -> Option<(&'a Version, &'a Model)> {
     let version = site.running_current()?;
-    let model = model_of(version)?;
+    let model = version.definition.model()?;
     model.proxy.then_some((version, model))
 }
 
@@ -80,22 +86,31 @@ fn can_take_steps(supervisor: &Supervisor) -> bool {
     supervisor.share() == Some(0) && has_old_proxy(supervisor)
 }
 
-/// Collects the counts of all proxies. The old version's proxies also get `route`, with the addresses of the new ones.
-async fn collect(supervisor: &Supervisor, mut route: Route) -> Round {
+/// Gives all proxies their routes, and collects their counts. The old ones also get the addresses of the new ones.
+async fn collect(supervisor: &Supervisor, for_new: &Route, mut for_old: Route) -> Round {
     let [current, previous] = supervisor.pids();
     let mut round = Round::default();
-    for report in ask_all(current, &Route::default()).await {
-        round.new.served.merge(&report.served);
-        round.new.answers.merge(&report.answers);
-        round.new.other_posts = round.new.other_posts.saturating_add(report.other_posts);
-        round.new.refused = round.new.refused.saturating_add(report.refused);
-        route.to.extend(report.address);
+    for report in ask_all(current, for_new).await {
+        round.new.merge(&report);
+        for_old.to.extend(report.address);
     }
-    for report in ask_all(previous, &route).await {
-        round.new.copies.merge(report.copies);
-        round.old.merge(&report.served);
+    for report in ask_all(previous, &for_old).await {
+        round.old.merge(&report);
     }
     round
+}
+
+/// Notes in the history the answers that a replaced version has no time left for.
+async fn note_cut_answers(site: &mut Site<'_>) {
+    let serving = site.supervisor().pids().concat();
+    let mut ending = site.supervisor().proxy_pids();
+    ending.retain(|pid| !serving.contains(pid));
+    for Report { cut, .. } in ask_all(ending, &Route { closes: true, ..Route::default() }).await {
+        if cut > 0 {
+            let what = format!("the replaced version's `grace` runs out, which cuts its open answers: {cut}");
+            site.note(ServiceStep::Traffic, what).await;
+        }
+    }
 }
 
 impl ModelServer {
@@ -106,6 +121,8 @@ impl ModelServer {
             asked_at: None,
             steps: None,
             unjudged: Unjudged::default(),
+            clients: Clients::default(),
+            failed_routes: FailedRoutes::default(),
             baseline: Baseline::default(),
             scores: None,
         }
@@ -139,8 +156,29 @@ impl ModelServer {
             return None;
         }
         let may_go_on = is_healthy && can_take_steps(supervisor);
-        let copies = may_go_on.then_some(round.new.copies);
-        steps.follow(&round.new.served, &round.old, copies, Instant::now())
+        let copies = may_go_on.then_some(round.old.copies);
+        steps.follow(round.new.for_model(), round.old.for_model(), copies, Instant::now())
+    }
+
+    /// Validates the version, if its definition asks for that. `before` is the version that ran until now.
+    async fn validate(
+        &mut self,
+        site: &mut Site<'_>,
+        version: &Version,
+        before: Option<Digest>,
+    ) -> Result<(), WorkError> {
+        let Some(model) = version.definition.model() else { return Ok(()) };
+        let Some(rule) = &model.validation else { return Ok(()) };
+        // Without a proxy, nothing is known of its clients.
+        let before = Before {
+            tree: before,
+            had_clients: !model.proxy || self.clients.were_seen_lately(Instant::now()),
+        };
+        let validating = validation::validate(site, version, model, rule, before);
+        let scores = self.shutdown.run_until_cancelled(validating).await.ok_or(ServiceError::Closed)??;
+        self.scores = Some((version.tree, scores.clone()));
+        site.note(ServiceStep::Hook, scores).await;
+        Ok(())
     }
 }
 
@@ -156,36 +194,49 @@ impl Driver for ModelServer {
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<Flow, WorkError> {
-        self.steps = match (model_of(version), &release.manifest) {
-            (Some(model), Some(manifest)) if !manifest.rolls_back => Some(Steps::new(model, &manifest.plan)),
-            _ => None,
-        };
+        if let Some(model) = version.definition.model()
+            && let Some(manifest) = &release.manifest
+            && !manifest.rolls_back
+        {
+            self.steps = Some(Steps::new(model, &manifest.plan));
+            self.clients.begin_trial(model.is_compared(), model.validation.is_some());
+        }
+        self.failed_routes = FailedRoutes::default();
         self.unjudged = Unjudged::default();
         Ok(Flow::Continue)
     }
 
-    async fn program(&self, version: &Version, program: Program) -> Result<Program, WorkError> {
-        let Runs::Model { server, .. } = &version.definition.runs else { return Ok(program) };
+    async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
+        let Runs::Model { server, model } = &version.definition.runs else { return Ok(program) };
+        if model.proxy
+            && let Some(file) = model.validation_file()
+        {
+            let file = version.base.slot.join(file).display().to_string();
+            program.environment.insert(VALIDATION_VARIABLE.to_owned(), file);
+        }
         Ok(Program { command: version.command(server, &version.service_variables()), ..program })
     }
 
-    /// Validates the new version, if its definition asks for that.
     async fn ready(
         &mut self,
         site: &mut Site<'_>,
         version: &Version,
         stopped: &CancellationToken,
     ) -> Result<(), WorkError> {
-        let Some(model) = model_of(version) else { return Ok(()) };
-        let Some(rule) = &model.validation else { return Ok(()) };
-        let scores = tokio::select! {
-            scores = validation::validate(site, version, rule, &model.answers) => scores?,
-            () = stopped.cancelled() => return Err(WorkError::rollout_stopped()),
-            () = self.shutdown.cancelled() => return Err(ServiceError::Closed.into()),
-        };
-        self.scores = Some((version.tree, scores.clone()));
-        site.note(ServiceStep::Hook, scores).await;
-        Ok(())
+        let before = site.installed().record().switch.and_then(|switch| switch.from);
+        let validating = self.validate(site, version, before);
+        stopped.run_until_cancelled(validating).await.ok_or_else(WorkError::rollout_stopped)?
+    }
+
+    async fn test_change(&mut self, site: &mut Site<'_>, version: &Version) -> Result<(), WorkError> {
+        self.validate(site, version, Some(version.tree)).await
+    }
+
+    async fn go_back(&mut self, site: &mut Site<'_>, _: Option<&Release>, _: Option<&str>) -> Flow {
+        if let Some(what) = std::mem::take(&mut self.failed_routes).describe() {
+            site.note(ServiceStep::Traffic, what).await;
+        }
+        Flow::Continue
     }
 }
 
@@ -206,14 +257,28 @@ impl Observer for ModelServer {
         if elapsed < POLL_INTERVAL {
             return Vec::new();
         }
-        self.asked_at = Some(Instant::now());
+        let now = Instant::now();
+        self.asked_at = Some(now);
 
         let supervisor = site.supervisor();
-        let round = collect(supervisor, self.old_proxies_route(supervisor, is_healthy)).await;
+        let is_on_trial = site.installed().outbox().status().is_on_trial();
+        let route = self.clients.route(is_on_trial, now);
+        let round = collect(supervisor, &route, self.old_proxies_route(supervisor, is_healthy)).await;
         self.unjudged.add(&round.new);
+        note_cut_answers(site).await;
+
+        let name = &version.name;
+        if is_on_trial {
+            self.failed_routes.add(&round.new);
+            self.clients.add_usual(&round.old, now);
+            if let Some(why) = self.clients.add_tried(&round.new, now) {
+                site.warn(format!("version {name}: {why}")).await;
+            }
+        } else {
+            self.clients.add_usual(&round.new, now);
+        }
 
         let mut requests = Vec::new();
-        let name = &version.name;
         match self.advance_steps(supervisor, &round, is_healthy) {
             None => {}
             Some(Progress::Failed(why)) => site.warn(format!("version {name}: {why}")).await,
@@ -243,12 +308,14 @@ impl Observer for ModelServer {
         Some(TrialSteps {
             left: steps.left(),
             under_way: self.step_under_way(site.supervisor()),
-            failure: steps.failure(),
+            doubt: self.clients.doubt(Instant::now()),
+            failure: steps.failure().or_else(|| self.clients.failure()),
         })
     }
 
     fn end_steps(&mut self) {
         self.steps = None;
+        self.clients.end_trial();
     }
 
     fn accept_findings(&mut self, site: &mut Site<'_>) {

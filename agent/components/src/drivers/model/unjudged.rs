@@ -19,14 +19,15 @@ pub(super) struct Unjudged {
 
 impl Unjudged {
     pub(super) fn add(&mut self, round: &Report) {
+        let served = round.for_model();
         if round.answers.count() > 0 {
             self.unread = 0;
         } else {
-            let answered = round.served.requests.saturating_sub(round.served.errors);
+            let answered = served.requests.saturating_sub(served.errors);
             self.unread = self.unread.saturating_add(answered);
         }
 
-        if round.served.requests > 0 {
+        if served.requests > 0 {
             self.was_asked = true;
             self.refused = 0;
             self.other_posts = 0;

@@ -1,74 +1,177 @@
 //! Scores a model's new and old version before any client reaches the new one, by a file of test cases or by a command.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use groundswell_measuring::read_number;
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::measure::{Unit, Value, words};
-use groundswell_proxy::model::validating::{Score, score};
+use groundswell_proxy::model::validating::{Patience, Score, score};
 use groundswell_release::definition::validation::{Case, read_cases};
-use groundswell_release::definition::{Answers, Port, Validation, ValidationBy};
+use groundswell_release::definition::{Model, Port, Validation, ValidationBy};
 use groundswell_running::health::{ProbeTarget, note, read_output};
 use groundswell_running::service::{OWN_BINARY, Supervisor, connect_address, port_variables};
 use tokio_util::sync::CancellationToken;
 
+use super::comparison::{Conditions, find_decline};
 use crate::drivers::Site;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
+use crate::record::Validated;
 use crate::version::Version;
 
 /// How much of a failed command's output is logged: the end of a stack trace, whose last line may be only a bracket.
 const LINES_TO_LOG: usize = 8;
+/// A version must be much worse in this many rounds, so that neither a cold cache nor a busy moment fails it.
+const ROUNDS: usize = 3;
+const ROUND_PAUSE: Duration = Duration::from_secs(3);
+/// An answer is given up after this many times the old version's slowest, and the margin.
+const PATIENCE_FACTOR: u32 = 10;
+const PATIENCE_MARGIN: Duration = Duration::from_secs(30);
 
-/// Validates `version`, and returns the scores in words. Dropping the future ends its commands.
+/// What ran before the processes that are validated.
+#[derive(Clone, Copy)]
+pub(super) struct Before {
+    pub(super) tree: Option<Digest>,
+    pub(super) had_clients: bool,
+}
+
+/// Validates `version`, records its score, and returns the scores in words. Dropping the future ends its commands.
 pub(super) async fn validate(
-    site: &Site<'_>,
+    site: &mut Site<'_>,
     version: &Version,
+    model: &Model,
     validation: &Validation,
-    answers: &Answers,
+    before: Before,
 ) -> Result<String, WorkError> {
-    let cases = match &validation.by {
-        ValidationBy::Command(_) => Vec::new(),
-        ValidationBy::File(file) => {
-            let path = version.base.slot.join(file);
-            let answers = answers.clone();
-            let unreadable = |mistakes: Vec<String>| {
-                WorkError::Failed(format!("{}: {}", file.display(), mistakes.join("; ")))
-            };
-            blocking(move || read_cases(&path, &answers)).await?.map_err(unreadable)?
-        }
-    };
+    let mut cases = Vec::new();
+    let mut set = None;
+    if let ValidationBy::File(file) = &validation.by {
+        let path = version.base.slot.join(file);
+        let answers = model.answers.clone();
+        let unreadable = |mistakes: Vec<String>| format!("{}: {}", file.display(), mistakes.join("; "));
+        let read = move || read_cases(&path, &answers).map(|cases| (cases, std::fs::read(&path).ok()));
+        let (lines, bytes) = blocking(read).await?.map_err(unreadable).map_err(WorkError::Failed)?;
+        cases = lines;
+        set = bytes.map(|bytes| Digest::of(&bytes));
+    }
 
     let installed = site.installed();
     let supervisor = site.supervisor();
     let stop = CancellationToken::new();
     installed.outbox().show_activity(format!("version {} is being validated", version.name));
     let _ends_commands = stop.clone().drop_guard();
-    let scoring = Scoring { installed, supervisor, version, validation, answers, cases, stop };
-    scoring.compare_versions().await.map_err(WorkError::Failed)
+    let scoring = Scoring { installed, supervisor, version, model, validation, cases, set, before, stop };
+    let (score, in_words) = scoring.compare_versions().await?;
+    site.set_validated(version.tree, set.map(|set| Validated { set, score }));
+    Ok(in_words)
 }
 
 struct Scoring<'a> {
     installed: &'a Installation,
     supervisor: &'a Supervisor,
     version: &'a Version,
+    model: &'a Model,
     validation: &'a Validation,
-    answers: &'a Answers,
     cases: Vec<Case>,
+    /// The digest of the file with those cases.
+    set: Option<Digest>,
+    before: Before,
     stop: CancellationToken,
 }
 
+/// What the new version is compared with.
+struct Old {
+    name: String,
+    score: Score,
+    conditions: Conditions,
+}
+
 impl Scoring<'_> {
-    /// Fails if the new version scores too low, or too much worse than the old one. Returns the scores in words.
-    async fn compare_versions(&self) -> Result<String, String> {
+    /// Fails if the new version scores too low, or is too much worse than the old one. Returns its score, and both
+    /// scores in words.
+    async fn compare_versions(&self) -> Result<(Score, String), WorkError> {
+        let mut old_rounds = Vec::new();
+        let mut new_rounds = Vec::new();
+        let mut patience = Patience::UNLIMITED;
         let own_ports = self.supervisor.own_ports();
-        let Score { value, fault } = self.score_at(&own_ports).await;
+        loop {
+            let (old, new) = if self.before.had_clients && !new_rounds.is_empty() {
+                // The old version's work for its clients slows the new one down, so the two must compete alike.
+                tokio::join!(self.score_old(), self.score_at(&own_ports, patience))
+            } else {
+                let old = self.score_old().await;
+                if let Some(old) = &old
+                    && self.compares_figures_with(old)
+                {
+                    patience = self.patience_after(old);
+                }
+                (old, self.score_at(&own_ports, patience).await)
+            };
+            let in_words = self.judge_score(&new, old.as_ref()).map_err(|why| WorkError::BadAnswers {
+                why,
+                answers: new.bad_answers.iter().map(|answer| note(answer)).collect(),
+            })?;
+
+            let Some(old) = old.filter(|old| self.compares_figures_with(old)) else {
+                return Ok((new, in_words));
+            };
+            old_rounds.push(old.score.figures);
+            new_rounds.push(new.figures);
+            let Some(decline) = find_decline(&new_rounds, &old_rounds, old.conditions) else {
+                return Ok((new, in_words));
+            };
+            if new_rounds.len() == ROUNDS {
+                return Err(WorkError::Failed(format!("validation failed: {decline}")));
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    fn compares_figures_with(&self, old: &Old) -> bool {
+        self.model.is_compared() && old.score.fault.is_none() && old.score.figures.answers() > 0
+    }
+
+    fn patience_after(&self, old: &Old) -> Patience {
+        let time = PATIENCE_MARGIN + PATIENCE_FACTOR * old.score.slowest;
+        // A request may queue behind clients. Without a proxy, no prompt has loaded the weights yet.
+        let may_begin_late = old.conditions == Conditions::ApartWithClients || !self.model.proxy;
+        Patience { to_begin: if may_begin_late { Duration::MAX } else { time }, to_end: time }
+    }
+
+    /// Scores the old version if it runs. Otherwise returns what it once scored on the same file.
+    async fn score_old(&self) -> Option<Old> {
+        if let Some(previous) = self.supervisor.previous() {
+            // The new version has no share yet, so the ports reach the old one.
+            let ports = if self.supervisor.share().is_some() {
+                self.supervisor.ports()
+            } else {
+                previous.ports.clone()
+            };
+            let score = self.score_at(&ports, Patience::UNLIMITED).await;
+            return Some(Old {
+                name: previous.program.version.clone(),
+                score,
+                conditions: Conditions::SideBySide,
+            });
+        }
+
+        let record = self.installed.record().version(self.before.tree?)?;
+        let validated = record.validated.as_ref().filter(|validated| Some(validated.set) == self.set)?;
+        let conditions =
+            if self.before.had_clients { Conditions::ApartWithClients } else { Conditions::Apart };
+        Some(Old { name: record.version.clone(), score: validated.score.clone(), conditions })
+    }
+
+    /// Returns the scores in words, or why the new one is not enough.
+    fn judge_score(&self, new: &Score, old: Option<&Old>) -> Result<String, String> {
         let name = &self.version.name;
-        if let Some(fault) = fault {
+        if let Some(fault) = &new.fault {
             return Err(format!("validation failed: {fault}"));
         }
-        let Some(new) = value else {
+        let Some(new) = new.value else {
             return Ok(format!(
-                "version {name} has answered {} requests, and has no score, since no line has `expect`",
+                "version {name} has answered {} requests, and has no score, since no line expects anything",
                 self.cases.len()
             ));
         };
@@ -83,12 +186,9 @@ impl Scoring<'_> {
             return Err(format!("{scores}, and must reach {}", amount(least)));
         }
 
-        let Some(previous) = self.supervisor.previous() else { return Ok(scores) };
-        // The new version has no share yet, so the ports reach the old one.
-        let ports =
-            if self.supervisor.share().is_some() { self.supervisor.ports() } else { previous.ports.clone() };
-        let old_name = &previous.program.version;
-        match self.score_at(&ports).await.value {
+        let Some(old) = old else { return Ok(scores) };
+        let old_name = if old.name == *name { "without the change" } else { &old.name };
+        match old.score.value {
             Some(old) if new < old.saturating_sub(*worse_by) => Err(format!(
                 "{scores}, and {old_name} scores {}; it may be worse by {}",
                 amount(old),
@@ -101,19 +201,19 @@ impl Scoring<'_> {
     }
 
     /// Scores the server that listens on `ports`.
-    async fn score_at(&self, ports: &[Port]) -> Score {
+    async fn score_at(&self, ports: &[Port], patience: Patience) -> Score {
         let Some(port) = ports.first() else { return failed("it has no port".to_owned()) };
         let address = connect_address(port.address);
         match &self.validation.by {
-            ValidationBy::File(_) => self.score_by_cases(address).await,
+            ValidationBy::File(_) => self.score_by_cases(address, patience).await,
             ValidationBy::Command(command) => self.score_by_command(command, ports, address).await,
         }
     }
 
-    async fn score_by_cases(&self, address: SocketAddr) -> Score {
+    async fn score_by_cases(&self, address: SocketAddr, patience: Patience) -> Score {
         let timeout = self.validation.timeout;
         let has_old_version = self.supervisor.previous().is_some();
-        let scoring = score(address, &self.cases, self.answers, has_old_version);
+        let scoring = score(address, &self.cases, &self.model.answers, patience, has_old_version);
         match tokio::time::timeout(timeout, scoring).await {
             Ok(score) => score,
             Err(_) => failed(format!("it did not answer all lines within its `timeout` of {timeout:?}")),
@@ -137,7 +237,7 @@ impl Scoring<'_> {
 
         let why = match read_output(command, &target, self.validation.timeout, &self.stop).await {
             Ok(output) => match read_number(last_line(&output)) {
-                Ok(value) => return Score { value: Some(value), fault: None },
+                Ok(value) => return Score { value: Some(value), ..Score::default() },
                 Err(failure) => note(&failure.why),
             },
             Err(failure) => failure.describe(LINES_TO_LOG).to_string(),
@@ -149,7 +249,7 @@ impl Scoring<'_> {
 }
 
 fn failed(why: String) -> Score {
-    Score { value: None, fault: Some(why) }
+    Score { fault: Some(why), ..Score::default() }
 }
 
 fn last_line(output: &[u8]) -> &[u8] {

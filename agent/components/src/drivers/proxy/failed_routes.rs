@@ -10,12 +10,12 @@ use groundswell_proxy::control::Report;
 const ROUTES_SHOWN: usize = 3;
 
 #[derive(Default)]
-pub(super) struct FailedRoutes {
+pub(crate) struct FailedRoutes {
     failures_by_name: BTreeMap<String, u64>,
 }
 
 impl FailedRoutes {
-    pub(super) fn add(&mut self, report: &Report) {
+    pub(crate) fn add(&mut self, report: &Report) {
         for (route, name) in &report.failing {
             let is_full = self.failures_by_name.len() >= ROUTES_MAX;
             if is_full && !self.failures_by_name.contains_key(name) {
@@ -28,7 +28,7 @@ impl FailedRoutes {
     }
 
     /// Names the routes that have failed most, if any has.
-    pub(super) fn describe(self) -> Option<String> {
+    pub(crate) fn describe(self) -> Option<String> {
         if self.failures_by_name.is_empty() {
             return None;
         }

@@ -17,7 +17,9 @@ use groundswell_measuring::{Demand, ProxyLog, Subject};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_proxy::control::{Report, Route, Served, ask_all};
-use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
+use groundswell_proxy::process::{
+    GRACE_FOR_REQUESTS, MODEL_PROXY_COMMAND, PROXY_COMMAND, SETTINGS_VARIABLE, Settings,
+};
 use groundswell_release::definition::{Definition, Network, OpenedBy, Passing, Protocol, Ready, Runs};
 use groundswell_running::service::runner::Program;
 use groundswell_running::service::{OWN_BINARY, expand, own_copy};
@@ -25,7 +27,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::failed_routes::FailedRoutes;
+pub(super) use self::failed_routes::FailedRoutes;
 use self::hashed_files::HashedFiles;
 use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
@@ -101,7 +103,7 @@ fn addresses(reports: &[Report]) -> Vec<SocketAddr> {
 
 /// Returns once the program of each instance serves. Until then `why` says what it lacks.
 pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why: &mut String) {
-    if !has_plain_proxy(definition) {
+    if !definition.has_proxy() {
         return;
     }
 
@@ -153,8 +155,11 @@ fn proxy_settings(version: &Version, program: &Program) -> Settings {
         ready_path: ready_path.map(str::to_owned),
         ready_headers: ready_probe.map_or_else(|| client_headers(version), |probe| probe.headers.clone()),
         answers,
-        // The program needs some of the grace too.
-        finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
+        finish_within: if is_container {
+            definition.grace()
+        } else {
+            program.grace.mul_f64(GRACE_FOR_REQUESTS)
+        },
         is_container,
         passing: passing(definition),
         trusted_proxies: trusted_proxies(definition),

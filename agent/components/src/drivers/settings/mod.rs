@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::reader_watch::ReaderWatch;
+pub(super) use self::readers::hand_files_to_models;
 use self::readers::{Reader, hand_over};
 use self::rendered::{needs_secrets, remove_rendered, render};
 use super::exports::Exports;
@@ -38,7 +39,7 @@ use crate::error::WorkError;
 use crate::flags::server::USUAL_ADDRESS;
 use crate::installation::Installation;
 use crate::links::Links;
-use crate::offer::{Handover, HandoverStep, Offer};
+use crate::offer::{Change, Handover, HandoverStep, Offer};
 use crate::permission::Permitted;
 use crate::record::{SwitchRecord, SwitchStep};
 use crate::status::Remarks;
@@ -137,7 +138,7 @@ impl Driver for Settings {
         let handover = |reader: &Reader| {
             let before = reader.kept_offer(&kept_before).or_else(|| before.clone());
             let offer = reader.kept_offer(&kept).unwrap_or_else(|| Arc::clone(&offer));
-            Some(Handover { offer, step: HandoverStep::Take { before, purpose: switch.purpose() } })
+            Some(Handover { offer, step: HandoverStep::Take { before, change: Change::of(switch) } })
         };
         let taken = hand_over(installed, &self.shutdown, &handover).await;
         site.tolerate(switch.purpose(), taken).await

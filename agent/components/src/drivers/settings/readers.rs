@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::Job;
-use crate::offer::{Handover, HandoverStep, KeptOffers, Offer, OfferedVariables};
-use crate::record::{KeptSettings, Purpose, StoppedBy};
+use crate::offer::{Change, Handover, HandoverStep, KeptOffers, Offer, OfferedVariables};
+use crate::record::{KeptSettings, StoppedBy};
 use crate::status::ComponentStatus;
 
 /// A service, as it was when it was looked up.
@@ -51,11 +51,14 @@ impl Reader {
         settings.record().drivers.kept.iter().any(|kept| Some(kept.under) == under && self.has(kept))
     }
 
-    /// Sends `handover` to the reader's task, and returns its answer. Returns `None` if the task has ended.
-    async fn ask(&self, handover: Handover) -> Option<Result<(), String>> {
+    /// Sends a job to the reader's task, and returns its answer. Returns `None` if the task has ended.
+    async fn ask(
+        &self,
+        job: impl FnOnce(oneshot::Sender<Result<(), String>>) -> Job,
+    ) -> Option<Result<(), String>> {
         let (answer, answered) = oneshot::channel();
         let jobs = self.status.jobs.as_ref()?.upgrade()?;
-        jobs.send(Job::Settings(handover, answer)).await.ok()?;
+        jobs.send(job(answer)).await.ok()?;
         // A sender would keep the task's queue open during the wait.
         drop(jobs);
         answered.await.ok()
@@ -133,7 +136,7 @@ pub(super) async fn hand_over(
             continue;
         }
         let Some(handover) = handover_for(&reader) else { continue };
-        is_revert |= matches!(handover.step, HandoverStep::Take { purpose: Purpose::Revert, .. });
+        is_revert |= matches!(handover.step, HandoverStep::Take { change: Change::Revert, .. });
         due.push((reader, handover));
     }
 
@@ -141,7 +144,7 @@ pub(super) async fn hand_over(
     for turn in into_turns(due, &settings.config().name, is_revert) {
         let mut questions = Vec::new();
         for (reader, handover) in &turn {
-            questions.push(reader.ask(handover.clone()));
+            questions.push(reader.ask(|answer| Job::Settings(handover.clone(), answer)));
         }
         let answers = shutdown.run_until_cancelled(join_all(questions)).await.ok_or(ServiceError::Closed)?;
         for ((reader, _), answer) in turn.iter().zip(answers) {
@@ -150,6 +153,29 @@ pub(super) async fn hand_over(
             }
         }
         if outcome.is_err() && !is_revert {
+            break;
+        }
+    }
+    outcome
+}
+
+/// Has the models that validate what they read take a component's plain files, such as weights. They would otherwise
+/// load those untested at their next start.
+pub(crate) async fn hand_files_to_models(
+    files: &Installation,
+    shutdown: &CancellationToken,
+    change: Change,
+) -> Result<(), WorkError> {
+    let mut outcome = Ok(());
+    for reader in all(files) {
+        if reader.is_stopped() || !reader.status.reader_state.is_validated {
+            continue;
+        }
+        let asking = reader.ask(|answer| Job::TakeFiles(files.config().name.clone(), change, answer));
+        if let Err(why) = shutdown.run_until_cancelled(asking).await.flatten().ok_or(ServiceError::Closed)? {
+            outcome = Err(WorkError::Failed(format!("{} did not take it: {why}", reader.name)));
+        }
+        if outcome.is_err() && change != Change::Revert {
             break;
         }
     }

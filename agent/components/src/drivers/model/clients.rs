@@ -1,0 +1,194 @@
+//! Remembers what a model's clients have got lately, and compares a version on trial with that. No IO.
+//!
+//! The core judges errors, refusals and waits, as for any service. This adds what only generated text has.
+
+use std::time::Duration;
+
+use groundswell_protocol::measure::traffic::UNANSWERED_AFTER;
+use groundswell_proxy::control::{Report, Route};
+use groundswell_proxy::model::figures::Figures;
+use tokio::time::Instant;
+
+use super::comparison::{Conditions, find_decline, overlong_tokens};
+
+/// A sample has at least this many answers, and lasts at least this long.
+const SAMPLE_ANSWERS: u64 = 5;
+const SAMPLE_TIME: Duration = Duration::from_secs(3);
+/// How many samples of each version a verdict needs.
+const SAMPLES_MIN: usize = 3;
+const SAMPLES_KEPT: usize = 64;
+/// How long one bad sample keeps a trial from passing.
+const DOUBT_TIME: Duration = Duration::from_secs(10);
+const LATELY: Duration = Duration::from_secs(15 * 60);
+
+#[derive(Default)]
+struct Samples {
+    full: Vec<Figures>,
+    open: Figures,
+    opened_at: Option<Instant>,
+}
+
+impl Samples {
+    /// Returns whether the round has completed a sample.
+    fn add(&mut self, round: &Figures, now: Instant) -> bool {
+        self.open.merge(round);
+        let opened_at = *self.opened_at.get_or_insert(now);
+        if self.open.answers() < SAMPLE_ANSWERS || now < opened_at + SAMPLE_TIME {
+            return false;
+        }
+        if self.full.len() == SAMPLES_KEPT {
+            self.full.remove(0);
+        }
+        self.full.push(std::mem::take(&mut self.open));
+        self.opened_at = Some(now);
+        true
+    }
+}
+
+#[derive(Default)]
+struct Trial {
+    is_compared: bool,
+    samples: Samples,
+    /// It has answered a client, or its validation.
+    has_answered: bool,
+    has_waiting_clients: bool,
+    doubted_until: Option<Instant>,
+    failure: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Clients {
+    /// These three are of versions that have passed their trial.
+    usual: Samples,
+    answered_at: Option<Instant>,
+    answered_quickly_at: Option<Instant>,
+    trial: Trial,
+}
+
+fn is_lately(at: Option<Instant>, now: Instant) -> bool {
+    at.is_some_and(|at| now < at + LATELY)
+}
+
+impl Clients {
+    pub(super) fn begin_trial(&mut self, is_compared: bool, is_validated: bool) {
+        self.trial = Trial { is_compared, has_answered: is_validated, ..Trial::default() };
+        if !is_compared {
+            // It is meant to differ, and its successor will be like it.
+            self.usual = Samples::default();
+        }
+    }
+
+    pub(super) fn end_trial(&mut self) {
+        self.trial = Trial::default();
+    }
+
+    pub(super) fn were_seen_lately(&self, now: Instant) -> bool {
+        is_lately(self.answered_at, now)
+    }
+
+    /// Returns the route that tells the current version's proxies what is usual.
+    pub(super) fn route(&self, is_on_trial: bool, now: Instant) -> Route {
+        let mut route =
+            Route { answers_quickly: is_lately(self.answered_quickly_at, now), ..Route::default() };
+        if is_on_trial && self.trial.is_compared {
+            route.overlong_tokens = overlong_tokens(&self.usual.full);
+        }
+        route
+    }
+
+    /// Takes in a round of a version that is not on trial.
+    pub(super) fn add_usual(&mut self, round: &Report, now: Instant) {
+        self.usual.add(&round.served.generated, now);
+        let served = round.for_model();
+        if served.requests <= served.errors {
+            return;
+        }
+        self.answered_at = Some(now);
+        if served.microseconds.unsigned_abs() / served.requests < UNANSWERED_AFTER.0 * 1_000 {
+            self.answered_quickly_at = Some(now);
+        }
+    }
+
+    /// Takes in a round of the version on trial. Returns why it has failed, the first time that this is known.
+    pub(super) fn add_tried(&mut self, round: &Report, now: Instant) -> Option<String> {
+        let trial = &mut self.trial;
+        trial.has_answered |= round.for_model().requests > 0;
+        trial.has_waiting_clients = round.waiting > 0;
+        let has_new_sample = trial.samples.add(&round.served.generated, now);
+        if !has_new_sample
+            || !trial.is_compared
+            || trial.failure.is_some()
+            || self.usual.full.len() < SAMPLES_MIN
+        {
+            return None;
+        }
+
+        let decline_in_last = |count: usize| {
+            let latest = trial.samples.full.rchunks_exact(count).next()?;
+            find_decline(latest, &self.usual.full, Conditions::ApartWithClients)
+        };
+        trial.doubted_until = decline_in_last(1).map(|_| now + DOUBT_TIME);
+        trial.failure = decline_in_last(SAMPLES_MIN);
+        trial.failure.clone()
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.trial.failure.clone()
+    }
+
+    /// Says why the trial must not pass yet.
+    pub(super) fn doubt(&self, now: Instant) -> Option<&'static str> {
+        if self.trial.doubted_until.is_some_and(|until| now < until) {
+            return Some("its latest answers are unlike the old version's");
+        }
+        if self.trial.has_waiting_clients && !self.trial.has_answered && !self.were_seen_lately(now) {
+            return Some("it has answered no client yet; if it is that slow, give [model] a `validation`");
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_proxy::model::figures::Mean;
+
+    use super::*;
+
+    fn round(gap_ms: u64) -> Report {
+        let mut report = Report::default();
+        report.served.generated.first_token = Mean { sum: 0, count: SAMPLE_ANSWERS };
+        report.served.generated.token_gap = Mean { sum: gap_ms * 1_000, count: 1 };
+        report
+    }
+
+    #[test]
+    fn a_burst_of_slow_answers_holds_a_trial_and_lasting_ones_fail_it() {
+        let mut clients = Clients::default();
+        let mut now = Instant::now();
+        for _ in 0..5 {
+            now += SAMPLE_TIME;
+            clients.add_usual(&round(20), now);
+        }
+        clients.begin_trial(true, true);
+        for gap_ms in [20, 20, 500, 500, 20, 500, 500] {
+            now += SAMPLE_TIME;
+            assert_eq!(clients.add_tried(&round(gap_ms), now), None);
+            assert_eq!(clients.doubt(now).is_some(), gap_ms > 20);
+        }
+        assert!(clients.add_tried(&round(500), now + SAMPLE_TIME).is_some());
+    }
+
+    #[test]
+    fn a_first_release_passes_only_once_a_waiting_client_has_an_answer() {
+        let mut clients = Clients::default();
+        let now = Instant::now();
+        let mut report = Report::default();
+        report.waiting += 1;
+        for requests in [0, 1] {
+            report.served.requests = requests;
+            clients.add_tried(&report, now);
+            assert_eq!(clients.doubt(now).is_some(), requests == 0);
+            assert!(!clients.route(true, now).answers_quickly);
+        }
+    }
+}
