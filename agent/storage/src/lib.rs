@@ -15,6 +15,7 @@
 //! - **A slot is visible only when it is complete.** Its index is written last and removed first.
 //! - **Slots hold only what was released**, and at most a link to the state. Decrypted or rendered files are stored
 //!   beside them, and are never served.
+//! - **A file has hard links only in slots whose programs cannot write to it** (`slots/sharing.rs`).
 //! - **Where others can write, the agent works only through a [`beneath::Handle`]**, and never uses the path again.
 //! - **Every new entry of the data directory must be listed in `leaving.rs`**, so that `swell leave` removes it.
 
@@ -26,6 +27,11 @@ pub mod leaving;
 pub mod listing;
 pub mod slots;
 pub mod store;
+
+/// From this size on, a version, a file or a delta is not worth a second copy on the same disk.
+pub const LARGE_BYTES: u64 = 32 << 20;
+/// This much of the disk stays free beside a new version, for the journal, logs and other programs.
+const RESERVE_BYTES: u64 = 64 << 20;
 
 /// Runs `work` on tokio's pool for blocking calls.
 pub async fn blocking<T: Send + 'static>(

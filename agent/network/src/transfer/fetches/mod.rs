@@ -111,7 +111,7 @@ impl Running {
         self.writing += 1;
         let partial = self.partial.clone();
         let write = move || DiskOutcome::Written { blob, fetch, piece, outcome: partial.write(piece, data) };
-        if PartialBlob::stays_in_memory(self.partial.bytes()) {
+        if self.partial.is_in_memory() {
             disk.report(write());
         } else {
             disk.run(write);

@@ -188,7 +188,7 @@ impl Fetches {
                 });
                 DiskOutcome::Prepared { blob, fetch: number, outcome }
             };
-            if PartialBlob::stays_in_memory(bytes)
+            if store.stays_in_memory(&blob, bytes)
                 && let Ok(partial) = store.partial(blob, bytes)
             {
                 context.disk.report(prepared(Ok(partial)));

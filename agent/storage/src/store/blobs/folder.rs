@@ -4,6 +4,7 @@
 //! whole/ab/<hex>-<bytes>    complete blobs, fanned out by the first byte of their digest
 //! partial/<hex>-<bytes>     partial blobs, as sparse files
 //! outlines/<hex>-<bytes>    piece hashes of multi-piece blobs; only a cache, checked when read
+//! assemblies/               large files that are being put together: see `assembly`
 //! incoming/                 temporary files; emptied when the store opens
 //! ```
 //! The size in the name reveals truncation without reading the file. Files with other names are ignored.
@@ -20,6 +21,7 @@ use groundswell_release::disk::sync_file_system;
 use tempfile::{NamedTempFile, TempPath};
 
 use super::SMALL_BYTES_MAX;
+use super::assembly::Assembly;
 use super::error::{IoContext, StoreError};
 
 /// The size of one piece's hash.
@@ -41,7 +43,13 @@ impl Folder {
     /// Creates the subdirectories and empties `incoming`.
     pub(super) fn open(root: &Path) -> Result<Self, StoreError> {
         let folder = Self { root: root.to_owned() };
-        for dir in [folder.complete(), folder.partial(), folder.piece_hashes(), folder.incoming()] {
+        for dir in [
+            folder.complete(),
+            folder.partial(),
+            folder.piece_hashes(),
+            folder.assemblies(),
+            folder.incoming(),
+        ] {
             fs::create_dir_all(&dir).during("create the directory", &dir)?;
         }
         for leftover in entries(&folder.incoming())?.iter().filter(|path| !path.is_dir()) {
@@ -62,6 +70,10 @@ impl Folder {
         self.root.join("outlines")
     }
 
+    fn assemblies(&self) -> PathBuf {
+        self.root.join("assemblies")
+    }
+
     fn incoming(&self) -> PathBuf {
         self.root.join("incoming")
     }
@@ -73,6 +85,23 @@ impl Folder {
 
     pub(super) fn partial_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
         self.partial().join(name_of(digest, bytes))
+    }
+
+    pub(super) fn assembly_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
+        self.assemblies().join(name_of(digest, bytes))
+    }
+
+    /// Loads the assemblies, each with the marks of its chunks. Removes those that were half created or half removed.
+    pub(super) fn scan_assemblies(&self) -> Result<Vec<(Assembly, Vec<bool>)>, StoreError> {
+        let mut found = Vec::new();
+        for path in entries(&self.assemblies())? {
+            let Some((digest, bytes)) = parse_name_of_any_size(&path) else { continue };
+            match Assembly::load(path.clone(), digest, bytes).during("read", &path)? {
+                Some(loaded) => found.push(loaded),
+                None => Assembly::new(path.clone(), digest, Vec::new()).remove().during("remove", &path)?,
+            }
+        }
+        Ok(found)
     }
 
     /// Lists the complete blobs. Removes files whose length does not match their name.
@@ -247,13 +276,17 @@ fn name_of(digest: &Digest, bytes: u64) -> String {
     format!("{digest}-{bytes}")
 }
 
-/// Accepts only the exact spelling of [`name_of`].
 fn parse_name(path: &Path) -> Option<(Digest, u64)> {
+    parse_name_of_any_size(path).filter(|(_, bytes)| *bytes <= BLOB_BYTES_MAX)
+}
+
+/// Accepts only the exact spelling of [`name_of`].
+fn parse_name_of_any_size(path: &Path) -> Option<(Digest, u64)> {
     let name = path.file_name()?.to_str()?;
     let (hex, bytes) = name.split_once('-')?;
     let digest = hex.parse().ok()?;
     let bytes = bytes.parse().ok()?;
-    (bytes <= BLOB_BYTES_MAX && name_of(&digest, bytes) == name).then_some((digest, bytes))
+    (name_of(&digest, bytes) == name).then_some((digest, bytes))
 }
 
 fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::PieceHashes;
 
+use super::assembly::{Assembly, Place};
 use super::error::StoreError;
 
 /// Blobs whose piece hashes are cached. An entry takes 10 KiB for a 20 MB blob, and 2 MiB at most.
@@ -16,7 +17,7 @@ const CACHE_ENTRIES_MAX: usize = 64;
 const CACHED_HASHES_MAX: usize = 4 * 1024 * 1024 / 32;
 
 /// Limits on remembered queries, sized for a large and slow publication.
-const QUERIES_MAX: usize = 262_144;
+const QUERIES_MAX: usize = 1 << 20;
 const QUERY_RETENTION: Duration = Duration::from_secs(3_600);
 
 pub(super) type DigestAndSize = (Digest, u64);
@@ -26,6 +27,8 @@ struct CompleteBlob {
     /// Verified in full since the store was opened.
     checked: bool,
     since: Instant,
+    /// It is in an assembly, whose size includes it.
+    is_placed: bool,
 }
 
 pub(super) struct Index {
@@ -34,6 +37,10 @@ pub(super) struct Index {
     total: u64,
     complete: BTreeMap<Digest, CompleteBlob>,
     partial: BTreeSet<(Digest, u64)>,
+    /// The assemblies, by the digest of their file.
+    assemblies: BTreeMap<Digest, Arc<Assembly>>,
+    /// One place for each of their chunks, whether it has arrived or not.
+    places: BTreeMap<Digest, Place>,
     /// Partial blobs that have a writer.
     open: BTreeSet<Digest>,
     /// The cached piece hashes, each with the value of `uses` when it was last used.
@@ -53,10 +60,12 @@ impl Index {
             complete: complete
                 .into_iter()
                 .map(|(digest, bytes)| {
-                    (digest, CompleteBlob { bytes, checked: false, since: Instant::now() })
+                    (digest, CompleteBlob { bytes, checked: false, since: Instant::now(), is_placed: false })
                 })
                 .collect(),
             partial: partial.into_iter().collect(),
+            assemblies: BTreeMap::new(),
+            places: BTreeMap::new(),
             open: BTreeSet::new(),
             piece_hashes: BTreeMap::new(),
             uses: 0,
@@ -90,6 +99,14 @@ impl Index {
 
     pub(super) fn total(&self) -> u64 {
         self.total
+    }
+
+    pub(super) fn unused_quota(&self) -> u64 {
+        self.limit.saturating_sub(self.total)
+    }
+
+    pub(super) fn has_arrived_after(&self, digest: &Digest, moment: Instant) -> bool {
+        self.complete.get(digest).is_some_and(|blob| blob.since > moment)
     }
 
     pub(super) fn complete_bytes(&self, digest: &Digest) -> Option<u64> {
@@ -127,17 +144,80 @@ impl Index {
     /// Adds a blob whose bytes were reserved. Releases the reservation if another writer added it first.
     pub(super) fn insert_complete(&mut self, digest: Digest, bytes: u64) {
         self.queried.remove(&digest);
-        let blob = CompleteBlob { bytes, checked: true, since: Instant::now() };
-        if self.complete.insert(digest, blob).is_some() {
+        let blob = CompleteBlob { bytes, checked: true, since: Instant::now(), is_placed: false };
+        if self.complete.insert(digest, blob).is_some_and(|earlier| !earlier.is_placed) {
             self.release(bytes);
         }
     }
 
     pub(super) fn forget_complete(&mut self, digest: &Digest) {
         self.piece_hashes.remove(digest);
-        if let Some(complete) = self.complete.remove(digest) {
+        if let Some(complete) = self.complete.remove(digest)
+            && !complete.is_placed
+        {
             self.release(complete.bytes);
         }
+    }
+
+    /// Adds an assembly, and counts its size. `marks` says which of its chunks are here.
+    pub(super) fn insert_assembly(&mut self, assembly: Assembly, marks: &[bool]) {
+        let assembly = Arc::new(assembly);
+        for (row, place) in assembly.places().enumerate() {
+            let chunk = place.chunk();
+            if marks.get(row) == Some(&true) && !self.complete.contains_key(&chunk) {
+                self.places.insert(chunk, place.clone());
+                self.insert_placed(&place);
+            } else {
+                self.places.entry(chunk).or_insert(place);
+            }
+        }
+        self.total += assembly.bytes;
+        self.assemblies.insert(assembly.digest, assembly);
+    }
+
+    pub(super) fn forget_assembly(&mut self, file: &Digest) -> Option<Arc<Assembly>> {
+        let assembly = self.assemblies.remove(file)?;
+        for place in assembly.places() {
+            if self.is_filled(&place) {
+                self.forget_complete(&place.chunk());
+            }
+        }
+        self.places.retain(|_, place| place.assembly.digest != *file);
+        self.release(assembly.bytes);
+        Some(assembly)
+    }
+
+    pub(super) fn assembly(&self, file: &Digest) -> Option<Arc<Assembly>> {
+        self.assemblies.get(file).cloned()
+    }
+
+    pub(super) fn assemblies(&self) -> Vec<Arc<Assembly>> {
+        self.assemblies.values().cloned().collect()
+    }
+
+    pub(super) fn place_for(&self, chunk: &Digest) -> Option<Place> {
+        self.places.get(chunk).cloned()
+    }
+
+    /// Returns where a complete blob is, unless it has a file of its own.
+    pub(super) fn filled_place(&self, chunk: &Digest) -> Option<Place> {
+        if self.complete.get(chunk)?.is_placed { self.place_for(chunk) } else { None }
+    }
+
+    pub(super) fn is_filled(&self, place: &Place) -> bool {
+        self.filled_place(&place.chunk()).as_ref() == Some(place)
+    }
+
+    /// Adds a chunk that was written to its place, unless the assembly is gone.
+    pub(super) fn insert_placed(&mut self, place: &Place) {
+        let chunk = place.chunk();
+        if self.places.get(&chunk) != Some(place) {
+            return;
+        }
+        self.queried.remove(&chunk);
+        let blob =
+            CompleteBlob { bytes: place.bytes(), checked: false, since: Instant::now(), is_placed: true };
+        self.complete.entry(chunk).or_insert(blob);
     }
 
     pub(super) fn has_partial(&self, digest: Digest, bytes: u64) -> bool {
@@ -175,7 +255,7 @@ impl Index {
         keep: &BTreeSet<Digest>,
         listed_at: Instant,
     ) -> (Vec<DigestAndSize>, Vec<DigestAndSize>) {
-        let complete = self.complete.iter().filter(|(_, blob)| blob.since <= listed_at);
+        let complete = self.complete.iter().filter(|(_, blob)| blob.since <= listed_at && !blob.is_placed);
         let complete = complete.map(|(digest, blob)| (*digest, blob.bytes));
         let partial = self.partial.iter().copied().filter(|(digest, _)| !self.open.contains(digest));
         let unwanted = |(digest, _): &(Digest, u64)| !keep.contains(digest);

@@ -1,7 +1,8 @@
 //! [`BlobStore`]: content-addressed storage in one directory.
 //!
 //! A blob becomes visible only when it is complete, verified and on disk. A crash leaves only complete blobs and
-//! resumable partial ones. Small blobs from peers are not synced: see `small`.
+//! resumable partial ones. Small blobs from peers are not synced: see `small`. The chunks of a large file share one
+//! file: see `large`.
 //!
 //! **Corrupt data is never returned.** [`BlobStore::open_blob`] verifies a blob once per run, [`BlobStore::read`] every
 //! time, and [`BlobStore::read_piece`] checks each piece against its hash. A blob that fails is removed and reported as
@@ -9,9 +10,11 @@
 //!
 //! The store does not know what blobs mean or who needs them. All calls block, so async callers use the blocking pool.
 
+mod assembly;
 mod error;
 mod folder;
 mod index;
+mod large;
 mod partial;
 mod small;
 #[cfg(test)]
@@ -54,6 +57,8 @@ pub struct BlobStore {
 struct Inner {
     folder: Folder,
     index: Mutex<Index>,
+    /// Held while the files of an assembly are created or removed.
+    allocating: Mutex<()>,
 }
 
 impl Inner {
@@ -69,8 +74,11 @@ impl BlobStore {
         let complete = folder.scan_complete()?;
         let partial = folder.scan_partial()?;
         folder.sweep_piece_hashes(&complete.iter().chain(&partial).copied().collect())?;
-        let index = Index::new(limits.total_bytes, complete, partial);
-        Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index) }) })
+        let mut index = Index::new(limits.total_bytes, complete, partial);
+        for (assembly, marks) in folder.scan_assemblies()? {
+            index.insert_assembly(assembly, &marks);
+        }
+        Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index), allocating: Mutex::default() }) })
     }
 
     /// Whether the blob is complete. Records the query for [`Self::queried_since`], since the publisher will skip the
@@ -115,6 +123,11 @@ impl BlobStore {
         self.inner.index().total()
     }
 
+    /// Returns how many more bytes its limit allows.
+    pub fn unused_quota(&self) -> u64 {
+        self.inner.index().unused_quota()
+    }
+
     /// Stores `content`, unless present, and returns its digest.
     pub fn insert(&self, content: &[u8]) -> Result<Digest, StoreError> {
         let hashes = PieceHashes::of(content)?;
@@ -136,9 +149,9 @@ impl BlobStore {
         if bytes > READ_BYTES_MAX {
             return Err(StoreError::TooLargeToRead { digest: *digest, bytes });
         }
-        let Some(file) = self.open_file(digest, bytes)? else { return Ok(None) };
-        let mut content = Vec::with_capacity(usize::try_from(bytes + 1).unwrap_or(0));
-        let read = file.take(bytes + 1).read_to_end(&mut content);
+        let Some((file, start)) = self.open_file(digest, bytes)? else { return Ok(None) };
+        let mut content = vec![0; usize::try_from(bytes).unwrap_or(0)];
+        let read = file.read_exact_at(&mut content, start);
         if read.is_err() || Digest::of(&content) != *digest {
             return Err(self.discard_damaged(digest, bytes));
         }
@@ -146,12 +159,15 @@ impl BlobStore {
         Ok(Some(content))
     }
 
-    /// Opens a blob's file, verifying it on first use in this run; `None` if absent.
+    /// Opens a blob's file, verifying it on first use in this run; `None` if it has no file of its own.
     pub fn open_blob(&self, digest: &Digest) -> Result<Option<File>, StoreError> {
         let Some(bytes) = self.bytes(digest) else { return Ok(None) };
-        let Some(file) = self.open_file(digest, bytes)? else { return Ok(None) };
+        if self.inner.index().filled_place(digest).is_some() {
+            return Ok(None);
+        }
+        let Some((file, start)) = self.open_file(digest, bytes)? else { return Ok(None) };
         if !self.inner.index().is_checked(digest) {
-            self.verify_file(&file, digest, bytes)?;
+            self.verify_file(&file, start, digest, bytes)?;
         }
         Ok(Some(file))
     }
@@ -161,8 +177,8 @@ impl BlobStore {
         let Some(hashes) = self.piece_hashes(digest)? else { return Ok(None) };
         let Some((offset, length)) = piece_range(hashes.bytes(), piece) else { return Ok(None) };
         let mut data = vec![0; length as usize];
-        let Some(file) = self.open_file(digest, hashes.bytes())? else { return Ok(None) };
-        let read = file.read_exact_at(&mut data, offset);
+        let Some((file, start)) = self.open_file(digest, hashes.bytes())? else { return Ok(None) };
+        let read = file.read_exact_at(&mut data, start + offset);
         if read.is_err() || !hashes.verify(piece, &data) {
             return Err(self.discard_damaged(digest, hashes.bytes()));
         }
@@ -182,8 +198,8 @@ impl BlobStore {
         let hashes = match self.inner.folder.load_piece_hashes(digest, bytes) {
             Some(hashes) => Arc::new(hashes),
             None => {
-                let Some(file) = self.open_file(digest, bytes)? else { return Ok(None) };
-                self.verify_file(&file, digest, bytes)?
+                let Some((file, start)) = self.open_file(digest, bytes)? else { return Ok(None) };
+                self.verify_file(&file, start, digest, bytes)?
             }
         };
         self.inner.index().cache_piece_hashes(&hashes);
@@ -213,6 +229,10 @@ impl BlobStore {
         for (digest, bytes) in partial {
             self.inner.index().forget_partial(digest, bytes);
             outcome = outcome.and(self.inner.folder.remove_partial(&digest, bytes));
+        }
+        let assemblies = self.inner.index().assemblies();
+        for assembly in &assemblies {
+            outcome = outcome.and(self.retain_assembly(assembly, keep, listed_at));
         }
         outcome
     }
@@ -247,30 +267,50 @@ impl BlobStore {
     }
 
     /// Opens a complete blob's file. One that cannot be opened counts as damaged, unless resources ran out.
-    /// Returns `None` if the blob was removed since it was looked up.
-    fn open_file(&self, digest: &Digest, bytes: u64) -> Result<Option<File>, StoreError> {
-        let path = self.inner.folder.complete_path(digest, bytes);
+    /// Returns it with the blob's offset, or `None` if the blob was removed since it was looked up.
+    fn open_file(&self, digest: &Digest, bytes: u64) -> Result<Option<(File, u64)>, StoreError> {
+        let find_place = || self.inner.index().filled_place(digest);
+        let place = find_place();
+        let (path, start) = match &place {
+            Some(place) => (place.assembly.path.clone(), place.offset),
+            None => (self.inner.folder.complete_path(digest, bytes), 0),
+        };
         match File::open(&path) {
             Err(_) if !self.is_complete(digest) => Ok(None),
+            // A clean-up has just moved it out of its assembly.
+            Err(_) if find_place() != place => self.open_file(digest, bytes),
             Err(error) if !super::is_out_of_resources(&error) => Err(self.discard_damaged(digest, bytes)),
-            opened => opened.map(Some).during("open", &path),
+            opened => opened.map(|file| Some((file, start))).during("open", &path),
         }
     }
 
-    /// Hashes the whole file. The result is trusted until the store is reopened.
-    fn verify_file(&self, file: &File, digest: &Digest, bytes: u64) -> Result<Arc<PieceHashes>, StoreError> {
+    /// Hashes the whole blob. The result is trusted until the store is reopened.
+    fn verify_file(
+        &self,
+        file: &File,
+        start: u64,
+        digest: &Digest,
+        bytes: u64,
+    ) -> Result<Arc<PieceHashes>, StoreError> {
         let hashes =
-            hash_file_range(file, 0, bytes).ok().filter(|piece_hashes| piece_hashes.blob() == *digest);
+            hash_file_range(file, start, bytes).ok().filter(|piece_hashes| piece_hashes.blob() == *digest);
         let Some(hashes) = hashes else { return Err(self.discard_damaged(digest, bytes)) };
         self.inner.index().set_checked(digest);
-        self.inner.try_save_piece_hashes(&hashes);
+        if !self.has_place_for(digest) {
+            self.inner.try_save_piece_hashes(&hashes);
+        }
         Ok(Arc::new(hashes))
     }
 
     /// Removes a corrupt blob and returns the error to report.
     fn discard_damaged(&self, digest: &Digest, bytes: u64) -> StoreError {
+        let place = self.inner.index().filled_place(digest);
         self.inner.index().forget_complete(digest);
-        if let Err(error) = self.inner.folder.remove_complete(digest, bytes) {
+        let removed = match place {
+            Some(place) => place.unmark().during("write the table of", &place.assembly.path),
+            None => self.inner.folder.remove_complete(digest, bytes),
+        };
+        if let Err(error) = removed {
             tracing::warn!(blob = %digest.short(), error = %error, "a damaged blob cannot be removed");
         }
         StoreError::Damaged { digest: *digest }

@@ -1,7 +1,7 @@
 //! A partial blob: written piece by piece, readable at once, and resumable after a crash.
 //!
 //! There is no log of written pieces. Resuming verifies each piece on disk against its hash, which also catches torn
-//! writes. A single-piece blob stays in memory until finished, so a small chunk costs one file write.
+//! writes. A single piece, or a chunk of an assembly, stays in memory until finished, and so costs one write.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -32,14 +32,28 @@ struct PartialState {
 }
 
 enum Storage {
-    /// A single piece, in memory.
-    Memory(Option<Vec<u8>>),
+    /// The pieces, in order. Those that have not arrived are empty.
+    Memory(Vec<Vec<u8>>),
     Disk {
         file: Arc<File>,
         path: PathBuf,
     },
     /// Finished: the store has it.
     Stored,
+}
+
+impl BlobStore {
+    /// Whether [`Self::partial`] would keep this blob in memory.
+    pub fn stays_in_memory(&self, digest: &Digest, bytes: u64) -> bool {
+        self.inner.stays_in_memory(digest, bytes)
+    }
+}
+
+impl Inner {
+    fn stays_in_memory(&self, digest: &Digest, bytes: u64) -> bool {
+        bytes <= u64::from(PIECE_BYTES)
+            || self.index().place_for(digest).is_some_and(|place| place.bytes() == bytes)
+    }
 }
 
 impl PartialBlob {
@@ -57,9 +71,9 @@ impl PartialBlob {
         }
     }
 
-    /// Whether a blob of this size touches the disk only when it is finished.
-    pub fn stays_in_memory(bytes: u64) -> bool {
-        bytes <= u64::from(PIECE_BYTES)
+    /// Whether it touches the disk only when it is finished.
+    pub fn is_in_memory(&self) -> bool {
+        matches!(self.state().storage, Storage::Memory(_))
     }
 
     pub fn digest(&self) -> Digest {
@@ -88,7 +102,9 @@ impl PartialBlob {
                 format!("the piece hashes belong to blob {:?} of {} bytes", hashes.blob(), hashes.bytes());
             return Err(StoreError::WrongContent { expected: self.digest, why });
         }
-        self.store.folder.save_piece_hashes(&hashes)?;
+        if !self.is_in_memory() {
+            self.store.folder.save_piece_hashes(&hashes)?;
+        }
         self.state().piece_hashes = Some(hashes);
         Ok(())
     }
@@ -112,8 +128,8 @@ impl PartialBlob {
             return Ok(());
         }
         let mut state = self.state();
-        if let Storage::Memory(memory) = &mut state.storage {
-            *memory = Some(data);
+        if let Storage::Memory(pieces) = &mut state.storage {
+            pieces[piece as usize] = data;
             state.held.insert(piece);
         }
         Ok(())
@@ -128,7 +144,7 @@ impl PartialBlob {
                 return Ok(None);
             }
             match (&state.storage, &state.piece_hashes) {
-                (Storage::Memory(data), _) => return Ok(data.clone()),
+                (Storage::Memory(pieces), _) => return Ok(pieces.get(piece as usize).cloned()),
                 (Storage::Disk { file, .. }, Some(piece_hashes)) => (file.clone(), piece_hashes.clone()),
                 (Storage::Disk { .. }, None) => return Ok(None),
                 (Storage::Stored, _) => {
@@ -155,9 +171,8 @@ impl PartialBlob {
         }
         match &mut state.storage {
             Storage::Stored => return Ok(()),
-            Storage::Memory(data) => {
-                BlobStore { inner: self.store.clone() }
-                    .insert_unsynced(self.digest, data.as_deref().unwrap_or_default())?;
+            Storage::Memory(pieces) => {
+                BlobStore { inner: self.store.clone() }.insert_unsynced(self.digest, &pieces.concat())?;
             }
             Storage::Disk { file, .. } => {
                 self.store.folder.promote(file, &self.digest, self.bytes)?;
@@ -183,8 +198,13 @@ impl PartialState {
     /// Reserves space for a new blob, or finds the pieces that an earlier run has left.
     fn open(store: &Inner, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         let held = PieceSet::none(piece_count(bytes));
-        if let Some(hashes) = PieceHashes::single(digest, bytes) {
-            return Ok(Self { piece_hashes: Some(Arc::new(hashes)), held, storage: Storage::Memory(None) });
+        if store.stays_in_memory(&digest, bytes) {
+            let storage = Storage::Memory(vec![Vec::new(); held.pieces() as usize]);
+            return Ok(Self {
+                piece_hashes: PieceHashes::single(digest, bytes).map(Arc::new),
+                held,
+                storage,
+            });
         }
         let path = store.folder.partial_path(&digest, bytes);
         if !store.index().has_partial(digest, bytes) {

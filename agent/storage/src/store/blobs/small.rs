@@ -7,6 +7,7 @@ use std::io::Write;
 
 use groundswell_protocol::digest::Digest;
 
+use super::assembly::Durability;
 use super::error::IoContext;
 use super::folder::PendingBlob;
 use super::{BlobStore, StoreError};
@@ -24,32 +25,42 @@ fn verify(expected: Digest, content: &[u8]) -> Result<(), StoreError> {
     Ok(())
 }
 
+fn total_bytes(blobs: &[(Digest, impl AsRef<[u8]>)]) -> u64 {
+    blobs.iter().map(|(_, content)| content.as_ref().len() as u64).sum()
+}
+
 impl BlobStore {
-    /// Stores all `blobs` durably. Stores none if a digest is wrong or they do not all fit.
+    /// Stores all `blobs` durably. Stores none if a digest is wrong, and takes no more space unless they all fit.
     pub fn import_many(&self, blobs: &[(Digest, impl AsRef<[u8]>)]) -> Result<(), StoreError> {
         let mut new = Vec::new();
         for (digest, content) in blobs {
             verify(*digest, content.as_ref())?;
-            if !self.is_complete(digest) {
-                new.push((*digest, content.as_ref()));
-            }
+            new.push((*digest, content.as_ref()));
         }
-        let bytes = new.iter().map(|(_, content)| content.len() as u64).sum();
+        self.write_in_place(&new, Durability::Synced)?;
+        new.retain(|(digest, _)| !self.is_complete(digest));
         if new.len() <= SYNCED_SINGLY_MAX {
-            self.inner.index().check(bytes)?;
+            self.inner.index().check(total_bytes(&new))?;
             return new.iter().try_for_each(|(_, content)| self.insert(content).map(drop));
         }
+        self.insert_batch(&new)
+    }
+
+    /// Durably stores verified blobs, each in a file of its own.
+    pub(super) fn insert_batch(&self, blobs: &[(Digest, impl AsRef<[u8]>)]) -> Result<(), StoreError> {
+        let bytes = total_bytes(blobs);
         self.inner.index().reserve(bytes)?;
-        self.write_batch(&new).inspect_err(|_| self.inner.index().release(bytes))?;
-        for (digest, content) in new {
-            self.inner.index().insert_complete(digest, content.len() as u64);
+        self.write_batch(blobs).inspect_err(|_| self.inner.index().release(bytes))?;
+        for (digest, content) in blobs {
+            self.inner.index().insert_complete(*digest, content.as_ref().len() as u64);
         }
         Ok(())
     }
 
-    fn write_batch(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
+    fn write_batch(&self, blobs: &[(Digest, impl AsRef<[u8]>)]) -> Result<(), StoreError> {
         let mut written = Vec::new();
         for (digest, content) in blobs {
+            let content = content.as_ref();
             let mut file = self.inner.folder.new_file()?;
             file.write_all(content).during("write", file.path())?;
             written.push(PendingBlob {
@@ -69,6 +80,7 @@ impl BlobStore {
 
     /// Stores a verified blob that can be fetched again, without waiting for the disk.
     pub(super) fn insert_unsynced(&self, digest: Digest, content: &[u8]) -> Result<(), StoreError> {
+        self.write_in_place(&[(digest, content)], Durability::Unsynced)?;
         if self.is_complete(&digest) {
             return Ok(());
         }
