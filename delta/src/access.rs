@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use crate::tree::{EntryKind, Private, TreePath};
+use crate::tree::{Entry, EntryKind, Private, TreePath};
 
 /// An entry returned by [`ReadTree::list`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +69,12 @@ pub trait WriteTree {
 
     /// Called once the file is fully written and its digest verified.
     fn finish(&mut self, file: Self::File) -> io::Result<()>;
+
+    /// Offers to make a file from an identical one that the destination has. If it returns true, the file is finished,
+    /// and the destination answers for its content.
+    fn reuse(&mut self, _file: &Entry) -> io::Result<bool> {
+        Ok(false)
+    }
 }
 
 /// Random access to bytes of known size: an old file, a delta, scratch space.

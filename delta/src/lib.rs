@@ -112,7 +112,8 @@ pub use patch::{Applied, PATCH_MAGIC, PATCH_VERSION, apply, diff};
 pub use progress::Progress;
 pub use reading::Reading;
 pub use route::{
-    CHAIN_MEMORY_BYTES, CHAIN_STEPS_MAX, ChainStep, Offer, Route, RouteLimits, Way, apply_chain, cheapest,
+    CHAIN_MEMORY_BYTES, CHAIN_STEPS_MAX, ChainStep, Offer, Route, RouteLimits, Way, apply_chain,
+    chain_target, cheapest,
 };
 pub use scan::{ScanError, VerifyError, scan, verify};
 pub use tree::{

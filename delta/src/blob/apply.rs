@@ -84,6 +84,9 @@ fn copy(
     old_files: &impl ReadTree,
     new_files: &mut impl WriteTree,
 ) -> Result<(), Reason> {
+    if new_files.reuse(new.entry).map_err(Reason::Write)? {
+        return Ok(());
+    }
     let from = match source {
         _ if new.bytes == 0 => None,
         Some(source) => Some(Reading::new(base::open(old_files, &source)?)),
@@ -137,6 +140,13 @@ fn write_group<D: ReadAt + ?Sized>(
     work: &mut WorkBudget,
 ) -> Result<(), GroupError> {
     let first = || group.files(&opened.new).next().map(|file| file.entry.path.clone());
+    let mut files = group.files(&opened.new);
+    if let (Some(only), None) = (files.next(), files.next())
+        && new_files.reuse(only.entry).map_err(|error| (first(), Reason::Write(error)))?
+    {
+        return Ok(());
+    }
+
     let base = Base::open(old, old_files, group.sources()).map_err(|reason| (first(), reason))?;
     let bytes = group.files(&opened.new).map(|file| file.bytes).sum();
     let mut out = FileSplitter::new(group.files(&opened.new), new_files);

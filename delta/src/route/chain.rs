@@ -38,6 +38,11 @@ pub fn apply_chain<D: ReadAt + ?Sized>(
     apply_within(CHAIN_MEMORY_BYTES, old, old_files, steps, new_files, scratch)
 }
 
+/// Returns the tree that [`apply_chain`] would build, without reading any old file.
+pub fn chain_target<D: ReadAt + ?Sized>(old: &Tree, steps: &[ChainStep<'_, D>]) -> Result<Tree, ApplyError> {
+    Chain::open(old, steps)?.into_last()
+}
+
 /// [`apply_chain`] with a custom memory limit for intermediate files.
 pub(super) fn apply_within<D: ReadAt + ?Sized>(
     memory: u64,

@@ -5,7 +5,7 @@ mod chain;
 mod cheapest;
 
 pub use cache::CHAIN_MEMORY_BYTES;
-pub use chain::{CHAIN_STEPS_MAX, ChainStep, apply_chain};
+pub use chain::{CHAIN_STEPS_MAX, ChainStep, apply_chain, chain_target};
 pub use cheapest::{Offer, Route, RouteLimits, Way, cheapest};
 
 #[cfg(test)]
