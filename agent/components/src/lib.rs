@@ -164,6 +164,7 @@ pub mod entrance;
 pub mod envelopes;
 mod error;
 mod exits;
+pub mod file_access;
 pub mod flags;
 mod former_environment;
 mod healer;

@@ -6,11 +6,12 @@ use std::io;
 use axum::body::Bytes;
 use groundswell_api::calls::message::{self, fill_batch};
 use groundswell_api::messages::EgressRequest;
+use groundswell_delta::{TREE_ENCODING_BYTES_MAX, Tree};
 use groundswell_network::transfer::UploadBudget;
 use groundswell_protocol::digest::Digest;
 use groundswell_storage::blocking;
 use groundswell_storage::store::blobs::StoreError;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, BufReader};
 use tokio_util::io::SyncIoBridge;
 
 use crate::control::ImportError;
@@ -54,11 +55,14 @@ impl Blobs {
         body: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<(), ImportError> {
         self.arrivals.record(digest);
-        let store = self.content.store.clone();
+        let content = self.content.clone();
         let (mut writer, reader) = tokio::io::duplex(UPLOAD_BUFFER_BYTES);
-        let storing =
-            tokio::task::spawn_blocking(move || store.import(SyncIoBridge::new(reader), digest, bytes));
-        let copied = tokio::io::copy(body, &mut writer).await;
+        let storing = tokio::task::spawn_blocking(move || {
+            content.store.import(SyncIoBridge::new(reader), digest, bytes)?;
+            prepare_for_chunks(&content, &digest, bytes)
+        });
+        let copied =
+            tokio::io::copy_buf(&mut BufReader::with_capacity(UPLOAD_BUFFER_BYTES, body), &mut writer).await;
         drop(writer);
         let stored = storing.await.map_err(|panic| panic_error(&panic))?;
 
@@ -140,6 +144,20 @@ impl Blobs {
             .read_index(digest)
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it does not have the files"))
     }
+}
+
+/// If the blob is a tree's index, begins the assemblies of its large files. A publisher sends it before the chunks.
+fn prepare_for_chunks(content: &Content, blob: &Digest, bytes: u64) -> Result<(), StoreError> {
+    let Content { store, slots, .. } = content;
+    if bytes > TREE_ENCODING_BYTES_MAX as u64 {
+        return Ok(());
+    }
+    let Some(index) = store.read(blob)? else { return Ok(()) };
+    let Ok(tree) = Tree::decode(&index) else { return Ok(()) };
+    for file in store.files_to_assemble(&tree, |chunk| slots.locate_chunk(chunk).is_some()) {
+        store.begin_assembly(file)?;
+    }
+    Ok(())
 }
 
 fn panic_error(panic: &tokio::task::JoinError) -> ImportError {

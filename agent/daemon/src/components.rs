@@ -12,6 +12,7 @@ use groundswell_application::Role;
 use groundswell_components::admission::admit;
 use groundswell_components::custody::Fleet;
 use groundswell_components::envelopes;
+use groundswell_components::file_access;
 use groundswell_components::flags::Flags;
 use groundswell_components::installation::Host;
 use groundswell_components::jobs::{
@@ -34,7 +35,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{OWN_BINARY, ServiceState, Supervisor};
-use groundswell_storage::slots::Slots;
+use groundswell_storage::slots::{FileAccess, Slots};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -192,6 +193,16 @@ impl Components {
         let configs: Vec<&ComponentConfig> = self.handles.values().map(|handle| &handle.config).collect();
         key_limits::admit(node, work.rollout, &configs, &self.host.data).map_err(DriverError::Refused)?;
         admit(manifest, &handle.config, node, self.statuses(), &self.host.data).map_err(DriverError::Refused)
+    }
+
+    /// Returns what the release's programs will be able to do to its files.
+    pub(crate) fn file_access(&self, node: &Node, work: &Work) -> FileAccess {
+        match (find_manifest(node, &work.component, work.rollout), self.handles.get(&work.component)) {
+            (Some(manifest), Some(handle)) => {
+                file_access::of_release(manifest.definition.as_deref(), &handle.config)
+            }
+            _ => FileAccess::Writable,
+        }
     }
 
     /// Tells the component's task to switch to `tree`.

@@ -141,7 +141,8 @@ impl Agent {
             self.uplink.update_site(&self.node);
         }
         let site = || self.node.site_tree(work.rollout);
-        let ended = self.staging.fetcher.fetch(work, self.node.lane_of(work.rollout), &holders, site);
+        let access = self.components.file_access(&self.node, work);
+        let ended = self.staging.fetcher.fetch(work, access, self.node.lane_of(work.rollout), &holders, site);
         self.keep_device_links();
         ended
     }
@@ -150,6 +151,10 @@ impl Agent {
         if self.node.is_done(work.rollout) {
             homes::add_keepers(&self.node, self.links.peers.own_node(), &mut holders);
             // Machines that joined after a rollout have no vote in it, and may be all that is left.
+            self.links.add_linked_holders(&mut holders);
+        }
+        if holders.is_empty() && work.bytes >= groundswell_storage::LARGE_BYTES && self.device.is_none() {
+            // The publisher's agent can serve a large release long before it has built it and says so.
             self.links.add_linked_holders(&mut holders);
         }
         match &self.device {
@@ -172,6 +177,7 @@ impl Agent {
         }
         let manifest = find_manifest(&self.node, &work.component, work.rollout);
         let job = StageJob {
+            access: self.components.file_access(&self.node, &work),
             lane: self.node.lane_of(work.rollout),
             holders: self.links.usual_holders(&self.node),
             manifest: if self.process.is_drill { None } else { manifest.cloned() },

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use groundswell_delta::{OpenFile, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::{DeltaStep, Recipe, Work};
-use groundswell_storage::slots::{DeltaSource, StageError, StagingSource};
+use groundswell_storage::slots::{DeltaSource, FileAccess, StageError, StagingSource};
 use groundswell_storage::store::blobs::{BlobStore, StoreError};
 
 use super::{Content, StagingError};
@@ -45,6 +45,7 @@ impl BuildProgress {
 pub(super) fn build_tree(
     content: &Content,
     work: &Work,
+    access: FileAccess,
     progress: &BuildProgress,
 ) -> Result<(), StagingError> {
     let Content { store, slots, .. } = content;
@@ -57,6 +58,7 @@ pub(super) fn build_tree(
         return Ok(component.restore(&work.tree, &read_chunk)?);
     }
 
+    let sharing = content.sharing(access);
     let on_progress = |written| progress.advance(written);
     match &work.recipe {
         Recipe::Present => return Err(StagingError::local("the slot that held the tree is gone")),
@@ -66,12 +68,12 @@ pub(super) fn build_tree(
                 steps.iter().zip(&deltas).map(|(step, delta)| source_of(step, delta)).collect();
             let source =
                 StagingSource::Deltas { old: *from, steps: &steps, cancelled: Some(&progress.cancelled) };
-            component.stage(&work.tree, work.bytes, source, &on_progress)?;
+            component.stage_sharing(&work.tree, work.bytes, source, sharing, &on_progress)?;
         }
         Recipe::Chunks => {
             let index = require(store.read(&work.tree), "the tree's index")?;
             let source = StagingSource::Chunks { index: &index, blobs: &read_chunk };
-            let staged = component.stage(&work.tree, work.bytes, source, &on_progress);
+            let staged = component.stage_sharing(&work.tree, work.bytes, source, sharing, &on_progress);
             if staged.as_ref().is_err_and(StageError::lacks_chunk) {
                 find_damaged_chunks(content, &index);
             }

@@ -1,5 +1,6 @@
 //! Where the files of releases are: blobs in the store, built versions in slots, and the rest with peers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use groundswell_config::TransferConfig;
@@ -9,7 +10,8 @@ use groundswell_network::streams::{LinkStreams, opened_by_peers};
 use groundswell_network::transfer::{Transfer, TransferEvent, TransferLimits};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::{DriverError, Work};
-use groundswell_storage::slots::{Component, SlotError, Slots, StageError};
+use groundswell_storage::LARGE_BYTES;
+use groundswell_storage::slots::{Component, FileAccess, Sharing, SlotError, Slots, StageError};
 use groundswell_storage::store::blobs::BlobStore;
 use groundswell_storage::store::{ContentLocation, ContentLocator};
 use groundswell_units::clock::unix_ms;
@@ -54,18 +56,28 @@ impl Content {
         self.slots.component(work.component.as_str())
     }
 
+    pub(super) fn sharing(&self, access: FileAccess) -> Sharing<'_> {
+        Sharing { access, slots: &self.slots, store: &self.store }
+    }
+
     /// Checks that the store can take `fetched` more bytes, and the disk both those and the version.
     pub(super) fn check_space(&self, work: &Work, fetched: u64) -> Result<(), StagingError> {
         self.store.check_space(fetched)?;
         let component = self.component(work)?;
+        // What a large version shares with others shows only in its index. It is checked once that is known.
+        let version_bytes = if work.bytes < LARGE_BYTES { work.bytes } else { 0 };
         component
-            .check_space(work.bytes.saturating_add(fetched))
+            .check_space(version_bytes.saturating_add(fetched))
             .map_err(|error| free_space_and_fail(component, error))
     }
 
-    /// Returns the tree's chunks that are in neither the store nor a slot. Fails if they and the tree would not fit
-    /// on disk.
-    pub(super) fn missing_chunks(&self, work: &Work) -> Result<Vec<(Digest, u64)>, StagingError> {
+    /// Returns the tree's chunks that are in neither the store nor a slot, and begins the assemblies for them. Fails
+    /// if they and the tree would not fit on disk.
+    pub(super) fn reserve_missing_chunks(
+        &self,
+        work: &Work,
+        access: FileAccess,
+    ) -> Result<Vec<(Digest, u64)>, StagingError> {
         let Some(index) = self.store.read(&work.tree)? else {
             return Err(StagingError::local("the tree's index is gone from the store"));
         };
@@ -79,10 +91,25 @@ impl Content {
             !self.store.is_complete(digest) && self.slots.locate_chunk(digest).is_none()
         });
 
-        let sizes = missing.iter().map(|(_, bytes)| *bytes);
+        let lacking: BTreeSet<Digest> = missing.iter().map(|(chunk, _)| *chunk).collect();
+        let to_assemble = self.store.files_to_assemble(&tree, |chunk| !lacking.contains(chunk));
+        let unreserved = missing.iter().filter(|(chunk, _)| !self.store.has_place_for(chunk));
+        let sizes: Vec<u64> = unreserved.map(|(_, bytes)| *bytes).collect();
+        let sharing = self.sharing(access);
+        let written = tree.entries().iter().filter(|entry| {
+            let is_taken_over = sharing.may_link(entry) && to_assemble.contains(entry);
+            !is_taken_over && !sharing.will_link(&tree, entry)
+        });
         component
-            .check_space_for_tree(&tree, sizes)
+            .check_space_for_entries(written, sizes.iter().copied())
             .map_err(|error| free_space_and_fail(component, error))?;
+        if !sizes.is_empty() {
+            self.store.check_space(sizes.iter().sum())?;
+        }
+
+        for file in to_assemble {
+            self.store.begin_assembly(file)?;
+        }
         Ok(missing)
     }
 

@@ -15,6 +15,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
 use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::trust::lane::Lane;
+use groundswell_storage::slots::FileAccess;
 use groundswell_storage::store::blobs::BlobStore;
 
 use super::choice::BandwidthMeter;
@@ -51,6 +52,7 @@ impl Fetcher {
     pub(crate) fn fetch(
         &mut self,
         work: &Work,
+        access: FileAccess,
         lane: Lane,
         holders: &[NodeId],
         site: impl FnOnce() -> Option<SiteTree>,
@@ -76,7 +78,7 @@ impl Fetcher {
         }
 
         self.cancel(work.rollout);
-        let mut job = Job::new(work.clone(), lane, holders.to_vec(), site().map(Arc::new));
+        let mut job = Job::new(work.clone(), access, lane, holders.to_vec(), site().map(Arc::new));
         if !job.is_in_slot(&self.content) {
             job.start_round(first_round(work), &self.content.store);
         }
@@ -300,6 +302,7 @@ impl Packing {
 /// One rollout's fetch.
 struct Job {
     work: Work,
+    access: FileAccess,
     lane: Lane,
     holders: Vec<NodeId>,
     site: Option<Arc<SiteTree>>,
@@ -323,9 +326,16 @@ struct Job {
 }
 
 impl Job {
-    fn new(work: Work, lane: Lane, holders: Vec<NodeId>, site: Option<Arc<SiteTree>>) -> Self {
+    fn new(
+        work: Work,
+        access: FileAccess,
+        lane: Lane,
+        holders: Vec<NodeId>,
+        site: Option<Arc<SiteTree>>,
+    ) -> Self {
         Self {
             work,
+            access,
             lane,
             holders,
             site,
@@ -366,7 +376,8 @@ impl Job {
             self.work.recipe == Recipe::Chunks && !self.has_index && self.missing.is_empty();
         if index_has_arrived && !self.is_in_slot(content) {
             self.has_index = true;
-            self.start_round(content.missing_chunks(&self.work)?, &content.store);
+            self.start_round(content.reserve_missing_chunks(&self.work, self.access)?, &content.store);
+            self.space_checked = true;
         }
         if !self.missing.is_empty() && !self.space_checked {
             self.space_checked = true;

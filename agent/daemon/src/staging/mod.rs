@@ -33,6 +33,7 @@ use groundswell_protocol::node::{DriverError, Recipe, Work};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_storage::slots::FileAccess;
 use tokio::sync::mpsc;
 
 use self::choice::Choices;
@@ -62,6 +63,7 @@ pub(crate) struct Staging {
 /// A tree to build.
 pub(crate) struct StageJob {
     pub(crate) work: Work,
+    pub(crate) access: FileAccess,
     pub(crate) lane: Lane,
     /// Whom to ask if the build needs more files.
     pub(crate) holders: Vec<NodeId>,
@@ -89,9 +91,9 @@ impl Staging {
 
     /// Builds a tree in the background, and reports the result.
     pub(crate) fn stage(&mut self, job: StageJob, uplink: &UplinkLimits) {
-        let StageJob { work, lane, holders, manifest } = job;
+        let StageJob { work, access, lane, holders, manifest } = job;
         let work = self.track(work);
-        let stager = Stager::new(self.content.clone(), lane, holders);
+        let stager = Stager::new(self.content.clone(), lane, holders).with_access(access);
         let bandwidth = self.fetcher.bandwidth.speed(uplink.caps(), &uplink.schedule);
         let choices = self.choices.clone();
         let data = self.data.clone();

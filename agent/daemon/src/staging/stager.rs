@@ -13,6 +13,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_storage::slots::FileAccess;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
@@ -24,6 +25,8 @@ use super::{Content, StagingError};
 /// How long a fetch may go without progress. The core retries later.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// Fetching a version while its delta is applied takes its space twice.
+const RACED_BYTES_MAX: u64 = 1 << 30;
 
 /// Limits concurrent builds. Each holds about 40 descriptors, and the usual limit is 1,024.
 static BUILDS: Semaphore = Semaphore::const_new(8);
@@ -35,13 +38,18 @@ static LOW_BUILDS: Semaphore = Semaphore::const_new(2);
 /// Fetches from `holders` and builds, with the priority of one lane.
 pub(crate) struct Stager {
     content: Content,
+    access: FileAccess,
     lane: Lane,
     holders: Vec<NodeId>,
 }
 
 impl Stager {
     pub(crate) fn new(content: Content, lane: Lane, holders: Vec<NodeId>) -> Self {
-        Self { content, lane, holders }
+        Self { content, access: FileAccess::Writable, lane, holders }
+    }
+
+    pub(super) fn with_access(self, access: FileAccess) -> Self {
+        Self { access, ..self }
     }
 
     /// Builds the tree by its recipe. `bandwidth` is in bytes per second, or the reason to fetch nothing more.
@@ -51,6 +59,8 @@ impl Stager {
         bandwidth: Result<u64, &str>,
         choices: &Choices,
     ) -> Result<(), StagingError> {
+        let bandwidth =
+            if work.bytes > RACED_BYTES_MAX { Err("it is too large to be built twice") } else { bandwidth };
         match (&work.recipe, bandwidth) {
             (Recipe::Present, _) => self.restore(work.clone()).await,
             (Recipe::Deltas { .. }, Ok(speed)) => self.apply_or_fetch(work, speed, choices).await,
@@ -81,7 +91,7 @@ impl Stager {
             // Somebody has removed the slot.
             work.recipe = Recipe::Chunks;
             self.fetch(vec![(work.tree, work.index_bytes)]).await?;
-            self.run_blocking(&work, Content::missing_chunks).await?
+            self.reserve_missing_chunks(&work).await?
         };
         self.fetch(needed).await?;
         self.build(&work, Arc::default()).await
@@ -109,8 +119,9 @@ impl Stager {
 
     async fn build(&self, work: &Work, progress: Arc<BuildProgress>) -> Result<(), StagingError> {
         let _permits = turn_to_build(self.lane).await;
+        let access = self.access;
         self.run_blocking(work, move |content, work| {
-            build_tree(content, work, &progress)?;
+            build_tree(content, work, access, &progress)?;
             offer_index(content, &work.tree)
         })
         .await
@@ -154,12 +165,12 @@ impl Stager {
     /// Fetches the index and all missing chunks, if they fit on disk along with the version.
     async fn fetch_chunks(&self, work: &Work) -> Result<(), StagingError> {
         self.fetch(vec![(work.tree, work.index_bytes)]).await?;
-        let missing = self.run_blocking(work, |content, work| {
-            let missing = content.missing_chunks(work)?;
-            content.store.check_space(missing.iter().map(|(_, bytes)| bytes).sum())?;
-            Ok(missing)
-        });
-        self.fetch(missing.await?).await
+        self.fetch(self.reserve_missing_chunks(work).await?).await
+    }
+
+    async fn reserve_missing_chunks(&self, work: &Work) -> Result<Vec<(Digest, u64)>, StagingError> {
+        let access = self.access;
+        self.run_blocking(work, move |content, work| content.reserve_missing_chunks(work, access)).await
     }
 
     async fn fetch_if_it_fits(&self, mut blobs: Vec<(Digest, u64)>) -> Result<(), StagingError> {

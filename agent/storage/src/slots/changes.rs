@@ -2,6 +2,7 @@
 //!
 //! A scan stats every file, and hashes only those whose `ctime` is outside the build: between the creation of the slot
 //! and that of its index, which is written last. The kernel sets `ctime`, so no program can backdate it.
+//! A file with a `seal` is not hashed either.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,6 +17,7 @@ use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, Tree
 use groundswell_release::tree_files::released_mode;
 use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
+use super::seal;
 use crate::listing::entries_in;
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::{Directory, is_executable, is_state_link};
@@ -77,7 +79,7 @@ fn list_first(names: impl ExactSizeIterator<Item = String>) -> String {
 pub(super) type FileTime = (i64, i64);
 
 /// The file's `ctime`.
-pub(super) fn changed_at(file: &Path) -> io::Result<FileTime> {
+fn changed_at(file: &Path) -> io::Result<FileTime> {
     let found = file.symlink_metadata()?;
     Ok((found.ctime(), found.ctime_nsec()))
 }
@@ -234,7 +236,8 @@ impl SlotScanner<'_> {
         checks: &mut HashChecks,
     ) -> io::Result<bool> {
         let changed_at = (found.st_ctime, i64::try_from(found.st_ctime_nsec).unwrap_or(i64::MAX));
-        if self.built.covers(changed_at) {
+        let is_sealed = u32::try_from(found.st_mtime_nsec) == Ok(seal::nanoseconds_of(&digest));
+        if is_sealed || self.built.covers(changed_at) {
             return Ok(true);
         }
         let inode = found.st_ino;

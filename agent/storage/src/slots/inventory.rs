@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use groundswell_delta::{EntryKind, ReadAt, ReadTree, Tree, TreePath};
+use groundswell_delta::{EntryKind, Hash, ReadAt, ReadTree, Tree, TreePath};
 use groundswell_protocol::digest::Digest;
 
-use super::changes::{BuildPeriod, Changes, FileTime, HashChecks, changed_at, find_changes};
+use super::changes::{BuildPeriod, Changes, FileTime, HashChecks, find_changes};
 use super::layout::INDEX_EXTENSION;
-use crate::store::is_out_of_resources;
+use super::seal::{is_sealed, unseal};
+use super::sharing::SharedFile;
+use crate::store::{is_out_of_resources, open_regular};
 use groundswell_release::tree_files::Directory;
 
 /// Where each chunk of a slot lies. It takes about 48 bytes per chunk; the tree's encoding takes 36.
@@ -23,6 +26,8 @@ pub(super) struct Inventory {
     /// When this process learnt that it is complete.
     pub(super) since: Instant,
     files: Vec<TreePath>,
+    /// The digests of the files that are large enough to be shared.
+    shareable: BTreeMap<TreePath, Hash>,
     /// The chunks, sorted by digest, each once.
     chunks: Vec<ChunkEntry>,
     /// Chunks that failed verification when read.
@@ -59,11 +64,15 @@ pub struct ChunkLocation {
 impl Inventory {
     pub(super) fn new(tree: &Tree, name: Digest, path: PathBuf) -> Self {
         let mut files = Vec::new();
+        let mut shareable = BTreeMap::new();
         let mut locations = Vec::new();
         for entry in tree.entries() {
             let EntryKind::File { chunks, .. } = &entry.kind else { continue };
             let file = u32::try_from(files.len()).expect("BUG: more files in a tree than ENTRIES_MAX");
             files.push(entry.path.clone());
+            if let Some(shared) = SharedFile::of(entry) {
+                shareable.insert(entry.path.clone(), shared.digest);
+            }
             let mut offset = 0;
             for chunk in chunks {
                 let digest = Digest(*chunk.digest.as_bytes());
@@ -83,6 +92,7 @@ impl Inventory {
             bytes: tree.bytes(),
             since: Instant::now(),
             files,
+            shareable,
             chunks: locations,
             corrupt: Mutex::default(),
             last_scan: Mutex::default(),
@@ -93,6 +103,22 @@ impl Inventory {
     pub(super) fn locate(&self, digest: &Digest) -> Option<ChunkLocation> {
         let (location, file) = self.find(digest).filter(|(_, file)| !self.is_altered(file))?;
         Some(ChunkLocation { path: self.path.join(file), offset: location.offset, bytes: location.bytes })
+    }
+
+    /// Finds a shareable file with this content, unless it may have changed.
+    pub(super) fn find_file(&self, wanted: &Digest) -> Option<PathBuf> {
+        let (file, _) =
+            self.shareable.iter().find(|(file, digest)| **digest == wanted.0 && !self.is_altered(file))?;
+        Some(self.path.join(file))
+    }
+
+    pub(super) fn sealed_files(&self) -> Vec<&TreePath> {
+        self.shareable.keys().filter(|file| self.is_sealed(file)).collect()
+    }
+
+    fn is_sealed(&self, file: &TreePath) -> bool {
+        let Some(digest) = self.shareable.get(file) else { return false };
+        self.path.join(file).symlink_metadata().is_ok_and(|found| is_sealed(&found, digest))
     }
 
     /// Whether the slot has the chunk. If its file changed, reads the chunk to see whether it is intact.
@@ -131,8 +157,10 @@ impl Inventory {
     /// Whether a file is known to have changed, or was touched since the last scan.
     fn is_altered(&self, file: &TreePath) -> bool {
         let last_scan = self.last_scan();
-        let Ok(changed_at) = changed_at(&self.path.join(file)) else { return true };
-        let is_untouched = self.built.is_none_or(|built| built.may_cover(changed_at));
+        let Ok(found) = self.path.join(file).symlink_metadata() else { return true };
+        let changed_at = (found.ctime(), found.ctime_nsec());
+        let has_seal = self.shareable.get(file).is_some_and(|digest| is_sealed(&found, digest));
+        let is_untouched = has_seal || self.built.is_none_or(|built| built.may_cover(changed_at));
         let was_found_altered = last_scan.changes.altered.binary_search(file).is_ok();
         was_found_altered || (!is_untouched && last_scan.intact.get(file) != Some(&changed_at))
     }
@@ -147,6 +175,10 @@ impl Inventory {
         let bytes = read.ok().filter(|bytes| Digest::of(bytes) == *digest);
         if bytes.is_none() {
             self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest);
+            if self.is_sealed(file) {
+                // The disk has damaged it. Without the seal, every slot that shares it finds that out.
+                let _ = open_regular(&self.path.join(file)).and_then(|damaged| unseal(&damaged));
+            }
         }
         bytes
     }

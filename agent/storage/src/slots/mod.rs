@@ -29,6 +29,8 @@ mod opening;
 mod restoring;
 mod salvage;
 pub mod scratch;
+mod seal;
+mod sharing;
 mod staging;
 
 use std::collections::BTreeMap;
@@ -44,6 +46,7 @@ pub use component::{Component, Slot};
 pub use error::{SlotError, StageError};
 pub use inventory::ChunkLocation;
 pub use new_files::{NewFile, NewFiles, Progress};
+pub use sharing::{FileAccess, SHARED_BYTES_MIN, Sharing};
 pub use staging::{DeltaSource, Staged, StagingSource};
 
 /// The slots of all components.
@@ -111,6 +114,19 @@ impl Slots {
     pub fn locate_blob(&self, digest: &Digest) -> Option<ChunkLocation> {
         let index = || self.opened().iter().find_map(|component| component.locate_index(digest));
         self.locate_chunk(digest).or_else(index)
+    }
+
+    /// Finds the unchanged files with this content, if they have at least [`SHARED_BYTES_MIN`].
+    #[must_use]
+    pub fn find_files(&self, digest: &Digest) -> Vec<PathBuf> {
+        let components = self.opened();
+        let inventories = components.iter().flat_map(Component::inventories);
+        inventories.filter_map(|inventory| inventory.find_file(digest)).collect()
+    }
+
+    /// Returns how much of the disk new versions may take.
+    pub fn usable_bytes(&self) -> Result<u64, SlotError> {
+        Ok(staging::free_bytes(&self.directory)?.saturating_sub(crate::RESERVE_BYTES))
     }
 
     /// A chunk's bytes from any slot of any component opened so far, verified.

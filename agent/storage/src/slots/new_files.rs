@@ -14,12 +14,13 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::thread;
 
-use groundswell_delta::{Private, TreePath, WriteTree};
+use groundswell_delta::{Entry, Private, TreePath, WriteTree};
 use groundswell_release::disk::sync_file_system;
 use rustix::fs::RawMode;
 use rustix::fs::{Mode, OFlags, fchmod, mkdirat, openat, symlinkat};
 
 use super::disk::{DiskStep, step};
+use super::sharing::Sharing;
 use groundswell_release::tree_files::Directory;
 
 /// Open files that may await a sync.
@@ -55,6 +56,7 @@ pub struct NewFiles<'a> {
     unsynced: Vec<(TreePath, File)>,
     unsynced_bytes: u64,
     files: usize,
+    sharing: Option<Sharing<'a>>,
     meter: Rc<Meter<'a>>,
 }
 
@@ -62,6 +64,16 @@ pub struct NewFiles<'a> {
 struct Meter<'a> {
     written: Cell<u64>,
     progress: &'a Progress<'a>,
+}
+
+impl Meter<'_> {
+    fn add(&self, bytes: u64) -> io::Result<()> {
+        self.written.set(self.written.get() + bytes);
+        match (self.progress)(self.written.get()) {
+            ControlFlow::Continue(()) => Ok(()),
+            ControlFlow::Break(()) => Err(io::Error::other(BuildCancelled)),
+        }
+    }
 }
 
 impl<'a> NewFiles<'a> {
@@ -74,8 +86,13 @@ impl<'a> NewFiles<'a> {
             unsynced: Vec::new(),
             unsynced_bytes: 0,
             files: 0,
+            sharing: None,
             meter: Rc::new(Meter { written: Cell::new(0), progress }),
         }
+    }
+
+    pub(super) fn with_sharing(self, sharing: Option<Sharing<'a>>) -> Self {
+        Self { sharing, ..self }
     }
 
     /// Syncs the remaining files, then the directories, innermost first.
@@ -88,6 +105,18 @@ impl<'a> NewFiles<'a> {
             self.sync_directory(Some(path))?;
         }
         self.sync_directory(None)
+    }
+
+    fn queue_for_sync(&mut self, path: TreePath, file: File, bytes: u64) -> io::Result<()> {
+        self.files += 1;
+        if !self.uses_syncfs() {
+            self.unsynced.push((path, file));
+        }
+        self.unsynced_bytes += bytes;
+        if self.unsynced.len() >= UNSYNCED_FILES_MAX || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            self.sync_files()?;
+        }
+        Ok(())
     }
 
     fn uses_syncfs(&self) -> bool {
@@ -166,15 +195,17 @@ impl<'a> WriteTree for NewFiles<'a> {
     fn finish(&mut self, file: NewFile<'a>) -> io::Result<()> {
         let Metered { file: written, bytes, .. } =
             file.out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        self.files += 1;
-        if !self.uses_syncfs() {
-            self.unsynced.push((file.path, written));
-        }
-        self.unsynced_bytes += bytes;
-        if self.unsynced.len() >= UNSYNCED_FILES_MAX || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
-            self.sync_files()?;
-        }
-        Ok(())
+        self.queue_for_sync(file.path, written, bytes)
+    }
+
+    fn reuse(&mut self, entry: &Entry) -> io::Result<bool> {
+        let Some(sharing) = self.sharing else { return Ok(false) };
+        let Some(file) = sharing.provide(entry, &self.root.path().join(&entry.path))? else {
+            return Ok(false);
+        };
+        self.queue_for_sync(entry.path.clone(), file, entry.bytes())?;
+        self.meter.add(entry.bytes())?;
+        Ok(true)
     }
 }
 
@@ -226,12 +257,8 @@ impl Write for Metered<'_> {
         step(DiskStep::Write, std::path::Path::new(""))?;
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;
-        let total = self.meter.written.get() + written as u64;
-        self.meter.written.set(total);
-        match (self.meter.progress)(total) {
-            ControlFlow::Continue(()) => Ok(written),
-            ControlFlow::Break(()) => Err(io::Error::other(BuildCancelled)),
-        }
+        self.meter.add(written as u64)?;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {

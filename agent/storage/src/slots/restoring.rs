@@ -47,7 +47,7 @@ impl Component {
         Some((active.tree, inventory.changes()))
     }
 
-    fn scan_slot(&self, inventory: &Inventory) -> Result<Arc<Changes>, SlotError> {
+    pub(super) fn scan_slot(&self, inventory: &Inventory) -> Result<Arc<Changes>, SlotError> {
         let tree = self.tree(&inventory.tree)?;
         let index = self.0.layout.index(&short_name(&inventory.tree));
         inventory.scan(&index, &tree).map_err(SlotError::disk("read", &inventory.path))

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError};
 
 use groundswell_delta::{
-    ChainStep, ChunkRef, EntryKind, Hash, Limits, ReadAt, TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree,
-    TreeError, apply_chain, build_from_chunks,
+    ChainStep, ChunkRef, Entry, EntryKind, Hash, Limits, ReadAt, TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX,
+    Tree, TreeError, apply_chain, build_from_chunks, chain_target,
 };
 use groundswell_protocol::digest::Digest;
 use rustix::fs::statvfs;
@@ -20,10 +20,10 @@ use super::layout::{SlotLink, short_name};
 use super::new_files::{NewFiles, Progress};
 use super::salvage;
 use super::scratch::ScratchSpace;
+use super::sharing::{Sharing, turn_to_build};
+use crate::{LARGE_BYTES, RESERVE_BYTES};
 use groundswell_release::tree_files::Directory;
 
-/// This much must stay free after staging, for the journal, logs and other programs.
-const FREE_AFTER_BYTES: u64 = 64 << 20;
 /// Allows 1/32 of the files' size for partly filled blocks.
 const OVERHEAD_DIVISOR: u64 = 32;
 
@@ -81,6 +81,48 @@ impl Component {
         source: StagingSource<'_>,
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
+        self.stage_with(tree, bytes, source, None, progress)
+    }
+
+    /// Like [`Self::stage`], but a large version shares files with others. A small one can repair them from its own.
+    pub fn stage_sharing(
+        &self,
+        tree: &Digest,
+        bytes: u64,
+        source: StagingSource<'_>,
+        sharing: Sharing<'_>,
+        progress: &Progress<'_>,
+    ) -> Result<Staged, StageError> {
+        if bytes < LARGE_BYTES {
+            return self.stage(tree, bytes, source, progress);
+        }
+        let target = match source {
+            StagingSource::Deltas { old, steps, .. } => {
+                self.inventory(&old).ok_or(StageError::BaseMissing(old))?;
+                chain_target(&self.tree(&old)?, &chain_of(tree, bytes, steps))?
+            }
+            StagingSource::Chunks { index, .. } => decode_index(tree, bytes, index)?,
+        };
+        let _turn = turn_to_build(&target);
+        let linked = target.entries().iter().filter(|entry| sharing.will_link(&target, entry));
+        self.make_space(bytes.saturating_sub(linked.map(Entry::bytes).sum()))?;
+
+        let staged = self.stage_with(tree, bytes, source, Some(sharing), progress)?;
+        if !staged.already_staged {
+            sharing.remove_assemblies(&target);
+        }
+        Ok(staged)
+    }
+
+    /// With `sharing`, the caller has made space.
+    fn stage_with(
+        &self,
+        tree: &Digest,
+        bytes: u64,
+        source: StagingSource<'_>,
+        sharing: Option<Sharing<'_>>,
+        progress: &Progress<'_>,
+    ) -> Result<Staged, StageError> {
         let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
         // A slot whose directory somebody has deleted is built again.
         self.lock().complete.retain(|_, slot| slot.tree != *tree || slot.path.is_dir());
@@ -90,9 +132,12 @@ impl Component {
         if self.lock().complete.contains_key(&short_name(tree)) {
             return Err(StageError::NameTaken { short: short_name(tree) });
         }
-        self.make_space(bytes)?;
+        if sharing.is_none() {
+            self.make_space(bytes)?;
+        }
 
-        let staged = self.build(tree, bytes, source, progress).and_then(|index| self.publish(tree, &index));
+        let staged =
+            self.build(tree, bytes, source, sharing, progress).and_then(|index| self.publish(tree, &index));
         if staged.is_err() {
             self.clean_up(&short_name(tree));
         }
@@ -118,14 +163,14 @@ impl Component {
         check_space(&self.0.layout.slots, bytes)
     }
 
-    /// Checks that a tree and the chunks to fetch fit on disk. Counts blocks and inodes, since small files take more
+    /// Checks that a tree's entries and the chunks to fetch fit on disk. Counts blocks and inodes, since small files take more
     /// than their size.
-    pub fn check_space_for_tree(
+    pub fn check_space_for_entries<'a>(
         &self,
-        tree: &Tree,
+        entries: impl Iterator<Item = &'a Entry>,
         chunk_sizes: impl Iterator<Item = u64>,
     ) -> Result<(), StageError> {
-        let (needed, bytes) = inodes_and_bytes(tree, chunk_sizes);
+        let (needed, bytes) = inodes_and_bytes(entries, chunk_sizes);
         let path = &self.0.layout.slots;
         check_space(path, bytes.min(TREE_BYTES_MAX))?;
         match statvfs(path) {
@@ -163,13 +208,15 @@ impl Component {
         tree: &Digest,
         bytes: u64,
         source: StagingSource<'_>,
+        sharing: Option<Sharing<'_>>,
         progress: &Progress<'_>,
     ) -> Result<Tree, StageError> {
         let path = self.0.layout.staging(&short_name(tree));
         let failed = || SlotError::disk("make", &path);
         disk::remove(&path).map_err(failed())?;
         disk::ensure_directory(&path).map_err(failed())?;
-        let mut files = NewFiles::new(Directory::open(&path).map_err(failed())?, progress);
+        let mut files =
+            NewFiles::new(Directory::open(&path).map_err(failed())?, progress).with_sharing(sharing);
         let built = match source {
             StagingSource::Deltas { old, steps, cancelled } => {
                 let scratch = ScratchSpace::in_directory(&self.0.layout.slots)
@@ -179,10 +226,15 @@ impl Component {
                 })?
             }
             StagingSource::Chunks { index, blobs } => {
-                self.build_from_blobs(tree, bytes, index, blobs, &mut files)?
+                let new = decode_index(tree, bytes, index)?;
+                build_from_chunks(&new, &mut self.chunk_reader(blobs), &mut files)?;
+                new
             }
         };
         files.complete().map_err(SlotError::disk("sync", &path))?;
+        if let Some(sharing) = sharing {
+            sharing.seal_files(&built, &path).map_err(SlotError::disk("seal", &path))?;
+        }
         Ok(built)
     }
 
@@ -206,33 +258,7 @@ impl Component {
         let inventory = self.inventory(old).ok_or(StageError::BaseMissing(*old))?;
         let old_tree = self.tree(old)?;
         let old_files = Directory::open(&inventory.path).map_err(SlotError::disk("open", &inventory.path))?;
-        let mut chain: Vec<_> = steps.iter().map(DeltaSource::step).collect();
-        if let Some(last) = chain.last_mut() {
-            last.to = Hash::from_bytes(tree.0);
-            last.limits.new_bytes = bytes;
-        }
-        Ok(apply_chain(&old_tree, &old_files, &chain, files, scratch)?)
-    }
-
-    fn build_from_blobs(
-        &self,
-        tree: &Digest,
-        bytes: u64,
-        index: &[u8],
-        blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
-        files: &mut NewFiles<'_>,
-    ) -> Result<Tree, StageError> {
-        check_index_bytes(index)?;
-        let found = Digest::of(index);
-        if found != *tree {
-            return Err(StageError::OtherIndex { found, expected: *tree });
-        }
-        let new = Tree::decode(index)?;
-        if new.bytes() > bytes {
-            return Err(StageError::Size { found: new.bytes(), promised: bytes });
-        }
-        build_from_chunks(&new, &mut self.chunk_reader(blobs), files)?;
-        Ok(new)
+        Ok(apply_chain(&old_tree, &old_files, &chain_of(tree, bytes, steps), files, scratch)?)
     }
 
     /// A chunk reader that tries local slots first, then `blobs`.
@@ -287,9 +313,35 @@ impl<'a> DeltaSource<'a> {
     }
 }
 
+/// Returns the chain of these deltas, which must end at `tree` with at most `bytes`.
+fn chain_of<'a>(tree: &Digest, bytes: u64, steps: &[DeltaSource<'a>]) -> Vec<ChainStep<'a, dyn ReadAt + 'a>> {
+    let mut chain: Vec<_> = steps.iter().map(DeltaSource::step).collect();
+    if let Some(last) = chain.last_mut() {
+        last.to = Hash::from_bytes(tree.0);
+        last.limits.new_bytes = bytes;
+    }
+    chain
+}
+
+fn decode_index(tree: &Digest, bytes: u64, index: &[u8]) -> Result<Tree, StageError> {
+    check_index_bytes(index)?;
+    let found = Digest::of(index);
+    if found != *tree {
+        return Err(StageError::OtherIndex { found, expected: *tree });
+    }
+    let new = Tree::decode(index)?;
+    if new.bytes() > bytes {
+        return Err(StageError::Size { found: new.bytes(), promised: bytes });
+    }
+    Ok(new)
+}
+
 /// Estimates the inodes and the bytes that a tree and its fetched chunks take on the disk.
-fn inodes_and_bytes(tree: &Tree, chunk_sizes: impl Iterator<Item = u64>) -> (u64, u64) {
-    let sizes = tree.entries().iter().map(|entry| match entry.kind {
+fn inodes_and_bytes<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    chunk_sizes: impl Iterator<Item = u64>,
+) -> (u64, u64) {
+    let sizes = entries.map(|entry| match entry.kind {
         EntryKind::File { bytes, .. } => bytes,
         EntryKind::Directory => BLOCK_BYTES,
         EntryKind::Symlink { .. } => 0,
@@ -308,18 +360,18 @@ fn check_index_bytes(index: &[u8]) -> Result<(), StageError> {
     Ok(())
 }
 
+pub(super) fn free_bytes(directory: &Path) -> Result<u64, SlotError> {
+    let disk = statvfs(directory).map_err(io::Error::from).map_err(SlotError::disk("measure", directory))?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
 /// Checks for free space for `bytes` plus overhead and reserve.
 pub(super) fn check_space(directory: &Path, bytes: u64) -> Result<(), StageError> {
     if bytes > TREE_BYTES_MAX {
         return Err(StageError::Size { found: bytes, promised: TREE_BYTES_MAX });
     }
-    let disk = statvfs(directory).map_err(|error| SlotError::Disk {
-        doing: "measure",
-        path: directory.to_owned(),
-        error: error.into(),
-    })?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let needed = bytes + bytes / OVERHEAD_DIVISOR + FREE_AFTER_BYTES;
+    let free = free_bytes(directory)?;
+    let needed = bytes + bytes / OVERHEAD_DIVISOR + RESERVE_BYTES;
     if free < needed {
         return Err(StageError::NoSpace { needed, free, path: directory.to_owned() });
     }
@@ -336,6 +388,6 @@ mod tests {
         std::fs::create_dir(folder.path().join("lib")).unwrap();
         std::fs::write(folder.path().join("lib/a"), "a").unwrap();
         let tree = groundswell_delta::scan(&Directory::open(folder.path()).unwrap()).unwrap();
-        assert_eq!(inodes_and_bytes(&tree, [1, 4_097].into_iter()), (4, 5 * 4_096));
+        assert_eq!(inodes_and_bytes(tree.entries().iter(), [1, 4_097].into_iter()), (4, 5 * 4_096));
     }
 }

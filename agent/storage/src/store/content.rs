@@ -5,7 +5,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use rustix::fs::OFlags;
@@ -19,12 +19,16 @@ pub struct ContentLocation {
 }
 
 impl ContentLocation {
-    /// Opens the file. A program may have replaced it, so a named pipe or device is rejected without blocking.
     pub fn open(&self) -> io::Result<File> {
-        let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::NOCTTY).bits().cast_signed();
-        let file = OpenOptions::new().read(true).custom_flags(flags).open(&self.path)?;
-        if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
+        open_regular(&self.path)
     }
+}
+
+/// Opens a file. A program may have replaced it, so a named pipe or device is rejected without blocking.
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
+    let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::NOCTTY).bits().cast_signed();
+    let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
 pub trait ContentLocator: Send + Sync {

@@ -4,6 +4,7 @@ pub mod blobs;
 mod content;
 pub mod journal;
 
+pub(crate) use content::open_regular;
 pub use content::{ContentLocation, ContentLocator};
 
 /// Whether the process ran out of descriptors or memory. That says nothing about the file, so it is never damage.
