@@ -294,7 +294,9 @@ impl Agent {
         self.update_capacity();
         self.uplink.update_site(&self.node);
 
-        let stalled = self.staging.fetcher.fail_stalled();
+        // A hub keeps the deltas for its devices, which are often cut off.
+        let is_done = |rollout| self.device.is_none() && self.node.is_done(rollout);
+        let stalled = self.staging.fetcher.fail_stalled(is_done);
         self.report_fetches(stalled);
         for component in self.components.switching() {
             self.feed(Input::Switching(component));

@@ -42,6 +42,12 @@ impl GarbageCollector {
             self.arrivals.forget(&self.chunks(tree), *learnt);
         }
         self.arrivals.forget_obsolete(&plan.obsolete_blobs);
+        // The upload of a small release stays for a while, to repair its slot from. That of a large one does not.
+        for (tree, learnt) in &plan.finished_large_trees {
+            let mut twice = self.chunks(tree);
+            twice.retain(|chunk| self.store.is_complete(chunk) && self.slots.locate_chunk(chunk).is_some());
+            self.arrivals.forget(&twice, *learnt);
+        }
 
         // A slot stays if it has the only copy here of a chunk that a release or a publisher counts on.
         scarce.retain(|tree| !plan.obsolete_trees.contains_key(tree));
@@ -298,6 +304,26 @@ mod tests {
         let next = collector.store.insert(&tree_of(&[b"licence"]).encode()).expect("stored");
         clean(&collector, &plan_for(&[(&web, next), (&other, running)]));
         assert!(other.has(&running) && !web.has(&failed));
+    }
+
+    #[test]
+    fn an_upload_goes_early_only_if_its_release_is_large_and_done_and_its_slot_has_it() {
+        let folder = tempfile::tempdir().expect("a place");
+        let collector = collector_in(folder.path());
+        let web = collector.slots.component("web").expect("slots");
+        let files: [&[u8]; 2] = [b"weights", b"lost"];
+        let [weights, lost] = files.map(|content| collector.store.insert(content).expect("stored"));
+        collector.arrivals.record(weights);
+        collector.arrivals.record(lost);
+        let tree = build(&web, &files);
+        std::fs::remove_file(web.slots()[0].path.join("file-1")).expect("removed");
+
+        let mut plan = plan_for(&[(&web, tree)]);
+        clean(&collector, &plan);
+        assert!(collector.store.is_complete(&weights));
+        plan.finished_large_trees.insert(tree, Instant::now());
+        clean(&collector, &plan);
+        assert_eq!(collector.store.digests(), [lost]);
     }
 
     #[test]

@@ -8,25 +8,33 @@ use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
-use groundswell_protocol::facts::{Fact, RolloutId, Statement};
+use groundswell_protocol::facts::{Fact, RolloutId, Statement, VoteState};
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Ending, Installed};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::node::{Recipe, Record, Work};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_storage::LARGE_BYTES;
 
 #[derive(Clone, Debug)]
 struct ReleaseBlobs {
     component: ComponentName,
     /// The tree of each build.
     trees: Vec<Digest>,
-    deltas: Vec<Digest>,
+    /// The deltas, with their sizes.
+    deltas: Vec<(Digest, u64)>,
     learnt: Instant,
 }
 
 impl ReleaseBlobs {
     fn blobs(&self) -> impl Iterator<Item = Digest> {
-        self.deltas.iter().chain(&self.trees).copied()
+        self.blobs_with_deltas_below(u64::MAX)
+    }
+
+    fn blobs_with_deltas_below(&self, limit: u64) -> impl Iterator<Item = Digest> {
+        let deltas = self.deltas.iter().filter(move |(_, bytes)| *bytes < limit);
+        deltas.map(|(blob, _)| blob).chain(&self.trees).copied()
     }
 }
 
@@ -45,6 +53,8 @@ pub(super) struct RetentionPlan {
     pub(super) obsolete_blobs: BTreeMap<Digest, Instant>,
     /// Trees used only by obsolete releases, with the arrival times of their manifests.
     pub(super) obsolete_trees: BTreeMap<Digest, Instant>,
+    /// Trees of large releases that are done, with the arrival times of their manifests.
+    pub(super) finished_large_trees: BTreeMap<Digest, Instant>,
     /// When the newest manifest arrived, which ends what publishers had counted on. `None` while more are to come.
     pub(super) newest: Option<Instant>,
     /// Trees that this node is about to fetch or build.
@@ -80,7 +90,7 @@ impl Releases {
                 .all_builds()
                 .iter()
                 .flat_map(|build| &build.deltas)
-                .map(|delta| delta.blob)
+                .map(|delta| (delta.blob, delta.bytes))
                 .collect(),
             learnt: Instant::now(),
         };
@@ -118,6 +128,9 @@ impl Releases {
             if !is_obsolete(rollout) && !is_idle(rollout) {
                 plan.wanted_trees.extend(&release.trees);
             }
+            if rollout.ending == Some(Ending::Done) && rollout.bytes >= LARGE_BYTES {
+                plan.finished_large_trees.extend(release.trees.iter().map(|tree| (*tree, release.learnt)));
+            }
             if keeps_slot(rollout)
                 && let Some(trees) = plan.slots.get_mut(&release.component)
             {
@@ -128,9 +141,15 @@ impl Releases {
 
     /// Lists the blobs and trees that no live release uses.
     fn find_obsolete(&self, plan: &mut RetentionPlan, status: &Status) {
-        let live_rollouts = status.rollouts.iter().filter(|rollout| !is_obsolete(rollout));
-        let live_releases = live_rollouts.filter_map(|rollout| self.0.get(&rollout.rollout));
-        let live: BTreeSet<Digest> = live_releases.flat_map(ReleaseBlobs::blobs).collect();
+        let mut live = BTreeSet::new();
+        for rollout in status.rollouts.iter().filter(|rollout| !is_obsolete(rollout)) {
+            let Some(release) = self.0.get(&rollout.rollout) else { continue };
+            if has_reached_everybody(rollout, status) {
+                live.extend(release.blobs_with_deltas_below(LARGE_BYTES));
+            } else {
+                live.extend(release.blobs());
+            }
+        }
 
         for release in self.0.values() {
             for blob in release.blobs().filter(|blob| !live.contains(blob)) {
@@ -142,6 +161,15 @@ impl Releases {
             }
         }
     }
+}
+
+/// Whether every machine of its audience runs it, so that none will come for its deltas.
+fn has_reached_everybody(rollout: &RolloutStatus, status: &Status) -> bool {
+    let healthy = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));
+    let running: BTreeSet<_> = healthy.map(|vote| vote.node).collect();
+    rollout.ending == Some(Ending::Done)
+        && running.len() >= rollout.members as usize
+        && audiences::members(status, &rollout.select).all(|member| running.contains(&member.node))
 }
 
 /// Whether a part of its bundle has yet to arrive. A publisher asks about the blobs of all parts before it sends the first manifest.
@@ -186,10 +214,42 @@ fn keeps_slot(rollout: &RolloutStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_protocol::node::status::VoteStatus;
     use groundswell_protocol::node::status::gates::PartStatus;
     use groundswell_release::sample;
 
     use super::*;
+
+    #[test]
+    fn a_large_delta_stays_until_every_machine_runs_its_release() {
+        let web = sample::rollout("web", 1);
+        let [small, large] = [1, 2].map(|number| Digest([number; 32]));
+        let blobs = ReleaseBlobs {
+            component: web.component.clone(),
+            trees: Vec::new(),
+            deltas: vec![(small, 1), (large, LARGE_BYTES)],
+            learnt: Instant::now(),
+        };
+        let mut releases = Releases(BTreeMap::from([(web.rollout, blobs)]));
+        let mut obsolete = |state, ending| {
+            let vote = VoteStatus {
+                rank: 0,
+                node: web.leader,
+                state,
+                attempt: 1,
+                numbers: Default::default(),
+                note: String::new(),
+                readings: None,
+            };
+            let mut status =
+                sample::status(vec![RolloutStatus { ending, members: 1, votes: vec![vote], ..web.clone() }]);
+            status.members.clear();
+            Vec::from_iter(releases.retention_plan(&status).obsolete_blobs.into_keys())
+        };
+        assert!(obsolete(Some(VoteState::Healthy), None).is_empty());
+        assert!(obsolete(None, Some(Ending::Done)).is_empty());
+        assert_eq!(obsolete(Some(VoteState::Healthy), Some(Ending::Done)), [large]);
+    }
 
     #[test]
     fn what_a_publisher_counts_on_is_kept_until_its_bundle_is_whole_or_has_ended() {

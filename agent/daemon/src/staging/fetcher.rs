@@ -15,6 +15,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
 use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::trust::lane::Lane;
+use groundswell_storage::LARGE_BYTES;
 use groundswell_storage::slots::FileAccess;
 use groundswell_storage::store::blobs::BlobStore;
 
@@ -214,16 +215,18 @@ impl Fetcher {
     }
 
     /// Polls progress and fails stalled delta chains: the holders of older deltas may be gone, and chunks will do. A
-    /// release's own delta is with its publisher, so it never times out here.
-    pub(crate) fn fail_stalled(&mut self) -> Vec<FetchResult> {
+    /// release's own delta is with its publisher, so it times out only if it is large and the rollout `is_done`.
+    pub(crate) fn fail_stalled(&mut self, is_done: impl Fn(RolloutId) -> bool) -> Vec<FetchResult> {
         let now = Instant::now();
         let downloads = self.content.transfer.progress();
         for job in self.jobs.values_mut() {
             job.poll(&self.content.transfer, &downloads, now);
         }
 
-        let stalled = self
-            .rollouts_where(|job| job.is_delta_chain() && now - job.last_progress_at >= DELTA_CHAIN_TIMEOUT);
+        let stalled = self.rollouts_where(|job| {
+            let may_be_gone = job.is_delta_chain() || (job.awaits_large_delta() && is_done(job.work.rollout));
+            may_be_gone && now - job.last_progress_at >= DELTA_CHAIN_TIMEOUT
+        });
         let error = DriverError::Unreachable("no peer has the deltas of the earlier releases".to_owned());
         let mut ended: Vec<_> =
             stalled.into_iter().map(|rollout| self.fail(rollout, error.clone().into())).collect();
@@ -403,6 +406,13 @@ impl Job {
 
     fn is_in_slot(&self, content: &Content) -> bool {
         content.component(&self.work).is_ok_and(|component| component.has(&self.work.tree))
+    }
+
+    /// Whether nothing has arrived of a large delta. An outage halfway is no reason to give one up.
+    fn awaits_large_delta(&self) -> bool {
+        matches!(self.work.recipe, Recipe::Deltas { .. })
+            && self.bytes >= LARGE_BYTES
+            && self.received_bytes == 0
     }
 
     fn is_delta_chain(&self) -> bool {
