@@ -25,8 +25,6 @@ use crate::{
 };
 
 const DEFAULT_LINKS_MAX: u32 = 72;
-/// The default of `store_bytes_max`.
-const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 
 /// The file before validation.
 #[derive(Deserialize)]
@@ -114,7 +112,7 @@ pub(crate) struct ConfigFile {
     #[serde(default)]
     import_from: Vec<Spanned<PathBuf>>,
     /// The maximum disk space for data that is being fetched or is kept for other machines. A release's download must
-    /// fit in it. Default: `"8 GiB"`.
+    /// fit in it. Default: half of the disk, and at least `"8 GiB"`.
     store_bytes_max: Option<Size>,
     /// How many components may be on trial on this machine at once. Set it to 1 if components can break each other in
     /// ways that they do not declare. Default: 128.
@@ -209,7 +207,7 @@ impl ConfigFile {
             transfer: check_caps(legacy_caps, self.transfer, diagnostics),
             device: self.device,
             import_from,
-            store_bytes_max: self.store_bytes_max.map_or(DEFAULT_BYTES_MAX, |size| size.0),
+            store_bytes_max: self.store_bytes_max.map(|size| size.0),
             trials_at_once: self.trials_at_once,
             log: check_log(self.log, diagnostics),
             components,

@@ -114,8 +114,8 @@ pub struct Config {
     pub device: Option<DeviceConfig>,
     /// Folders that are watched for exported releases.
     pub import_from: Vec<PathBuf>,
-    /// Limit on blobs kept for peers and for fetches in progress.
-    pub store_bytes_max: u64,
+    /// Limit on blobs kept for peers and for fetches in progress. Without one, it follows the disk.
+    pub store_bytes_max: Option<u64>,
     /// How many components may be on trial at once.
     pub trials_at_once: NonZeroU16,
     pub log: LogConfig,

@@ -224,6 +224,6 @@ fn bad_addresses_are_named() {
 fn the_limit_of_the_store_is_a_size_or_any_number_of_bytes() {
     for (text, bytes) in [("'2 GiB'", 2 << 30), ("0", 0), ("9_223_372_036_854_775_807", u64::MAX / 2)] {
         let config = parse(&format!("data='d'\nfleet='f'\nstore_bytes_max={text}\n")).unwrap();
-        assert_eq!(config.store_bytes_max, bytes);
+        assert_eq!(config.store_bytes_max, Some(bytes));
     }
 }

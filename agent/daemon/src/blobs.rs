@@ -5,11 +5,14 @@ use std::io;
 
 use axum::body::Bytes;
 use groundswell_api::calls::message::{self, fill_batch};
+use groundswell_api::calls::space::{Space, SpaceRequest};
 use groundswell_api::messages::EgressRequest;
+use groundswell_components::file_access;
 use groundswell_delta::{TREE_ENCODING_BYTES_MAX, Tree};
 use groundswell_network::transfer::UploadBudget;
 use groundswell_protocol::digest::Digest;
 use groundswell_storage::blocking;
+use groundswell_storage::slots::{Component, FileAccess};
 use groundswell_storage::store::blobs::StoreError;
 use tokio::io::{AsyncRead, BufReader};
 use tokio_util::io::SyncIoBridge;
@@ -32,6 +35,35 @@ pub(crate) struct Blobs {
 impl Blobs {
     pub(crate) fn new(content: Content, arrivals: Arrivals, mailbox: Mailbox) -> Self {
         Self { content, arrivals, mailbox }
+    }
+
+    /// Says how much room there is for a release. It errs towards too much, since staging checks again.
+    pub(crate) async fn space_for(&self, asked: SpaceRequest) -> io::Result<Space> {
+        let config = self.mailbox.ask(Request::Config).await?;
+        let moves_files = config.component(&asked.component).is_some_and(|settings| {
+            file_access::of_release(asked.definition.as_deref(), &settings) == FileAccess::ReadOnly
+        });
+        let Content { store, slots, .. } = self.content.clone();
+        blocking(move || {
+            let components = slots.opened();
+            let spare_bytes: u64 = components.iter().map(Component::spare_bytes).sum();
+            let disk_bytes = slots.usable_bytes().map_err(io::Error::other)? + spare_bytes;
+            let mut space =
+                Space { disk_bytes, store_bytes: store.unused_quota(), moves_files, ..Space::default() };
+            for (file, bytes) in &asked.files {
+                if store.assembly_path(file).is_some() {
+                    space.reserved_bytes = space.reserved_bytes.saturating_add(*bytes);
+                } else if moves_files && !slots.find_files(file).is_empty() {
+                    space.shared_bytes = space.shared_bytes.saturating_add(*bytes);
+                }
+            }
+            let own = components.iter().find(|component| *component.name() == asked.component);
+            if let Some(bytes) = own.and_then(|component| component.bytes(&asked.tree)) {
+                space.shared_bytes = bytes;
+            }
+            Ok(space)
+        })
+        .await
     }
 
     /// Returns the blobs that a publisher must upload, and keeps the others for its release.

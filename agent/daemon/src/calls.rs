@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::packs::PackRequest;
 use groundswell_api::calls::permit::Order;
+use groundswell_api::calls::space::SpaceRequest;
 use groundswell_api::calls::tar::TarFrame;
 use groundswell_api::calls::{Call, CopyStep, Request as _, request};
 use groundswell_api::jury::{JurorView, ViewRequest};
@@ -216,6 +217,7 @@ impl CallServer {
                 let why_not = platform::refusal(&config, &component, definition.as_deref(), &platforms).await;
                 request::Accepts::answer(&why_not)
             }
+            Call::Space(asked) => SpaceRequest::answer(&self.blobs.space_for(asked).await?),
             Call::Compose { project } => Project::answer(&self.orders.survey(&project).await?),
             Call::Blobs { digests } => message::answer((), &self.blobs.read_batch(digests).await?),
             Call::Packs { rollout, tree, known } => {

@@ -34,6 +34,7 @@ pub mod message;
 pub mod packs;
 pub mod permit;
 pub mod request;
+pub mod space;
 pub mod tar;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::certificate::Certificate;
 use super::permit;
+use super::space::SpaceRequest;
 use crate::network::Waiting;
 use crate::receivers;
 use crate::reports::{Findings, Period, Troubles};
@@ -49,6 +50,7 @@ pub enum Call {
     Scheduled { task: scheduled::TaskId, question: scheduled::Question },
     Platform,
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
+    Space(SpaceRequest),
     Compose { project: Project },
     Offer,
     HasState { component: ComponentName },

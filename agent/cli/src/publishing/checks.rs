@@ -7,7 +7,7 @@ use groundswell_release::definition::schedule_warnings;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, environments, homes, hosts};
+use super::{Publication, acceptance, admission, environments, homes, hosts, space};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -87,6 +87,7 @@ impl Publication<'_> {
                     }
                     Err(refusal) => return Err(refusal),
                 }
+                warnings.extend(space::check(release, agent, self.publisher, self.what)?);
             }
             if checks.contents_and_losses {
                 contents::check_built(release)?;

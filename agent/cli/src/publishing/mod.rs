@@ -17,6 +17,7 @@ mod hosts;
 pub(crate) mod obstacles;
 pub(crate) mod procedure;
 pub(crate) mod signers;
+mod space;
 
 use std::time::{Duration, Instant};
 

@@ -89,7 +89,11 @@ pub(super) async fn start(
     let (writer, journal_outcomes) =
         Writer::start(journal).map_err(system_error("cannot start the journal's thread"))?;
     let journal = JournalQueue::new(writer, head.fleet);
-    let store = BlobStore::open(&data.join("blobs"), StoreLimits { total_bytes: config.store_bytes_max })?;
+    let store_limits = match config.store_bytes_max {
+        Some(total_bytes) => StoreLimits { total_bytes },
+        None => StoreLimits::for_disk_of(data),
+    };
+    let store = BlobStore::open(&data.join("blobs"), store_limits)?;
     let slots = Arc::new(Slots::open(&data.join("components"))?);
     let environment = Environment::open(data, &node, Arc::clone(&membership), Arc::clone(&slots));
     let (components, reports) = Components::open(

@@ -198,6 +198,12 @@ impl Component {
         Ok(bytes)
     }
 
+    /// Returns the size of the slots that are neither linked nor in use, which is the most that a clean-up can free.
+    #[must_use]
+    pub fn spare_bytes(&self) -> u64 {
+        self.unused_slots(&self.lock(), &[], Instant::now()).iter().map(|inventory| inventory.bytes).sum()
+    }
+
     fn unused_slots(&self, state: &SlotsState, keep: &[Digest], listed_at: Instant) -> Vec<Arc<Inventory>> {
         let mut kept: BTreeSet<String> = keep.iter().chain(&state.in_use).map(short_name).collect();
         kept.extend(state.held_trees().iter().map(short_name));

@@ -48,6 +48,16 @@ pub struct StoreLimits {
     pub total_bytes: u64,
 }
 
+impl StoreLimits {
+    /// Allows half of the disk that has `directory`. On a small disk, its free space is the limit.
+    pub fn for_disk_of(directory: &Path) -> Self {
+        const TOTAL_BYTES_MIN: u64 = 8 << 30;
+        let disk_bytes =
+            rustix::fs::statvfs(directory).map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+        Self { total_bytes: TOTAL_BYTES_MIN.max(disk_bytes / 2) }
+    }
+}
+
 /// A folder of blobs. Clones share it; one process opens a folder once.
 #[derive(Clone)]
 pub struct BlobStore {
