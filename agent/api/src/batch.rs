@@ -6,9 +6,10 @@ use hyper::body::Bytes;
 /// The largest size of a batch, in bytes.
 pub const BODY_MAX: usize = 16 << 20;
 pub const BLOBS_MAX: usize = 8_192;
+const HEADER_BYTES: usize = 32 + 8;
 
 pub fn encode(blobs: &[(Digest, Vec<u8>)]) -> Vec<u8> {
-    let mut body = Vec::new();
+    let mut body = Vec::with_capacity(blobs.iter().map(|(_, content)| HEADER_BYTES + content.len()).sum());
     for (digest, content) in blobs {
         body.extend(digest.0);
         body.extend((content.len() as u64).to_le_bytes());

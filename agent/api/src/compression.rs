@@ -21,6 +21,18 @@ pub fn compress(plain: &[u8], level: Level) -> io::Result<Vec<u8>> {
     compressor.compress(plain)
 }
 
+/// Whether samples of a large input shrink by a tenth. Weights and archives do not, and compressing them only costs time.
+pub fn is_compressible(plain: &[u8]) -> bool {
+    const SAMPLE_BYTES: usize = 16 << 10;
+    const SAMPLE_EVERY: usize = 512 << 10;
+    if plain.len() < 4 * SAMPLE_EVERY {
+        return true;
+    }
+    let samples: Vec<&[u8]> = plain.chunks(SAMPLE_BYTES).step_by(SAMPLE_EVERY / SAMPLE_BYTES).collect();
+    let samples = samples.concat();
+    compress(&samples, Level::Quick).is_ok_and(|compressed| compressed.len() <= samples.len() / 10 * 9)
+}
+
 /// Fails rather than allocate more than `bytes_max`.
 pub fn decompress(compressed: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
     zstd::bulk::decompress(compressed, bytes_max)
@@ -28,7 +40,18 @@ pub fn decompress(compressed: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_protocol::digest::Digest;
+
     use super::*;
+
+    #[test]
+    fn noise_is_not_worth_compressing_unless_much_else_comes_with_it() {
+        let noise = (0..1_u32 << 16).flat_map(|number| Digest::of(&number.to_le_bytes()).0);
+        let mut plain: Vec<u8> = noise.collect();
+        assert!(!is_compressible(&plain));
+        plain.resize(3 << 20, 0);
+        assert!(is_compressible(&plain));
+    }
 
     #[test]
     fn what_is_cut_short_or_grows_beyond_its_limit_is_refused() {

@@ -3,6 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::TryStreamExt;
 use groundswell_http::Body;
@@ -18,8 +19,11 @@ use super::{
     json_request, read_body, request,
 };
 use crate::batch;
-use crate::compression::{Level, compress};
+use crate::compression::{Level, compress, is_compressible};
 use crate::messages::{DIGESTS_MAX, DigestList, EgressRequest, MissingAnswer};
+
+/// A delta of gigabytes is one request, which must outlast an uplink of 1 Mbit/s.
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 125_000;
 
 impl Client {
     /// Returns those of `digests` that the agent's store does not have.
@@ -75,7 +79,8 @@ impl Client {
 
         let mut request = request(Method::PUT, &format!("/v1/blobs/{digest}"), Body::from_stream(upload));
         request.headers_mut().insert(CONTENT_LENGTH, bytes.into());
-        let Err(error) = self.send(request, IMPORT_TIMEOUT).await else { return Ok(()) };
+        let time_limit = IMPORT_TIMEOUT + Duration::from_secs(bytes / UPLOAD_BYTES_PER_SECOND_MIN);
+        let Err(error) = self.send(request, time_limit).await else { return Ok(()) };
         let Ok(why) = why_failed.try_recv() else { return Err(error) };
         Err(ClientError::new(
             ClientErrorKind::BadInput,
@@ -91,7 +96,7 @@ impl Client {
     /// As [`Self::put_blob`].
     pub async fn put_blobs(&self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), ClientError> {
         let plain = batch::encode(&blobs);
-        if self.put_compressed(&plain).await? {
+        if is_compressible(&plain) && self.put_compressed(&plain).await? {
             return Ok(());
         }
         let post = |body| self.send(request(Method::POST, "/v1/blobs", body), IMPORT_TIMEOUT);

@@ -8,13 +8,14 @@ use std::io;
 use groundswell_api::compression::{Level, compress, decompress};
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
+use groundswell_storage::LARGE_BYTES;
 
 use crate::retention::chunks_of;
 
 /// A group ends with the chunk by which it reaches this size.
 const GROUP_BYTES: u64 = 16 << 20;
 /// Beyond this, the holder's time and disk count for more than the last few per cent.
-const LARGE_BYTES: u64 = 1 << 30;
+const HUGE_BYTES: u64 = 1 << 30;
 /// One in so many chunks shows whether a group is worth reading.
 const SAMPLE_STEP: usize = 16;
 
@@ -34,10 +35,12 @@ pub(super) struct Effort {
 
 impl Effort {
     pub(super) fn for_total(bytes: u64) -> Self {
-        if bytes > LARGE_BYTES {
+        if bytes > HUGE_BYTES {
             return Self { level: Level::Quick, percent_max: 75 };
         }
-        Self { level: Level::Thorough, percent_max: 97 }
+        // Quantised weights shrink by a few per cent, for which every machine would store them twice.
+        let percent_max = if bytes >= LARGE_BYTES { 90 } else { 97 };
+        Self { level: Level::Thorough, percent_max }
     }
 
     fn shrink(self, plain: &[u8]) -> io::Result<Option<Vec<u8>>> {
