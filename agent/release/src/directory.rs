@@ -15,7 +15,7 @@
 //! Opening an untrusted directory is safe: the manifest is read within size limits, and is not trusted until its
 //! signatures are checked. Whoever reads a blob must verify its digest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -273,15 +273,18 @@ impl ReleaseDirectory {
             return Ok(Vec::new());
         }
         let mut named = Vec::new();
-        let mut chunks = BTreeMap::new();
+        let mut chunks = Vec::new();
         for build in self.manifest.all_builds() {
-            chunks.append(&mut chunks_of(&self.read_tree_of(&build)?));
+            chunks.extend(chunks_in_order(&self.read_tree_of(&build)?));
             named.push(NamedBlob { digest: build.tree, bytes: build.index_bytes });
             named.extend(
                 build.deltas.iter().map(|delta| NamedBlob { digest: delta.blob, bytes: delta.bytes }),
             );
         }
-        named.extend(chunks.into_iter().map(|(digest, bytes)| NamedBlob { digest, bytes }));
+        // In the order of their files, both ends of an upload use their disks in sequence.
+        let mut seen = BTreeSet::new();
+        chunks.retain(|chunk| seen.insert(chunk.digest));
+        named.extend(chunks);
         Ok(named)
     }
 
@@ -348,11 +351,16 @@ pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Problem> {
 
 /// The distinct chunks of a tree, with their sizes.
 pub(super) fn chunks_of(tree: &Tree) -> BTreeMap<Digest, u64> {
-    let mut chunks = BTreeMap::new();
+    chunks_in_order(tree).into_iter().map(|chunk| (chunk.digest, chunk.bytes)).collect()
+}
+
+fn chunks_in_order(tree: &Tree) -> Vec<NamedBlob> {
+    let mut chunks = Vec::new();
     for entry in tree.entries() {
         if let EntryKind::File { chunks: of_file, .. } = &entry.kind {
             for chunk in of_file {
-                chunks.insert(Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes));
+                chunks
+                    .push(NamedBlob { digest: Digest(*chunk.digest.as_bytes()), bytes: chunk.bytes.into() });
             }
         }
     }

@@ -207,8 +207,12 @@ fn upload<R: Recipient>(
     until: Instant,
     on_sent: &mut dyn FnMut(usize, u64),
 ) -> Result<(), R::Error> {
+    // An index that comes first and alone tells the agent where to put the chunks of large files.
+    let builds = release.manifest().all_builds();
+    let leads =
+        |blob: &NamedBlob| builds.iter().any(|build| build.tree == blob.digest && build.bytes > BATCH_BYTES);
     let (small, large): (Vec<NamedBlob>, _) =
-        blobs.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64);
+        blobs.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64 && !leads(blob));
     for blob in large {
         recipient.upload(blob, &release.blob_path(&blob.digest))?;
         on_sent(1, blob.bytes);
