@@ -24,6 +24,8 @@ const DELTA_HEAD_START: Duration = Duration::from_secs(2);
 const REMAINING_FACTOR_MAX: f64 = 4.0;
 /// Chunks are fetched only if they promise this speed-up.
 const GAIN_MIN: f64 = 1.5;
+/// A delta that writes this fast is left alone, since chunks too must be stored and then written into the slot.
+const QUICK_BYTES_PER_SECOND: f64 = 50e6;
 
 /// Estimates bandwidth from recent fetches.
 #[derive(Default)]
@@ -73,6 +75,9 @@ impl Estimate {
 
     /// Whether fetching beats finishing a delta that has `written` bytes in the time `took`.
     pub(super) fn beats_delta(&self, took: Duration, written: u64) -> bool {
+        if written as f64 >= took.as_secs_f64() * QUICK_BYTES_PER_SECOND {
+            return false;
+        }
         let left = self.bytes.saturating_sub(written) as f64 / written.max(1) as f64;
         took >= DELTA_HEAD_START
             && took.as_secs_f64() * left.min(REMAINING_FACTOR_MAX) > self.seconds() * GAIN_MIN
@@ -139,6 +144,8 @@ mod tests {
         assert!(!at(1_000).beats_delta(SECOND, 0), "it may be done in a moment");
         assert!(!at(100).beats_delta(10 * SECOND, 16_000_000), "nearly done");
         assert!(!at(10).beats_delta(2 * SECOND, 0) && at(10).beats_delta(6 * SECOND, 2_000_000));
+        let weights = Estimate { bytes: 13_000_000_000, ..at(10_000) };
+        assert!(!weights.beats_delta(2 * SECOND, 300_000_000));
     }
 
     #[test]
