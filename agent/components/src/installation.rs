@@ -24,7 +24,7 @@ use groundswell_state::dataset::Directories;
 use groundswell_state::snapshots::Snapshots;
 use groundswell_storage::access::reopen_version;
 use groundswell_storage::beneath::Bounds;
-use groundswell_storage::slots::{Component, SlotError, Slots};
+use groundswell_storage::slots::{Component, FileAccess, SlotError, Slots};
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
 
@@ -33,6 +33,7 @@ use crate::custody::{Custody, Fleet};
 use crate::decryption;
 use crate::envelopes;
 use crate::error::{WorkError, blocking};
+use crate::file_access;
 use crate::jobs::{Release, Report};
 use crate::keep::retained;
 use crate::links::{Reader, cannot_link};
@@ -349,6 +350,10 @@ impl Installation {
         let verdict = Verdict::on(released, &self.config, &self.limits());
         let links = self.as_reader().links(tree, verdict.definition());
         let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;
+        if file_access::of_version(&version) == FileAccess::Writable {
+            let detached = self.on_slots(move |slots| slots.stop_sharing(&tree)).await;
+            detached.map_err(|error| WorkError::Blocked(error.to_string()))?;
+        }
         let labels = self.record.version(tree).and_then(|version| version.labels.as_ref());
         version.ring = labels.map(|labels| labels.ring.clone());
         let source = self.as_reader().variables_source(tree);
