@@ -10,7 +10,7 @@
 
 use std::io::{self, Read, Write};
 
-use super::planes;
+use super::planes::{self, Encoder};
 use crate::access::{ReadAt, load};
 use crate::codec::SectionReader;
 use crate::error::Reason;
@@ -52,18 +52,18 @@ impl Block {
 }
 
 impl LoadedBlock {
-    pub(super) fn encode(mut self) -> io::Result<Vec<u8>> {
-        let with_old = self.encode_against_old()?;
+    pub(super) fn encode(mut self, encoder: &mut Encoder) -> io::Result<Vec<u8>> {
+        let with_old = self.encode_against_old(encoder)?;
         if self.block.old_at.is_none() || with_old.len() < self.new.len() / 4 * 3 {
             return Ok(with_old);
         }
         // The differences between unrelated weights are larger than the weights.
         self.block.old_at = None;
         self.old.fill(0);
-        Ok(std::cmp::min_by_key(with_old, self.encode_against_old()?, Vec::len))
+        Ok(std::cmp::min_by_key(with_old, self.encode_against_old(encoder)?, Vec::len))
     }
 
-    fn encode_against_old(&self) -> io::Result<Vec<u8>> {
+    fn encode_against_old(&self, encoder: &mut Encoder) -> io::Result<Vec<u8>> {
         let Block { old_at, bytes, record, .. } = self.block;
         let mut out = Vec::new();
         numbers::put(&mut out, bytes);
@@ -75,7 +75,7 @@ impl LoadedBlock {
         let coded = if record.is_empty() {
             compress(&self.old, &self.new)?
         } else {
-            planes::encode(record, &self.old, &self.new)?
+            encoder.encode(record, &self.old, &self.new)?
         };
         numbers::put(&mut out, coded.len() as u64);
         numbers::put(&mut out, record.len() as u64);

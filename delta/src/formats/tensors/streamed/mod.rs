@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::mpsc::channel;
 
 use self::block::{BLOCK_BYTES_MAX, Block, LoadedBlock};
+use self::planes::Encoder;
 use super::find::{Tensor, find, find_records, is_truncated};
 use super::pair::pairs;
 use super::record::{Record, record_bytes};
@@ -53,12 +54,13 @@ impl StreamCodec for StreamedTensors {
     fn estimate(&self, old: &dyn ReadAt, new: &dyn ReadAt) -> io::Result<u64> {
         let blocks = plan(old, new);
         let samples = new.size().div_ceil(BLOCK_BYTES_MAX).min(SAMPLES);
+        let mut encoder = Encoder::new()?;
         let mut estimate = 0;
         for sample in 0..samples {
             let share = new.size() / samples;
             let at = sample * share + share / 2;
             let block = blocks[blocks.partition_point(|block| block.new_at + block.bytes <= at)];
-            let coded = block.load(old, new)?.encode()?.len() as u64;
+            let coded = block.load(old, new)?.encode(&mut encoder)?.len() as u64;
             estimate += share * coded.min(block.bytes) / block.bytes;
         }
         Ok(estimate)
@@ -80,7 +82,9 @@ impl StreamCodec for StreamedTensors {
             for _ in 0..threads {
                 let (job, queue) = channel::<LoadedBlock>();
                 let (finished, result) = channel();
-                let work = move || queue.iter().try_for_each(|block| finished.send(block.encode()));
+                let mut encoder = Encoder::new()?;
+                let work =
+                    move || queue.iter().try_for_each(|block| finished.send(block.encode(&mut encoder)));
                 std::thread::Builder::new().spawn_scoped(scope, work)?;
                 jobs.push(job);
                 results.push(result);

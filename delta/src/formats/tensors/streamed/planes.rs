@@ -4,7 +4,6 @@
 //! Half the range of each lower digit is added, so that a small difference of either sign leaves the higher planes zero.
 //! Floats are subtracted as integers, which counts units in the last place.
 
-use std::borrow::Cow;
 use std::io;
 
 use zstd::bulk::{Compressor, Decompressor};
@@ -18,28 +17,47 @@ const BYTE_BIAS: u8 = 0x08;
 const HALF_BIAS: u16 = 0x80;
 const WORD_BIAS: u32 = 0x80_8080;
 
-/// `old` and `new` hold the same whole number of records.
-pub(super) fn encode(record: &[Field], old: &[u8], new: &[u8]) -> io::Result<Vec<u8>> {
-    // Matches in noise cost time and bytes. These settings leave little but runs and the Huffman stage.
-    let mut compressor = Compressor::new(1)?;
-    compressor.set_parameter(CParameter::MinMatch(7))?;
-    compressor.set_parameter(CParameter::HashLog(6))?;
-    let mut coded = Vec::new();
-    for column in columns(record) {
-        for plane in subtract(column.width, &column.gather(old), &column.gather(new)) {
-            let frame = compressor.compress(&plane)?;
-            numbers::put(&mut coded, frame.len() as u64);
-            coded.extend_from_slice(&frame);
-        }
+/// Keeps its buffers between blocks. Otherwise a third of the time goes to page faults.
+pub(super) struct Encoder {
+    compressor: Compressor<'static>,
+    old: Vec<u8>,
+    new: Vec<u8>,
+    planes: Vec<u8>,
+}
+
+impl Encoder {
+    pub(super) fn new() -> io::Result<Self> {
+        // Matches in noise cost time and bytes. These settings leave little but runs and the Huffman stage.
+        let mut compressor = Compressor::new(1)?;
+        compressor.set_parameter(CParameter::MinMatch(7))?;
+        compressor.set_parameter(CParameter::HashLog(6))?;
+        Ok(Self { compressor, old: Vec::new(), new: Vec::new(), planes: Vec::new() })
     }
-    Ok(coded)
+
+    /// `old` and `new` hold the same whole number of records.
+    pub(super) fn encode(&mut self, record: &[Field], old: &[u8], new: &[u8]) -> io::Result<Vec<u8>> {
+        let mut coded = Vec::new();
+        for column in columns(record) {
+            column.gather(old, &mut self.old);
+            column.gather(new, &mut self.new);
+            self.planes.resize(self.new.len(), 0);
+            subtract(column.width, &self.old, &self.new, &mut self.planes);
+            for plane in self.planes.chunks_exact(self.planes.len() / column.width.planes()) {
+                let frame = self.compressor.compress(plane)?;
+                numbers::put(&mut coded, frame.len() as u64);
+                coded.extend_from_slice(&frame);
+            }
+        }
+        Ok(coded)
+    }
 }
 
 /// Turns the old records in `block` into the new ones. `coded` is untrusted.
 pub(super) fn decode(record: &[Field], mut coded: &[u8], block: &mut [u8]) -> Result<(), Reason> {
     let mut decompressor = Decompressor::new().map_err(Reason::Unpack)?;
+    let mut values = Vec::with_capacity(block.len());
     for column in columns(record) {
-        let mut values = column.gather(block).into_owned();
+        column.gather(block, &mut values);
         let plane_bytes = values.len() / column.width.planes();
         let mut planes = vec![0; values.len()];
         for plane in planes.chunks_exact_mut(plane_bytes) {
@@ -76,15 +94,14 @@ fn columns(record: &[Field]) -> impl Iterator<Item = Column> {
 }
 
 impl Column {
-    fn gather<'a>(&self, records: &'a [u8]) -> Cow<'a, [u8]> {
+    fn gather(&self, records: &[u8], values: &mut Vec<u8>) {
+        values.clear();
         if self.bytes == self.stride {
-            return records.into();
+            return values.extend_from_slice(records);
         }
-        let mut values = Vec::with_capacity(records.len() / self.stride * self.bytes);
         for record in records.chunks_exact(self.stride) {
             values.extend_from_slice(&record[self.offset..][..self.bytes]);
         }
-        values.into()
     }
 
     fn scatter(&self, values: &[u8], records: &mut [u8]) {
@@ -97,21 +114,21 @@ impl Column {
     }
 }
 
-fn subtract(width: Width, old: &[u8], new: &[u8]) -> Vec<Vec<u8>> {
+fn subtract(width: Width, old: &[u8], new: &[u8], planes: &mut [u8]) {
     match width {
-        Width::Bit => split(old, new, |[old], [new]| [old ^ new]),
-        Width::Nibble => split(old, new, |[old], [new]| {
+        Width::Bit => split(old, new, planes, |[old], [new]| [old ^ new]),
+        Width::Nibble => split(old, new, planes, |[old], [new]| {
             [new.wrapping_sub(old) & 0x0f | new.wrapping_sub(old & 0xf0) & 0xf0]
         }),
-        Width::Byte => split(old, new, |old: [u8; 2], new| {
+        Width::Byte => split(old, new, planes, |old: [u8; 2], new| {
             let difference = |at: usize| new[at].wrapping_sub(old[at]).wrapping_add(BYTE_BIAS);
             transpose_nibbles([difference(0), difference(1)])
         }),
-        Width::Half => split(old, new, |old, new| {
+        Width::Half => split(old, new, planes, |old, new| {
             let difference = u16::from_le_bytes(new).wrapping_sub(u16::from_le_bytes(old));
             difference.wrapping_add(HALF_BIAS).to_le_bytes()
         }),
-        Width::Word => split(old, new, |old, new| {
+        Width::Word => split(old, new, planes, |old, new| {
             let difference = u32::from_le_bytes(new).wrapping_sub(u32::from_le_bytes(old));
             difference.wrapping_add(WORD_BIAS).to_le_bytes()
         }),
@@ -150,18 +167,18 @@ fn transpose_nibbles([first, second]: [u8; 2]) -> [u8; 2] {
 fn split<const N: usize>(
     old: &[u8],
     new: &[u8],
+    planes: &mut [u8],
     digits: impl Fn([u8; N], [u8; N]) -> [u8; N],
-) -> Vec<Vec<u8>> {
+) {
     let old = old.as_chunks::<N>().0;
     let new = &new.as_chunks::<N>().0[..old.len()];
-    let mut planes: [Vec<u8>; N] = std::array::from_fn(|_| vec![0; old.len()]);
-    let mut slices = planes.each_mut().map(|plane| &mut plane[..old.len()]);
+    let mut planes = planes.chunks_exact_mut(old.len());
+    let mut planes: [&mut [u8]; N] = std::array::from_fn(|_| planes.next().expect("BUG: too few planes"));
     for (at, (old, new)) in old.iter().zip(new).enumerate() {
-        for (plane, digit) in slices.iter_mut().zip(digits(*old, *new)) {
+        for (plane, digit) in planes.iter_mut().zip(digits(*old, *new)) {
             plane[at] = digit;
         }
     }
-    planes.into()
 }
 
 fn join<const N: usize>(planes: &[u8], values: &mut [u8], sum: impl Fn([u8; N], [u8; N]) -> [u8; N]) {

@@ -118,7 +118,7 @@ proptest! {
         let old = noise(seed, count * record_bytes(record).max(1));
         let new: Vec<u8> = old.iter().zip(noise(!seed, old.len())).map(|(old, flips)| old ^ (flips & mask)).collect();
         let block = Block { new_at: 0, old_at: Some(0), bytes: new.size(), record };
-        let coded = block.load(&old, &new).unwrap().encode().unwrap();
+        let coded = block.load(&old, &new).unwrap().encode(&mut Encoder::new().unwrap()).unwrap();
         prop_assert!(decode(&coded, &old).unwrap() == new);
         for at in 0..coded.len().min(24) {
             let mut damaged = coded.clone();
