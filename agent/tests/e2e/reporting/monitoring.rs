@@ -104,4 +104,24 @@ fn promtool_accepts_the_rules_and_the_dashboard_and_the_rules_pass_their_tests()
     let file = tempfile::NamedTempFile::new().expect("a file");
     write(&file, serde_json::json!({ "groups": [{ "name": "dashboard", "rules": rules }] }).to_string());
     promtool(&["check", "rules", &file.path().display().to_string()]);
+
+    // Each figure must reach its panel.
+    let figures =
+        "requests error_ratio latency_p95 first_token token_gap answer_tokens unfinished drift gpu_memory";
+    let mut series = Vec::new();
+    let mut checks = Vec::new();
+    for (value, figure) in figures.split(' ').enumerate() {
+        let label = format!("metric=\"{figure}\"");
+        let name = format!("groundswell_component_value{{fleet=\"a\", component=\"web\", {label}}}");
+        series.push(serde_json::json!({ "series": name, "values": value.to_string() }));
+        let mut queries = rules.iter().filter_map(|rule| rule["expr"].as_str());
+        let query = queries.find(|query| query.contains(&label)).expect(figure);
+        checks.push(serde_json::json!({
+            "expr": query.replace("$fleet", ".*").replace("$component", "web"),
+            "exp_samples": [{ "labels": "{component=\"web\"}", "value": value }],
+        }));
+    }
+    let test = serde_json::json!({ "interval": "1m", "input_series": series, "promql_expr_test": checks });
+    write(&file, serde_json::json!({ "tests": [test] }).to_string());
+    promtool(&["test", "rules", &file.path().display().to_string()]);
 }
