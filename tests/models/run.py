@@ -116,7 +116,7 @@ async def update(fleet: Fleet, step: str, is_busy: bool) -> bool:
     if step == "fine-tune":
         is_right = code == 0 and tried == SITE.machines and all(outcomes)
     elif step == "truncated" and code == BAD_INPUT:
-        # Ollama may notice it during the build.
+        # The build has noticed it.
         is_right = tried == 0
     else:
         is_right = code == STOPPED and tried == 1 and fleet.active_slots() == before

@@ -136,7 +136,6 @@ LLAMA_ARG_CTX_SIZE = "8192" # in tokens; a model's full context can take more me
 
 [ready]
 http = "/health"
-within = "10 min" # to load the weights
 
 [model]
 path = ["/v1/chat/completions", "/v1/completions", "/completion"]
@@ -164,7 +163,6 @@ OLLAMA_NO_CLOUD = "1"
 
 [ready]
 http = "/"
-within = "10 min" # to load the weights
 
 [model]
 path = ["/v1/chat/completions", "/v1/completions", "/api/chat", "/api/generate"]
