@@ -9,19 +9,10 @@ set -euo pipefail
 [ $# = 2 ] || { sed -n '2,7s/^# \?//p' "$0" >&2; exit 2; }
 [ $$ = 1 ] || exec unshare --net --pid --fork --kill-child --mount-proc "$0" "$@"
 swell=$(realpath "${SWELL:?name the swell binary}") old=$(realpath "$1") new=$(realpath "$2") last=${MACHINES:-1}
+. "$(dirname "$0")/common.sh"
 work=$(mktemp -d)
 trap 'kill -KILL -1; rm -rf "$work"' EXIT
 cd "$work"
-
-wait_for() {
-    local end=$((SECONDS + 900))
-    until "$@" &>/dev/null; do
-        [ $SECONDS -lt $end ] || { echo "in vain: $*" >&2; exit 1; }
-        sleep 0.05
-    done
-}
-status() { "$swell" status --json --socket "m$1/agent.sock" | jq -er "$2"; }
-has_switched() { [ "$(readlink "m$1/components/web/active")" != "$2" ]; }
 
 # The publisher, machine 0, is here. The receivers share the other end of its line.
 unshare --net sleep infinity &
