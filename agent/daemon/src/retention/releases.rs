@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use groundswell_api::calls::message;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement, VoteState};
@@ -16,6 +17,9 @@ use groundswell_protocol::node::{Recipe, Record, Work};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_storage::LARGE_BYTES;
+
+/// A smaller delta stays although no machine needs it, since an export can still read it from here.
+const LARGE_DELTA_BYTES: u64 = message::PART_MAX as u64;
 
 #[derive(Clone, Debug)]
 struct ReleaseBlobs {
@@ -145,7 +149,7 @@ impl Releases {
         for rollout in status.rollouts.iter().filter(|rollout| !is_obsolete(rollout)) {
             let Some(release) = self.0.get(&rollout.rollout) else { continue };
             if has_reached_everybody(rollout, status) {
-                live.extend(release.blobs_with_deltas_below(LARGE_BYTES));
+                live.extend(release.blobs_with_deltas_below(LARGE_DELTA_BYTES));
             } else {
                 live.extend(release.blobs());
             }
@@ -227,7 +231,7 @@ mod tests {
         let blobs = ReleaseBlobs {
             component: web.component.clone(),
             trees: Vec::new(),
-            deltas: vec![(small, 1), (large, LARGE_BYTES)],
+            deltas: vec![(small, 1), (large, LARGE_DELTA_BYTES)],
             learnt: Instant::now(),
         };
         let mut releases = Releases(BTreeMap::from([(web.rollout, blobs)]));
