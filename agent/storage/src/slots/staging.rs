@@ -81,7 +81,7 @@ impl Component {
         source: StagingSource<'_>,
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
-        self.stage_with(tree, bytes, source, None, progress)
+        self.stage_with(tree, bytes, bytes, source, None, progress)
     }
 
     /// Like [`Self::stage`], but a large version shares files with others. A small one can repair them from its own.
@@ -105,20 +105,21 @@ impl Component {
         };
         let _turn = turn_to_build(&target);
         let linked = target.entries().iter().filter(|entry| sharing.will_link(&target, entry));
-        self.make_space(bytes.saturating_sub(linked.map(Entry::bytes).sum()))?;
+        let new_bytes = bytes.saturating_sub(linked.map(Entry::bytes).sum());
 
-        let staged = self.stage_with(tree, bytes, source, Some(sharing), progress)?;
+        let staged = self.stage_with(tree, bytes, new_bytes, source, Some(sharing), progress)?;
         if !staged.already_staged {
             sharing.remove_assemblies(&target);
         }
         Ok(staged)
     }
 
-    /// With `sharing`, the caller has made space.
+    /// Of the version's `bytes`, only `new_bytes` need space.
     fn stage_with(
         &self,
         tree: &Digest,
         bytes: u64,
+        new_bytes: u64,
         source: StagingSource<'_>,
         sharing: Option<Sharing<'_>>,
         progress: &Progress<'_>,
@@ -132,9 +133,7 @@ impl Component {
         if self.lock().complete.contains_key(&short_name(tree)) {
             return Err(StageError::NameTaken { short: short_name(tree) });
         }
-        if sharing.is_none() {
-            self.make_space(bytes)?;
-        }
+        self.make_space(new_bytes)?;
 
         let staged =
             self.build(tree, bytes, source, sharing, progress).and_then(|index| self.publish(tree, &index));

@@ -1,5 +1,6 @@
-//! Failed releases must not use up the disk space that the next one needs.
+//! Neither failed releases nor identical files may use up the disk space that the next release needs.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use groundswell_lab::demo::publisher::publish_to_agent;
@@ -8,7 +9,7 @@ use groundswell_release::directory::ReleaseDirectory;
 
 use super::drafts::{begin, offline};
 use super::trees::{self, BAD_FILE};
-use crate::support::{block_on, until};
+use crate::support::{Fleet, SLEEPS, block_on, component, until};
 
 const STORE_BYTES_MAX: usize = 3 << 20;
 const OVERSIZED_BYTES: usize = 8 << 20;
@@ -21,6 +22,8 @@ fn an_oversized_release_does_not_block_the_next() {
     fleet.start_all();
 
     let release = fleet.signed(&fleet.draft_with_size("1.0", 1, OVERSIZED_BYTES));
+    let publish = format!("release publish {} @{}", release.path().display(), fleet.machine(0).name());
+    fleet.says(&publish, 7, &["there is no room", "store_bytes_max"]);
     let refused = block_on(publish_to_agent(&release, &fleet.client(0))).expect_err("the store is too small");
     assert!(refused.to_string().contains("room") || refused.to_string().contains("full"), "{refused}");
     let release = fleet.signed(&fleet.draft_with_size("1.1", 1, FITTING_BYTES));
@@ -46,6 +49,24 @@ fn a_failed_release_is_cleaned_up_even_after_a_restart() {
     fleet.start(0);
     until("its bytes are gone", || !has_index_of(&bad, &data));
     assert_eq!(fleet.active_version(0).as_deref(), Some("1.0"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn each_machine_stores_the_same_weights_once() {
+    let fleet = Fleet::running(2, &component("web"));
+    let weights = trees::noise(1, 32 << 20);
+    for version in ["1", "2"] {
+        fleet.write(&format!("web-{version}/weights"), &weights);
+        fleet.release("web", version, &format!("{SLEEPS}{version}"), "user = 'nobody'");
+    }
+    for machine in fleet.machines() {
+        let inode =
+            |link: &str| machine.data(&format!("components/web/{link}/weights")).metadata().unwrap().ino();
+        assert_eq!(inode("active"), inode("previous"));
+        let stored = || trees::files(&machine.data("blobs")).iter().map(|(_, bytes)| bytes).sum::<u64>();
+        until("the store has no second copy", || stored() < 1 << 20);
+    }
 }
 
 /// Whether the index of the release's files is in the store or beside a slot.

@@ -4,6 +4,7 @@ mod changed;
 mod crashes;
 mod files;
 pub(super) mod injection;
+mod sharing;
 mod version;
 
 use std::fs;
