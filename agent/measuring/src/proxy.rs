@@ -13,7 +13,7 @@ use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_proxy::control::Served;
-use groundswell_proxy::model::figures::{Figures, Mean};
+use groundswell_proxy::figures::{Figures, Mean};
 use groundswell_running::gpu::{self, Gpu};
 
 use crate::StandIn;

@@ -24,7 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use crate::distribution::Distribution;
-use crate::model::figures::Figures;
+use crate::figures::Figures;
 
 const MESSAGE_MAX: u64 = 64 << 10;
 const FAILING_NAMED_MAX: usize = 16;

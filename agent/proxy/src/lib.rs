@@ -30,7 +30,7 @@
 //! | `files`, `compressing` | conditions and ranges; gzip |
 //! | [`front`] | another process, before all of a machine's proxies: HTTPS, by name and path |
 //! | `shared` | what all connections share |
-//! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
+//! | [`control`], [`distribution`], [`figures`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
 //!
 //! # Invariants
 //! - **The proxy is part of its service, not of the agent.** The agent only sends it routes, which expire.
@@ -54,6 +54,7 @@ mod counting;
 pub mod distribution;
 mod escaping;
 mod failures;
+pub mod figures;
 mod files;
 pub mod folder;
 mod forwarded;

@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use super::asking::{Patience, post};
 use super::bodies::BODY_MAX;
 use super::reading::Flaw;
-use crate::process::VALIDATION_VARIABLE;
 use crate::shared::Proxy;
 use crate::upstream::Upstream;
 
@@ -34,10 +33,14 @@ struct Prompt {
 }
 
 /// Returns once the model has answered, or at once if no prompt is known. The error holds the server's answer.
-pub(crate) async fn wait_for_answer(proxy: &Proxy, server: SocketAddr) -> io::Result<()> {
+pub(crate) async fn wait_for_answer(
+    proxy: &Proxy,
+    server: SocketAddr,
+    validation: Option<&Path>,
+) -> io::Result<()> {
     let Some(answers) = &proxy.answers else { return Ok(()) };
-    let prompt = match std::env::var_os(VALIDATION_VARIABLE) {
-        Some(file) => first_line(Path::new(&file), answers),
+    let prompt = match validation {
+        Some(file) => first_line(file, answers),
         None => make_up(server, answers).await,
     };
     let Some(Prompt { path, request, is_made_up }) = prompt else { return Ok(()) };

@@ -6,14 +6,13 @@
 //! | module | job |
 //! |---|---|
 //! | `bodies` | buffers a request, so that it can be sent twice |
-//! | `formats`, `reading`, [`figures`] | find the text in an answer or a stream, and time it |
+//! | `formats`, `reading` | find the text in an answer or a stream, and time it |
 //! | `counter` | counts a client's request, and sends its shadow copy |
 //! | `asking`, `first_prompt`, [`validating`] | requests of our own: one at each start, and the validation set |
 
 mod asking;
 mod bodies;
 mod counter;
-pub mod figures;
 pub(crate) mod first_prompt;
 mod formats;
 mod reading;

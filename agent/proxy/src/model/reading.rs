@@ -12,8 +12,8 @@ use hyper::StatusCode;
 use serde_json::Value;
 
 use super::bodies::KEPT;
-use super::figures::{Figures, Mean};
 use super::formats::{Finish, Part, Sampling};
+use crate::figures::{Figures, Mean};
 
 /// No more of a generated text is kept.
 const TEXT_MAX: usize = 64 << 10;

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 pub use super::asking::Patience;
 use super::asking::post;
-use super::figures::Figures;
 use super::formats::{Finish, Sampling};
 use super::reading::{Flaw, Generated, Reply};
+use crate::figures::Figures;
 
 const ANSWERS_SHOWN: usize = 3;
 

@@ -155,7 +155,9 @@ async fn serve(
     let serving = async {
         let targets = wait_for_ports(&proxy, &settings, addresses).await;
         if let Some(first) = targets.first() {
-            first_prompt::wait_for_answer(&proxy, first.address).await?;
+            let validation = std::env::var_os(VALIDATION_VARIABLE);
+            first_prompt::wait_for_answer(&proxy, first.address, validation.as_deref().map(Path::new))
+                .await?;
         }
         let first = accept_clients(&proxy, direct, sockets, targets)?;
         readiness::until_closed(first.address).await;

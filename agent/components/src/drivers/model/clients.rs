@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use groundswell_protocol::measure::traffic::UNANSWERED_AFTER;
 use groundswell_proxy::control::{Report, Route};
-use groundswell_proxy::model::figures::Figures;
+use groundswell_proxy::figures::Figures;
 use tokio::time::Instant;
 
 use super::comparison::{Conditions, find_decline, overlong_tokens};
@@ -150,7 +150,7 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_proxy::model::figures::Mean;
+    use groundswell_proxy::figures::Mean;
 
     use super::*;
 

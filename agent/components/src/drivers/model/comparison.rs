@@ -3,7 +3,7 @@
 //! Each limit has a factor and a margin, since small values vary by large factors.
 
 use groundswell_protocol::measure::{ONE, Unit, Value, words};
-use groundswell_proxy::model::figures::{Figures, Mean};
+use groundswell_proxy::figures::{Figures, Mean};
 
 const FACTOR: Value = 4;
 /// Times that were taken under another load may differ by more.

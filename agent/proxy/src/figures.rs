@@ -12,11 +12,11 @@ pub struct Mean {
 }
 
 impl Mean {
-    pub(super) fn of_time(time: Duration, count: u64) -> Self {
+    pub(crate) fn of_time(time: Duration, count: u64) -> Self {
         Self { sum: u64::try_from(time.as_micros()).unwrap_or(u64::MAX), count }
     }
 
-    pub(super) fn of_number(number: u64) -> Self {
+    pub(crate) fn of_number(number: u64) -> Self {
         Self { sum: number.saturating_mul(1_000_000), count: 1 }
     }
 
