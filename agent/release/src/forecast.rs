@@ -44,7 +44,7 @@ pub struct ChangedBytes {
 impl ChangedBytes {
     pub fn between(old: &Tree, new: &Tree, new_files: &impl ReadTree) -> Self {
         let mut old_files = HashSet::new();
-        let mut old_chunks = HashSet::new();
+        let mut old_chunks: HashSet<&blake3::Hash> = HashSet::new();
         for entry in old.entries() {
             if let EntryKind::File { digest, chunks, .. } = &entry.kind {
                 old_files.insert(digest);
