@@ -96,7 +96,7 @@ pub async fn score(
                 score.show(case, &reply);
             }
             Some(Outcome::NotANumber) => {
-                score.fail(format!("it answers NaN to line {}", case.line), case, &reply)
+                score.fail(format!("it answers NaN to line {}", case.line), case, &reply);
             }
         }
         tokio::time::sleep(if rests { began.elapsed() } else { Duration::ZERO }).await;
