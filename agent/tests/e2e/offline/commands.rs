@@ -188,7 +188,7 @@ fn locked_keys_sign_only_with_their_passphrase() {
 #[test]
 fn truncated_weights_are_built_only_by_force() {
     let workspace = Workspace::ready();
-    std::fs::write(workspace.path("two/model"), b"GGUF\x03\0\0\0\x01").unwrap();
+    fs::write(workspace.path("two/model"), b"GGUF\x03\0\0\0\x01").unwrap();
     let build = "release build --component web --release-version 2 --tree two --out r";
     assert!(workspace.fails_clearly(build, BAD_INPUT).contains("truncated"));
     assert!(workspace.json(&format!("{build} --force")).to_string().contains("truncated"));
