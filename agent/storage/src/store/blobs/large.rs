@@ -126,7 +126,7 @@ impl BlobStore {
             let stored = self.read(&place.chunk()).ok().flatten();
             match stored.or_else(|| elsewhere(&place.chunk())) {
                 Some(content) if content.len() as u64 == place.bytes() => {
-                    file.write_all_at(&content, place.offset)?
+                    file.write_all_at(&content, place.offset)?;
                 }
                 _ => return Ok(false),
             }
