@@ -21,8 +21,8 @@ const FIRST_PORT: u16 = 8080;
 #[derive(Args, Debug)]
 #[command(
     after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node (Next.js, Nuxt, SvelteKit, Nest,
-Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Modelfile. If several match, it picks one
-and lists the others. A Compose file needs no component.toml.
+Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Modelfile.
+If several match, it picks one and lists the others. A Compose file needs no component.toml.
 
 EXAMPLES:
   swell init

@@ -230,7 +230,7 @@ struct ModelFile {
     /// Default: `true`.
     proxy: Option<bool>,
     /// `false` accepts a language model that is much slower than the version before, or whose answers are much longer,
-    /// shorter or more often unfinished. Default: `true`.
+    /// shorter or more often unfinished. Default: `true`. Needs agent 0.5.0.
     compare: Option<bool>,
 }
 
