@@ -1,5 +1,7 @@
 //! A machine that moves to another environment takes no variables, data or logs along.
 
+use groundswell_storage::leaving;
+
 use crate::support::{Fleet, read, until};
 
 const PLAN: &str =
@@ -87,6 +89,11 @@ fn healing_does_not_return_to_the_former_environments_version() {
     let starts = || fleet.read("b/data/cache/web/starts").lines().count();
     until("the healing", || has_stopped() || starts() > 1);
     assert_eq!(starts(), 1, "staging's version has started in production");
+
+    for name in leaving::names_in(&fleet.path("b/data")).unwrap() {
+        let name = name.to_string_lossy();
+        assert!(leaving::is_own(&name), "`swell leave --purge` would not know {name}");
+    }
 }
 
 #[test]
