@@ -92,7 +92,7 @@ fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     std::fs::remove_file(data.join("cache/web/seen")).expect("removed");
     fleet.start(1);
     fleet.until_ready();
-    let late = fleet.enrol_late("", &web_and_site());
+    let late = fleet.enrol_late(" --ring production", &web_and_site());
     for machine in [1, late] {
         until("it has the secret", || seen(&fleet, machine) == "db://first-value@host");
     }
