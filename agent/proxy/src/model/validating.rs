@@ -16,6 +16,8 @@ use super::reading::{Flaw, Generated, Reply};
 use crate::figures::Figures;
 
 const ANSWERS_SHOWN: usize = 3;
+/// Longer rests would double the minutes that a slow model takes to fail.
+const REST_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -56,7 +58,7 @@ impl Score {
 }
 
 /// Sends each case to the server at `to`, and scores the answers. With `rests`, it pauses for as long as each answer
-/// took, which leaves clients half of the server's time.
+/// took, up to two seconds, which lets clients have their turn.
 pub async fn score(
     to: SocketAddr,
     cases: &[Case],
@@ -99,7 +101,9 @@ pub async fn score(
                 score.fail(format!("it answers NaN to line {}", case.line), case, &reply);
             }
         }
-        tokio::time::sleep(if rests { began.elapsed() } else { Duration::ZERO }).await;
+        if rests {
+            tokio::time::sleep(began.elapsed().min(REST_MAX)).await;
+        }
     }
 
     let expected: Value = cases.iter().map(|case| Value::from(case.is_scored())).sum();
