@@ -3,7 +3,7 @@
 # shellcheck shell=bash
 
 kept="${XDG_CACHE_HOME:-$HOME/.cache}/groundswell-ci"
-kept_mib_max=30000
+kept_mib_max=40000
 export CARGO_TERM_COLOR=never CARGO_TARGET_DIR="$kept/target"
 # Most runs follow a small change to a crate that many others use. Optimised builds stay as users make them.
 unset CARGO_INCREMENTAL
