@@ -130,7 +130,8 @@ mod tests {
     #[test]
     fn a_large_fleet_must_require_a_version_before_it_uses_its_features() {
         let mut status = sample::large_status(73, Vec::new());
-        let (old, new) = (AgentVersion::FIRST, AgentVersion::OWN);
+        let old = AgentVersion::FIRST;
+        let new = AgentVersion::OWN;
         assert!(check_declared("", &status, new, old).is_err());
         assert!(check_declared("", &status, new, new).is_ok());
         assert!(check_declared("", &status, AgentVersion::OVERLAY, old).is_ok());
