@@ -18,7 +18,7 @@ SLOW_S = 45
 DESCRIPTORS_GAINED_MAX = 60
 MEMORY_GAINED_MIB_MAX = 100
 DISK_MIB_MAX = 400
-PROCESSES_MAX = 58
+PROCESSES_MAX = 64
 # By their kind, the details of what is not as it should be.
 Troubles = dict[str, str]
 

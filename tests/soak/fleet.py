@@ -15,7 +15,9 @@ from books import Books
 from clocks import SKEWS_S
 from machines import Machine
 
-PORTS = {"web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085, "db": 8086}
+PORTS = {
+    "web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085, "db": 8086, "model": 8087,
+}
 # With the weights by which they are drawn.
 FAULTS = {
     "kill": 4, "power": 5, "freeze": 3, "split": 3, "cut": 3, "full": 3, "reboot": 2, "hup": 1, "crash": 1,

@@ -23,7 +23,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 DISK = "600m"
 # The name of api. Every machine is a front of it, and only some have a replica.
 HOST = "api.test"
-COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db"
+COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db,model"
 # Where a bare machine sees its folder, since the front's user may be unable to reach the real one.
 OWN_FOLDER = "/run/machine"
 JOIN_OPTIONS = ["--allow", "run", "--no-start"]
@@ -229,8 +229,10 @@ class BareMachine(Machine):
     def power_on(self) -> int:
         Path(self.name, "boot_id").write_text(f"{uuid.uuid4()}\n")
         # Otherwise the agents would add the front's user to this host.
-        Path(self.name, "passwd").write_text("root:x:0:0::/root:/bin/sh\nswell-_front:x:64000:64000::/:/bin/false\n")
-        Path(self.name, "group").write_text("root:x:0:\nswell-_front:x:64000:\n")
+        Path(self.name, "passwd").write_text(
+            "root:x:0:0::/root:/bin/sh\nswell-_front:x:64000:64000::/:/bin/false\nnobody:x:65534:65534::/:/bin/false\n"
+        )
+        Path(self.name, "group").write_text("root:x:0:\nswell-_front:x:64000:\nnogroup:x:65534:\n")
         script = f"""mount -t tmpfs run /run
             mkdir {OWN_FOLDER}
             mount --rbind {self.name} {OWN_FOLDER}

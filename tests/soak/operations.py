@@ -12,9 +12,10 @@ import database
 import state
 from fleet import PORTS, Claim, Fleet
 from machines import HOST, Machine
+from model import ModelFiles
 
 PYTHON = "/usr/bin/python3"
-GOOD_MODES = ("good", "both", "migrate", "noworker")
+GOOD_MODES = ("good", "both", "migrate", "noworker", "new", "tuned")
 # The probes of web pass in these modes.
 MODES_SEEN_IN_REQUESTS = ("errors", "refuses", "hangs")
 BAD_INPUT, REFUSED = 4, 6
@@ -34,6 +35,12 @@ ports.http = { address = 8082, opened_by = "program" }
 """,
     "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy" }}
 tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * * *" }}
+""",
+    # Only a user who cannot write to the weights shares them.
+    "model": """user = "nobody"
+kind = "ai-model"
+ports.http = 8087
+model = { path = "/api/generate", validation = "validation.jsonl" }
 """,
     # Its snapshots come so often that faults hit some.
     "notes": """replicas = "all"
@@ -91,7 +98,8 @@ class Operations:
         self._serial = itertools.count(1)
         self._setting = 0
         self._secret = ""
-        for folder in ("web/site", "api", "cron", "jobs", "notes", "db", "shared"):
+        self._model = ModelFiles()
+        for folder in ("web/site", "api", "cron", "jobs", "model", "notes", "db", "shared"):
             Path(folder).mkdir(parents=True)
         Path("web/site/component.toml").write_text('kind = "config"\n')
         # A verdict is due within twice the trial, which must leave a probe its timeout of 5 s.
@@ -111,6 +119,8 @@ class Operations:
                 self._write_settings(is_good=True, has_new_secret=False)
             version = f"{next(self._serial)}-{mode}"
             write_project(name, version, mode)
+            if name == "model":
+                self._model.write(version, mode)
             plan = "judging.toml" if name == "web" and mode in MODES_SEEN_IN_REQUESTS else "plan.toml"
             words = ["deploy", name, "--yes", "--release-version", version, "--plan", plan, "--note", self._note()]
             self._ship(f"{name} {version}", mode in GOOD_MODES, [*words, *options])

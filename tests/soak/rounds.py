@@ -4,10 +4,10 @@ from random import Random
 from fleet import Fleet
 
 DATABASE = "0:deploy:db:good"
-OTHERS = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good 0:deploy:jobs:good 0:deploy:notes:good"
+OTHERS = "0:deploy:web:both " + " ".join(f"0:deploy:{name}:good" for name in ("api", "cron", "jobs", "notes", "model"))
 DATABASE_SHARE = 0.25
 # With the weights by which they are drawn.
-PARTS = {"web": 4, "api": 2, "cron": 2, "jobs": 3, "notes": 3, "fleet": 1}
+PARTS = {"web": 4, "api": 2, "cron": 2, "jobs": 3, "notes": 3, "model": 4, "fleet": 1}
 
 
 def everything(fleet: Fleet) -> str:
@@ -78,6 +78,8 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
         modes += ["noworker", "badworker"]
         others += ["variable:plain", "variable:secret", "variable:bad", "restart:jobs:all"]
         others += [f"console:{dice.choice(members)}"] * 3
+    if name == "model":
+        modes += ["new", "new", "tuned", "tuned", "garbage", "garbage"]
     if name == "notes":
         # Its state must be there for every export.
         others.remove("remove:notes")
