@@ -11,6 +11,20 @@ use groundswell_protocol::digest::Digest;
 const WINDOW: usize = 1024;
 const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
 
+/// Neighbouring chunks are requested together, up to about 4 MiB of them.
+const RUN_LENGTH_MAX: usize = 64;
+
+/// Shuffles blobs that are in the order of their files, and puts the first to request last. In a large release, runs
+/// of them stay together, or each chunk would cost a seek on both disks.
+fn shuffle_runs(mut blobs: Vec<Digest>) -> Vec<Digest> {
+    blobs.reverse();
+    let length = (blobs.len() / WINDOW).clamp(1, RUN_LENGTH_MAX);
+    let mut runs: Vec<&[Digest]> = blobs.chunks(length).collect();
+    let order = RandomState::new();
+    runs.sort_by_cached_key(|run| order.hash_one(run[0]));
+    runs.concat()
+}
+
 #[derive(Default)]
 pub(super) struct WantedBlobs {
     sizes: BTreeMap<Digest, u64>,
@@ -22,12 +36,15 @@ pub(super) struct WantedBlobs {
 
 impl WantedBlobs {
     pub(super) fn new(blobs: impl IntoIterator<Item = (Digest, u64)>) -> Self {
-        let sizes: BTreeMap<Digest, u64> = blobs.into_iter().collect();
-        let mut unasked: Vec<Digest> = sizes.keys().copied().collect();
-        let order = RandomState::new();
-        unasked.sort_by_cached_key(|blob| order.hash_one(blob));
+        let mut sizes = BTreeMap::new();
+        let mut in_order = Vec::new();
+        for (blob, bytes) in blobs {
+            if sizes.insert(blob, bytes).is_none() {
+                in_order.push(blob);
+            }
+        }
         let bytes = sizes.values().copied().fold(0, u64::saturating_add);
-        Self { sizes, bytes, requested: BTreeSet::new(), unrequested: unasked }
+        Self { sizes, bytes, requested: BTreeSet::new(), unrequested: shuffle_runs(in_order) }
     }
 
     /// Undoes the shuffle, so that a machine wants the same window as those that feed it in its site.
@@ -114,6 +131,14 @@ mod tests {
             in_flight.extend(wanted.refill());
         }
         assert_eq!((arrived, wanted.bytes(), wanted.is_empty()), (10 * WINDOW - 1, 0, true));
+    }
+
+    #[test]
+    fn a_large_release_is_requested_in_shuffled_runs() {
+        let blobs = (0..8 * WINDOW as u64).map(|number| (Digest::of(&number.to_le_bytes()), number));
+        let numbers: Vec<u64> = WantedBlobs::new(blobs).refill().iter().map(|want| want.bytes).collect();
+        assert!(numbers.chunks(8).all(|run| run[7] == run[0] + 7));
+        assert!(!numbers.is_sorted());
     }
 
     #[test]

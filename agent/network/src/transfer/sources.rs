@@ -84,7 +84,7 @@ impl Sources {
     fn hashes_from_slot(&self, blob: &Digest, location: &ContentLocation) -> Option<Arc<PieceHashes>> {
         let known = |hashes: &&Arc<PieceHashes>| hashes.blob() == *blob && hashes.bytes() == location.bytes;
         let cache = || self.hash_cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(hashes) = cache().iter().find(known) {
+        if let Some(hashes) = cache().iter().rfind(known) {
             return Some(hashes.clone());
         }
         let file = location.open().ok()?;

@@ -131,7 +131,7 @@ impl BlobStore {
                 _ => return Ok(false),
             }
         }
-        if blake3::Hasher::new().update_reader(&file)?.finalize() == digest.0 {
+        if sync_and_hash(&file)? == digest.0 {
             return Ok(true);
         }
         for place in assembly.places() {
@@ -183,4 +183,14 @@ impl BlobStore {
         }
         self.remove_assembly(&assembly.digest)
     }
+}
+
+/// Does both at once, since one waits for the disk and the other for the processor.
+fn sync_and_hash(file: &File) -> io::Result<blake3::Hash> {
+    std::thread::scope(|scope| {
+        let syncing = std::thread::Builder::new().spawn_scoped(scope, || file.sync_data())?;
+        let digest = blake3::Hasher::new().update_reader(file)?.finalize();
+        syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        Ok(digest)
+    })
 }

@@ -339,10 +339,10 @@ impl Inner {
 /// Computes the piece hashes and digest of a file range.
 pub fn hash_file_range(file: &File, offset: u64, bytes: u64) -> Result<PieceHashes, StoreError> {
     let mut builder = PieceHashesBuilder::new(bytes)?;
-    let mut data = Vec::new();
     let mut at = offset;
     while let Some(length) = builder.next_length().filter(|length| *length > 0) {
-        data.resize(length as usize, 0);
+        // Optimised for size, `Vec::resize` would write the zeros one by one.
+        let mut data = vec![0; length as usize];
         file.read_exact_at(&mut data, at).map_err(StoreError::Source)?;
         builder.push(&data)?;
         at += u64::from(length);
