@@ -273,7 +273,9 @@ impl Project {
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
         let mut sources = self.build_sources(&context, tree, platform)?;
         sources.leave_out_runtimes(runtime::all_folders(&self.folder, build));
+        let progress = tools.spinner("reading the files");
         contents::copy(&sources, &self.folder, build, tree)?;
+        drop(progress);
         files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
         match for_machines {
             Some(Dependencies::Python) => output.warnings.extend(python::install(&context, &sources, tree)?),

@@ -41,6 +41,11 @@ impl Tools {
         Self { screen, announced: RefCell::default() }
     }
 
+    /// Shows that a step without a program is under way, until the result is dropped.
+    pub(super) fn spinner(&self, label: &str) -> impl Sized + use<> {
+        spinner(label, self.screen)
+    }
+
     /// Prepares a command in `folder`. A build runs other people's code, which is not told where the keys are.
     pub(super) fn command(program: &str, folder: &Path) -> Command {
         let mut command = Command::new(program);
