@@ -151,7 +151,10 @@ pub(crate) trait Counter: Send + Unpin + 'static {
 
     /// Gets the answer's headers, and how long they took to come.
     fn begin(&mut self, _headers: &HeaderMap, _wait: Duration) {}
-    fn read(&mut self, _data: &[u8]) {}
+    /// Gets a part of the answer, and returns whether that ends the client's wait.
+    fn read(&mut self, _data: &[u8]) -> bool {
+        true
+    }
     fn count(&mut self, outcome: &Outcome);
 }
 
@@ -248,32 +251,30 @@ impl<C: Counter> HttpBody for Download<C> {
         task: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.body).poll_frame(task);
-        if !self.may_pause {
-            let mut state = self.tap.progress.state();
-            match &polled {
-                Poll::Pending => {
-                    state.body_awaited_at.get_or_insert_with(Instant::now);
-                }
-                Poll::Ready(Some(Ok(frame))) if self.tap.events.is_some() && is_comment(frame) => {}
-                Poll::Ready(_) => state.body_awaited_at = None,
-            }
+        if polled.is_pending() && !self.may_pause {
+            self.tap.progress.state().body_awaited_at.get_or_insert_with(Instant::now);
         }
 
         let frame = ready!(polled);
         self.tap.is_complete = frame.is_none() || self.body.is_end_stream();
         let tap = &mut self.tap;
+        let mut ends_wait = true;
         match &frame {
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
                     if let Some(events) = &mut tap.events {
                         events.read(data);
+                        ends_wait = !is_comment(data);
                     }
-                    tap.counter.read(data);
+                    ends_wait &= tap.counter.read(data);
                 }
                 tap.has_failed |= frame.trailers_ref().is_some_and(is_grpc_error);
             }
             Some(Err(_)) => tap.has_failed = true,
             None => {}
+        }
+        if ends_wait || tap.is_complete {
+            tap.progress.state().body_awaited_at = None;
         }
         Poll::Ready(frame)
     }
@@ -288,8 +289,8 @@ impl<C: Counter> HttpBody for Download<C> {
 }
 
 /// Whether a part of an event stream only keeps the connection open.
-fn is_comment(frame: &Frame<Bytes>) -> bool {
-    frame.data_ref().is_some_and(|data| data.starts_with(b":") && !data.trim_ascii_end().contains(&b'\n'))
+fn is_comment(data: &[u8]) -> bool {
+    data.starts_with(b":") && !data.trim_ascii_end().contains(&b'\n')
 }
 
 impl Tap<()> {

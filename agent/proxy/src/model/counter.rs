@@ -99,17 +99,19 @@ impl Counter for AnswerCounter {
         }
     }
 
-    fn read(&mut self, data: &[u8]) {
-        let Some(reader) = &mut self.reader else { return };
+    fn read(&mut self, data: &[u8]) -> bool {
+        let Some(reader) = &mut self.reader else { return true };
+        let tokens = reader.tokens();
         reader.read(data, self.asked_at.elapsed());
 
-        let Some(generated) = reader.generated() else { return };
+        let Some(generated) = reader.generated() else { return true };
         let mut state = self.proxy.state();
         let limit = state.route().and_then(|route| route.overlong_tokens);
         if !self.is_overlong && limit.is_some_and(|limit| generated.tokens > limit) {
             self.is_overlong = true;
             state.report.served.generated.merge(&generated.figures(&self.sampling));
         }
+        reader.has_advanced_from(tokens)
     }
 
     fn count(&mut self, outcome: &Outcome) {

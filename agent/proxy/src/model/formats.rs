@@ -42,6 +42,8 @@ pub(super) enum Finish {
     Stop,
     /// A limit on tokens, or the size of the context, has cut it off.
     Length,
+    /// The server has given up on it.
+    Abort,
 }
 
 /// A whole answer, or one event of a stream.
@@ -92,6 +94,9 @@ impl Part {
 
 fn finish_of(json: &Value) -> Option<Finish> {
     let reason = &json["choices"][0]["finish_reason"];
+    if reason == "abort" || reason == "error" {
+        return Some(Finish::Abort);
+    }
     if reason == "length" || json["done_reason"] == "length" || json["stop_type"] == "limit" {
         return Some(Finish::Length);
     }

@@ -28,6 +28,8 @@ pub(super) enum Flaw {
     Connection(String),
     ErrorEvent,
     MalformedEvent,
+    NoEvent,
+    Aborted,
     Silent(Duration),
     Endless(Duration),
 }
@@ -39,6 +41,8 @@ impl fmt::Display for Flaw {
             Self::Connection(error) => write!(f, "breaks off: {error}"),
             Self::ErrorEvent => f.write_str("reports an error in its stream"),
             Self::MalformedEvent => f.write_str("has a malformed event in its stream"),
+            Self::NoEvent => f.write_str("has an empty stream"),
+            Self::Aborted => f.write_str("aborts its answer"),
             Self::Silent(time) => write!(f, "stalls for {time:.0?}"),
             Self::Endless(time) => write!(f, "has not ended its stream after {time:.0?}"),
         }
@@ -95,6 +99,7 @@ impl Generated {
     pub(super) fn figures(&self, sampling: &Sampling) -> Figures {
         let is_unfinished = match self.finish {
             Some(Finish::Stop) => false,
+            Some(Finish::Abort) => true,
             Some(Finish::Length) => !sampling.explains_cut_at(self.tokens),
             None => self.is_streamed,
         };
@@ -200,6 +205,15 @@ impl Reader {
         self.generated.as_ref()
     }
 
+    pub(super) fn tokens(&self) -> u64 {
+        self.generated.as_ref().map_or(0, |generated| generated.tokens)
+    }
+
+    /// Whether the client has got something since there were so many tokens. In an unknown format, anything counts.
+    pub(super) fn has_advanced_from(&self, tokens: u64) -> bool {
+        self.generated.is_none() || self.tokens() > tokens
+    }
+
     pub(super) fn read(&mut self, mut bytes: &[u8], at: Duration) {
         while self.is_stream
             && let Some(end) = memchr::memchr2(b'\n', b'\r', bytes)
@@ -228,6 +242,7 @@ impl Reader {
         let line = std::mem::take(&mut self.held);
         if std::mem::take(&mut self.has_overflowed) {
             // The last event is the long one: it may repeat the whole prompt.
+            self.first_event.get_or_insert_default();
             self.mark_finished();
             return;
         }
@@ -235,9 +250,12 @@ impl Reader {
         if line.is_empty() || line.starts_with(b":") {
             return;
         }
-        self.end_wait(at);
+        let tokens = self.tokens();
         if let Err(flaw) = self.read_line(&line, at) {
             self.flaw = Some((flaw, excerpt_of(&line)));
+        }
+        if self.has_advanced_from(tokens) {
+            self.end_wait(at);
         }
     }
 
@@ -251,6 +269,7 @@ impl Reader {
             return Ok(());
         }
         if data == b"[DONE]" {
+            self.require_event();
             self.mark_finished();
             return Ok(());
         }
@@ -273,6 +292,15 @@ impl Reader {
         let generated = self.generated.get_or_insert_default();
         generated.is_streamed = self.is_stream;
         generated.add(&part, at);
+        if part.finish == Some(Finish::Abort) {
+            self.flaw = Some((Flaw::Aborted, excerpt_of(generated.text().as_bytes())));
+        }
+    }
+
+    fn require_event(&mut self) {
+        if self.first_event.is_none() {
+            self.flaw.get_or_insert((Flaw::NoEvent, String::new()));
+        }
     }
 
     fn mark_finished(&mut self) {
@@ -290,6 +318,7 @@ impl Reader {
     pub(super) fn finish(mut self, is_complete: bool, answers: &Answers, at: Duration) -> Reply {
         if self.is_stream && is_complete {
             self.end_line(at);
+            self.require_event();
         }
         self.end_wait(at);
 
@@ -369,6 +398,21 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_stream_and_an_aborted_answer_are_flaws() {
+        let aborted = r#"{"choices":[{"text":"The","finish_reason":"abort"}]}"#;
+        for (body, flaw) in [
+            ("data: [DONE]\n\n", Flaw::NoEvent),
+            (": ping\n\n", Flaw::NoEvent),
+            (aborted, Flaw::Aborted),
+            (&format!("data: {aborted}\n\ndata: [DONE]\n\n"), Flaw::Aborted),
+        ] {
+            assert_eq!(read(body, 7).flaw, Some(flaw), "{body}");
+        }
+        let too_long_to_read = format!("data: {}\n\ndata: [DONE]\n\n", "a".repeat(2_000));
+        assert_eq!(read(&too_long_to_read, 7).flaw, None);
+    }
+
+    #[test]
     fn neither_an_endless_stream_nor_an_endless_line_fills_the_memory() {
         let mut reader = Reader::new(true, 1_000);
         for bytes in [TOKEN, "no end of line"] {
@@ -382,9 +426,10 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_timed_by_its_tokens_and_not_by_its_comments() {
+    fn a_stream_is_timed_by_its_tokens_and_not_by_comments_or_blank_events() {
+        let blank = TOKEN.replace(" word", "");
         let mut reader = Reader::new(true, 1_000);
-        for (bytes, seconds) in [(TOKEN, 2), (TOKEN, 3), (": ping\n\n", 6), (TOKEN, 10)] {
+        for (bytes, seconds) in [(TOKEN, 2), (TOKEN, 3), (": ping\n\n", 6), (&blank, 7), (TOKEN, 10)] {
             reader.read(bytes.as_bytes(), seconds * SECOND);
         }
         let reply = reader.finish(true, &Answers::default(), 10 * SECOND);

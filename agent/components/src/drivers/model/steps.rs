@@ -193,7 +193,7 @@ fn judge_errors(new: &Served, old: &Served) -> Option<String> {
         return None;
     }
     Some(format!(
-        "{} of its answers are errors or NaN, and {} of the old version's",
+        "{} of its answers are errors, broken streams or NaN, and {} of the old version's",
         per_cent(new_rate),
         per_cent(old_rate)
     ))
