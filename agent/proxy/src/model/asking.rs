@@ -7,7 +7,8 @@ use groundswell_http::Body;
 use groundswell_release::definition::Answers;
 use http_body_util::BodyExt;
 use hyper::Request;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::http::request::Builder;
 use tokio::time::{Instant, timeout};
 
 use super::reading::{Flaw, Generated, Reader, Reply};
@@ -19,6 +20,33 @@ pub(super) const VALIDATION_HEADER: &str = "x-swell-validation";
 const ANSWER_MAX: usize = 32 << 20;
 /// A stream that has begun and then pauses for this long has stalled, however slow the model is.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// llama.cpp, vLLM and llama-cpp-python take the key that clients must send from these variables.
+const KEY_VARIABLES: [&str; 3] = ["LLAMA_API_KEY", "VLLM_API_KEY", "API_KEY"];
+
+/// A model's server on this machine, and the key that it wants.
+pub struct Server {
+    pub(super) address: SocketAddr,
+    key: Option<String>,
+}
+
+impl Server {
+    /// `variable` looks a name up in the server's environment.
+    pub fn new(address: SocketAddr, variable: impl Fn(&str) -> Option<String>) -> Self {
+        let keys = KEY_VARIABLES.into_iter().find_map(variable).unwrap_or_default();
+        // llama.cpp accepts a list.
+        let key = keys.split(',').map(str::trim).find(|key| !key.is_empty());
+        Self { address, key: key.map(str::to_owned) }
+    }
+
+    pub(super) fn add_headers(&self, request: Builder) -> Builder {
+        let request = request.header(HOST, self.address.to_string());
+        match &self.key {
+            Some(key) => request.header(AUTHORIZATION, format!("Bearer {key}")),
+            None => request,
+        }
+    }
+}
 
 /// How long an answer is waited for.
 #[derive(Clone, Copy, Debug)]
@@ -49,19 +77,19 @@ impl Patience {
 
 /// Posts JSON that no proxy counts.
 pub(super) async fn post(
-    to: SocketAddr,
+    to: &Server,
     path: &str,
     json: String,
     answers: &Answers,
     patience: Patience,
 ) -> Reply {
-    let request = Request::post(path)
-        .header(HOST, to.to_string())
+    let request = to
+        .add_headers(Request::post(path))
         .header(CONTENT_TYPE, "application/json")
         .header(VALIDATION_HEADER, "1")
         .body(Body::from(json));
     match request {
-        Ok(request) => ask(to, request, answers, patience).await,
+        Ok(request) => ask(to.address, request, answers, patience).await,
         Err(error) => unanswered(Flaw::Connection(error.to_string()), answers),
     }
 }

@@ -8,12 +8,11 @@ use std::time::Duration;
 use groundswell_http::Body;
 use groundswell_release::definition::Answers;
 use groundswell_release::definition::validation::read_cases;
-use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::asking::{Patience, post};
+use super::asking::{Patience, Server, post};
 use super::bodies::BODY_MAX;
 use super::reading::Flaw;
 use crate::shared::Proxy;
@@ -39,6 +38,7 @@ pub(crate) async fn wait_for_answer(
     validation: Option<&Path>,
 ) -> io::Result<()> {
     let Some(answers) = &proxy.answers else { return Ok(()) };
+    let server = &Server::new(server, |name| std::env::var(name).ok());
     let prompt = match validation {
         Some(file) => first_line(file, answers),
         None => make_up(server, answers).await,
@@ -75,14 +75,16 @@ fn first_line(file: &Path, answers: &Answers) -> Option<Prompt> {
 }
 
 /// Makes a prompt for a server that lists exactly one model in OpenAI's way. Of several, the wrong one might be loaded.
-async fn make_up(server: SocketAddr, answers: &Answers) -> Option<Prompt> {
+async fn make_up(server: &Server, answers: &Answers) -> Option<Prompt> {
     const CHAT: &str = "/v1/chat/completions";
     if !answers.paths.iter().any(|path| [CHAT, "/api/chat", "/api/generate"].contains(&path.as_str())) {
         return None;
     }
-    let request = Request::get("/v1/models").header(HOST, server.to_string()).body(Body::empty()).ok()?;
-    let (_, list) =
-        timeout(LIST_TIMEOUT, Upstream::new(server, None).fetch(request, BODY_MAX)).await.ok()?.ok()?;
+    let request = server.add_headers(Request::get("/v1/models")).body(Body::empty()).ok()?;
+    let (_, list) = timeout(LIST_TIMEOUT, Upstream::new(server.address, None).fetch(request, BODY_MAX))
+        .await
+        .ok()?
+        .ok()?;
     let list: Value = serde_json::from_slice(&list).ok()?;
     let [model] = list["data"].as_array()?.as_slice() else { return None };
     let request =

@@ -1,6 +1,5 @@
 //! Scores a model's server on a validation set: a file with one request a line, and the answer that is expected.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use groundswell_protocol::measure::{ONE, Value};
@@ -9,8 +8,8 @@ use groundswell_release::definition::validation::{Case, Outcome};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-pub use super::asking::Patience;
 use super::asking::post;
+pub use super::asking::{Patience, Server};
 use super::formats::{Finish, Sampling};
 use super::reading::{Flaw, Generated, Reply};
 use crate::figures::Figures;
@@ -57,15 +56,9 @@ impl Score {
     }
 }
 
-/// Sends each case to the server at `to`, and scores the answers. With `rests`, it pauses for as long as each answer
+/// Sends each case to the server, and scores the answers. With `rests`, it pauses for as long as each answer
 /// took, up to two seconds, which lets clients have their turn.
-pub async fn score(
-    to: SocketAddr,
-    cases: &[Case],
-    answers: &Answers,
-    patience: Patience,
-    rests: bool,
-) -> Score {
+pub async fn score(to: &Server, cases: &[Case], answers: &Answers, patience: Patience, rests: bool) -> Score {
     let mut score = Score::default();
     let mut right = 0;
     let mut absent = Vec::new();

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::image::Setup;
+use super::sandbox::secrets::fill_in_text;
 use super::{Account, Batches, ServiceError};
 pub use groundswell_api::components::{InstanceState, RunnerKind};
 
@@ -70,6 +71,14 @@ pub struct Program {
 }
 
 impl Program {
+    /// Returns the value that a new process would get, which may be secret.
+    pub fn variable(&self, name: &str) -> Option<String> {
+        match self.secret_variables.get(name) {
+            Some(text) => fill_in_text(text, &self.secrets).ok(),
+            None => self.environment.get(name).cloned(),
+        }
+    }
+
     pub(super) fn restart_limit(&self) -> Option<u32> {
         if self.restarts_for_ever { None } else { self.restarts_max }
     }

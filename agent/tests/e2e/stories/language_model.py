@@ -16,6 +16,11 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
+        if self.headers["Authorization"] != f"Bearer {os.environ['API_KEY']}":
+            self.send_error(401)
+            return
+        if "forgetful" in words and Path(os.environ["FORGETS"]).exists():
+            words[:] = ["pardon?"]
         self.send_response(200 if words else 500)
         self.send_header("Content-Type", "application/x-ndjson")
         self.end_headers()

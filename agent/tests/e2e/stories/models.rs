@@ -376,20 +376,30 @@ fn weights_of_another_component_must_load_and_stream_right_and_in_time() {
     };
     publish_weights("1", "It is Paris.");
     fleet.until_confirmed("db", "1");
-    let set = r#"{"request": {}, "contains": "Paris"}"#;
+    let set =
+        concat!(r#"{"request": {}, "contains": "Paris"}"#, "\n", r#"{"request": {}, "contains": "is "}"#);
+    let forgets = fleet.machine(0).data("forgets");
+    let variables = format!("environment = {{ API_KEY = 'key', FORGETS = '{}' }}\n", forgets.display());
     fleet.add_files("web", "1", &[("model.py", include_str!("language_model.py")), ("set.jsonl", set)]);
-    let definition = format!("{ports}config = ['db']\n[model]\npath = '/api/generate'\n{VALIDATED}");
+    let definition =
+        format!("{ports}{variables}config = ['db']\n[model]\npath = '/api/generate'\n{VALIDATED}");
     fleet.release("web", "1", "exec python3 model.py", &definition);
 
     for (version, words, why) in [
         ("2", "zz zz", "the answer to line 1: zz zz"),
         ("3", "", "the weights are truncated"),
-        ("4", "slowly Paris", "its time between tokens is"),
+        ("4", "is slowly Paris", "its time between tokens is"),
     ] {
         publish_weights(version, words);
         fleet.until_history(why);
         fleet.until_stopped(version);
     }
-    publish_weights("5", "Paris, of course.");
+    publish_weights("5", "Paris is forgetful");
     fleet.until_confirmed("db", "5");
+
+    // What the old version once scored still counts when it fails.
+    write(&forgets, "");
+    publish_weights("6", "It is Rome.");
+    fleet.until_history("scores 50 % in validation, and without the change scores 100 %");
+    fleet.until_stopped("6");
 }

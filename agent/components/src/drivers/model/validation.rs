@@ -6,10 +6,11 @@ use std::time::Duration;
 use groundswell_measuring::read_number;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::measure::{Unit, Value, words};
-use groundswell_proxy::model::validating::{Patience, Score, score};
+use groundswell_proxy::model::validating::{Patience, Score, Server, score};
 use groundswell_release::definition::validation::{Case, read_cases};
 use groundswell_release::definition::{Model, Port, Validation, ValidationBy};
 use groundswell_running::health::{ProbeTarget, note, read_output};
+use groundswell_running::service::runner::Program;
 use groundswell_running::service::{OWN_BINARY, Supervisor, connect_address, port_variables};
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,8 @@ const ROUND_PAUSE: Duration = Duration::from_secs(3);
 /// An answer is given up after this many times the old version's slowest, and the margin.
 const PATIENCE_FACTOR: u32 = 10;
 const PATIENCE_MARGIN: Duration = Duration::from_secs(30);
+/// This stands for the slowest answer of an old version that was never validated.
+const ASSUMED_SLOWEST: Duration = Duration::from_secs(10);
 
 /// What ran before the processes that are validated.
 #[derive(Clone, Copy)]
@@ -95,10 +98,11 @@ impl Scoring<'_> {
         let mut new_rounds = Vec::new();
         let mut patience = Patience::UNLIMITED;
         let own_ports = self.supervisor.own_ports();
+        let program = &self.version.base;
         loop {
             let (old, new) = if self.before.had_clients && !new_rounds.is_empty() {
                 // The old version's work for its clients slows the new one down, so the two must compete alike.
-                tokio::join!(self.score_old(), self.score_at(&own_ports, patience))
+                tokio::join!(self.score_old(), self.score_at(&own_ports, program, patience))
             } else {
                 let old = self.score_old().await;
                 if let Some(old) = &old
@@ -106,7 +110,7 @@ impl Scoring<'_> {
                 {
                     patience = self.patience_after(old);
                 }
-                (old, self.score_at(&own_ports, patience).await)
+                (old, self.score_at(&own_ports, program, patience).await)
             };
             let in_words = self.judge_score(&new, old.as_ref()).map_err(|why| WorkError::BadAnswers {
                 why,
@@ -139,23 +143,34 @@ impl Scoring<'_> {
         Patience { to_begin: if may_begin_late { Duration::MAX } else { time }, to_end: time }
     }
 
-    /// Scores the old version if it runs. Otherwise returns what it once scored on the same file.
+    /// Scores the old version if it runs unhindered. Otherwise returns what it once scored on the same file.
     async fn score_old(&self) -> Option<Old> {
-        if let Some(previous) = self.supervisor.previous() {
-            // The new version has no share yet, so the ports reach the old one.
-            let ports = if self.supervisor.share().is_some() {
-                self.supervisor.ports()
-            } else {
-                previous.ports.clone()
-            };
-            let score = self.score_at(&ports, Patience::UNLIMITED).await;
-            return Some(Old {
-                name: previous.program.version.clone(),
-                score,
-                conditions: Conditions::SideBySide,
-            });
+        let Some(previous) = self.supervisor.previous() else { return self.recorded_score() };
+        // The new version has no share yet, so the ports reach the old one.
+        let ports =
+            if self.supervisor.share().is_some() { self.supervisor.ports() } else { previous.ports.clone() };
+        let score = self.score_at(&ports, &previous.program, self.patience_with_old()).await;
+        // An old version that hangs, or whose clients disturb it, must not lower the bar.
+        let may_be_hindered = score.fault.is_some() || self.before.had_clients;
+        if may_be_hindered
+            && let Some(recorded) = self.recorded_score()
+            && score.value < recorded.score.value
+        {
+            return Some(recorded);
         }
+        Some(Old { name: previous.program.version.clone(), score, conditions: Conditions::SideBySide })
+    }
 
+    /// A version that hangs must not keep its fix waiting. The margin is doubled, since it has clients to serve first.
+    fn patience_with_old(&self) -> Patience {
+        let record = self.before.tree.and_then(|tree| self.installed.record().version(tree));
+        let validated = record.and_then(|record| record.validated.as_ref());
+        let slowest = validated.map_or(ASSUMED_SLOWEST, |validated| validated.score.slowest);
+        let time = 2 * PATIENCE_MARGIN + PATIENCE_FACTOR * slowest;
+        Patience { to_begin: time, to_end: time }
+    }
+
+    fn recorded_score(&self) -> Option<Old> {
         let record = self.installed.record().version(self.before.tree?)?;
         let validated = record.validated.as_ref().filter(|validated| Some(validated.set) == self.set)?;
         let conditions =
@@ -201,19 +216,22 @@ impl Scoring<'_> {
     }
 
     /// Scores the server that listens on `ports`.
-    async fn score_at(&self, ports: &[Port], patience: Patience) -> Score {
+    async fn score_at(&self, ports: &[Port], program: &Program, patience: Patience) -> Score {
         let Some(port) = ports.first() else { return failed("it has no port".to_owned()) };
         let address = connect_address(port.address);
         match &self.validation.by {
-            ValidationBy::File(_) => self.score_by_cases(address, patience).await,
+            ValidationBy::File(_) => {
+                let server = Server::new(address, |name| program.variable(name));
+                self.score_by_cases(&server, patience).await
+            }
             ValidationBy::Command(command) => self.score_by_command(command, ports, address).await,
         }
     }
 
-    async fn score_by_cases(&self, address: SocketAddr, patience: Patience) -> Score {
+    async fn score_by_cases(&self, server: &Server, patience: Patience) -> Score {
         let timeout = self.validation.timeout;
         let has_old_version = self.supervisor.previous().is_some();
-        let scoring = score(address, &self.cases, &self.model.answers, patience, has_old_version);
+        let scoring = score(server, &self.cases, &self.model.answers, patience, has_old_version);
         match tokio::time::timeout(timeout, scoring).await {
             Ok(score) => score,
             Err(_) => failed(format!("it did not answer all lines within its `timeout` of {timeout:?}")),
