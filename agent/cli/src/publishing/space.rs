@@ -18,7 +18,8 @@ use super::acceptance::machines_to_ask;
 use crate::agents::describe_members;
 use crate::catalog::Agent;
 
-const REMEDY: &str = "make room there, or use other machines; --force tries it anyway";
+const REMEDY: &str = "make room there, or use other machines; --force tries it anyway. If an upload was \
+    interrupted, wait a minute and free its space with `swell component clean --versions 0`";
 const MACHINES_NAMED_MAX: usize = 4;
 
 /// Refuses a release if its upload does not fit, or no machine has room to install it. Warns if only some have none.
@@ -110,7 +111,7 @@ fn shortage(space: Space, transfer_bytes: u64, version_bytes: u64) -> Option<Str
     };
     if needed > space.disk_bytes {
         return Some(format!(
-            "it needs {} of disk space, and {} is free",
+            "it needs {} of disk space, and {} is free beyond the agent's reserve",
             bytes(needed),
             bytes(space.disk_bytes)
         ));

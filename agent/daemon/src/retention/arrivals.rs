@@ -10,6 +10,8 @@ use super::publications::Publications;
 
 /// How long an upload waits for its manifest. Publishing a large release over a slow uplink takes time.
 pub(super) const ARRIVAL_RETENTION: Duration = Duration::from_secs(3_600);
+/// A publisher that has sent nothing for this long is taken for gone, if its space is needed.
+pub(super) const PUBLISHER_SILENCE: Duration = Duration::from_secs(60);
 /// How many uploads are remembered. This is more than the largest tree has chunks.
 const ARRIVALS_MAX: usize = 1 << 20;
 
@@ -17,6 +19,7 @@ const ARRIVALS_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct Arrivals {
     arrived_at: Arc<Mutex<BTreeMap<Digest, Instant>>>,
+    asked_at: Arc<Mutex<Option<Instant>>>,
     publications: Publications,
     /// Keeps a clean-up and a publisher's query for missing blobs from running at once. Otherwise the publisher could
     /// hear that a chunk is here and skip its upload, just before the clean-up removes it.
@@ -30,6 +33,7 @@ impl Arrivals {
         let arrived = present.take(ARRIVALS_MAX).map(|blob| (blob, now)).collect();
         Self {
             arrived_at: Arc::new(Mutex::new(arrived)),
+            asked_at: Arc::default(),
             publications: Publications::default(),
             turn: Arc::default(),
         }
@@ -37,6 +41,7 @@ impl Arrivals {
 
     /// Records that a publisher asked which of these blobs are missing.
     pub(crate) fn announce(&self, blobs: &BTreeSet<Digest>) {
+        *self.asked_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         self.publications.record_query(blobs);
     }
 
@@ -49,6 +54,19 @@ impl Arrivals {
     pub(crate) fn abandon(&self, blob: &Digest) -> BTreeSet<Digest> {
         let blobs = self.publications.abandon(blob);
         self.forget(&blobs, Instant::now());
+        blobs
+    }
+
+    /// Abandons all unfinished publications, unless something is being uploaded. Returns their blobs. A publisher that
+    /// was only slow asks again before it submits its manifest, and then uploads them again.
+    pub(super) fn abandon_interrupted(&self, now: Instant) -> BTreeSet<Digest> {
+        let latest = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner).values().copied().max();
+        let latest = latest.max(*self.asked_at.lock().unwrap_or_else(PoisonError::into_inner));
+        if latest.is_some_and(|at| now < at + PUBLISHER_SILENCE) {
+            return BTreeSet::new();
+        }
+        let blobs = self.publications.abandon_all();
+        self.forget(&blobs, now);
         blobs
     }
 

@@ -38,6 +38,10 @@ impl GarbageCollector {
         listed_at: Instant,
     ) -> CleanReport {
         let _turn = self.arrivals.turn.blocking_lock();
+        // Where old versions must go, an interrupted upload has no better claim.
+        if self.request.versions == Some(0) && !self.request.dry_run {
+            self.store.forget_queries(&self.arrivals.abandon_interrupted(listed_at));
+        }
         for (tree, learnt) in &plan.obsolete_trees {
             self.arrivals.forget(&self.chunks(tree), *learnt);
         }
@@ -148,7 +152,7 @@ mod tests {
     use groundswell_storage::store::blobs::StoreLimits;
 
     use super::*;
-    use crate::retention::arrivals::ARRIVAL_RETENTION;
+    use crate::retention::arrivals::{ARRIVAL_RETENTION, PUBLISHER_SILENCE};
 
     #[test]
     fn scarce_chunks_are_retained_and_recent_uploads_expire_after_an_hour() {
@@ -243,6 +247,27 @@ mod tests {
     fn blobs_of_obsolete_release_are_removed_unless_a_publisher_relies_on_them() {
         assert_eq!(blobs_after_clean_up(false), [Digest::of(NEXT)]);
         assert_eq!(blobs_after_clean_up(true).len(), 2);
+    }
+
+    #[test]
+    fn an_interrupted_upload_gives_way_only_when_space_is_wanted() {
+        let folder = tempfile::tempdir().expect("a place");
+        let mut collector = collector_in(folder.path());
+        let blob = Digest::of(NEXT);
+        collector.arrivals.announce(&BTreeSet::from([blob]));
+        collector.arrivals.record(blob);
+        collector.store.insert(NEXT).expect("stored");
+        assert!(collector.store.query(&blob));
+        for (versions, silence, stays) in [
+            (Some(0), Duration::ZERO, true),
+            (None, PUBLISHER_SILENCE, true),
+            (Some(0), PUBLISHER_SILENCE, false),
+        ] {
+            collector.request.versions = versions;
+            let now = Instant::now() + silence;
+            collector.clean(&RetentionPlan::default(), BTreeSet::new(), BTreeSet::new(), now);
+            assert_eq!(collector.store.is_complete(&blob), stays);
+        }
     }
 
     /// Builds a slot of these chunks, and returns its tree.

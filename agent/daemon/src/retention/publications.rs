@@ -47,6 +47,12 @@ impl Publications {
         publications.retain(|publication| !publication.blobs.contains(tree));
     }
 
+    /// Drops all publications, and returns their blobs.
+    pub(super) fn abandon_all(&self) -> BTreeSet<Digest> {
+        let mut publications = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        publications.drain(..).flat_map(|publication| publication.blobs).collect()
+    }
+
     /// Drops the publications that contain `blob`. Returns their blobs, except those shared with another publication.
     pub(super) fn abandon(&self, blob: &Digest) -> BTreeSet<Digest> {
         let mut publications = self.0.lock().unwrap_or_else(PoisonError::into_inner);
