@@ -154,6 +154,6 @@ impl Retention {
 
     /// Returns what the last scan has found.
     pub(crate) fn changed_slots(&self) -> Vec<WrittenView> {
-        self.slot_watcher.views()
+        self.slot_watcher.views(&self.slots)
     }
 }

@@ -14,7 +14,7 @@ const SCAN_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The pause after a scan is at least this multiple of its duration.
 const PAUSE_FACTOR: u32 = 200;
 
-/// The scan schedule and latest results. Clones share the state.
+/// The scan schedule. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SlotWatcher(Arc<Mutex<WatchState>>);
 
@@ -25,14 +25,16 @@ struct WatchState {
     is_scanning: bool,
     /// Number of changes in each version at its last warning.
     reported: BTreeMap<(ComponentName, Digest), usize>,
-    /// Results of the last scan.
-    found: Vec<WrittenView>,
 }
 
 impl SlotWatcher {
-    /// Returns the changes in the active slots, as of the last scan.
-    pub(super) fn views(&self) -> Vec<WrittenView> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).found.clone()
+    /// Returns the changes that scans have found in the active slots, except what has been repaired or replaced since.
+    pub(super) fn views(&self, slots: &Slots) -> Vec<WrittenView> {
+        // The usual answer needs no look at the disk.
+        if self.0.lock().unwrap_or_else(PoisonError::into_inner).reported.is_empty() {
+            return Vec::new();
+        }
+        slots.changes().iter().map(|(component, tree, changes)| view(component, *tree, changes)).collect()
     }
 
     /// Returns whether a scan is due. If so, the caller must [`scan`](Self::scan).
@@ -50,8 +52,6 @@ impl SlotWatcher {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.is_scanning = false;
         state.next = Some(Instant::now() + SCAN_PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR));
-        state.found =
-            found.iter().map(|(component, tree, changes)| view(component, *tree, changes)).collect();
 
         state.reported.retain(|(component, tree), _| {
             found.iter().any(|(name, changed, _)| (name, changed) == (component, tree))
