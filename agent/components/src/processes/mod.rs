@@ -273,6 +273,13 @@ impl Processes {
         if must_replace || self.supervisor.current() != Some(service) {
             probes.measuring().interrupt();
             version.check_program()?;
+            if self.supervisor.has_retiring() {
+                let what = format!(
+                    "version {} may have to wait until a replaced one has finished its requests",
+                    version.name
+                );
+                installed.outbox().show_activity(what);
+            }
             self.supervisor.check_ports(service).await?;
             state_gate::prepare_admitted(installed, version).await?;
             self.settings.record_start(installed, version).await?;

@@ -2,6 +2,7 @@
 //!
 //! The core judges errors, refusals and waits, as for any service. This adds what only generated text has.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use groundswell_protocol::measure::traffic::UNANSWERED_AFTER;
@@ -52,16 +53,33 @@ struct Trial {
     /// It has answered a client, or its validation.
     has_answered: bool,
     has_waiting_clients: bool,
+    /// When clients were first and last seen to wait, since any of them got an answer.
+    stall: Option<Range<Instant>>,
     doubted_until: Option<Instant>,
     failure: Option<String>,
 }
 
+impl Trial {
+    fn follow_stall(&mut self, round: &Report, now: Instant) {
+        // Clients that give up and try again leave gaps.
+        let have_clients_left = self.stall.as_ref().is_some_and(|stall| now > stall.end + DOUBT_TIME);
+        if round.for_model().requests > 0 || have_clients_left {
+            self.stall = None;
+        } else if round.waiting > 0 {
+            self.stall.get_or_insert(now..now).end = now;
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Clients {
-    /// These three are of versions that have passed their trial.
+    /// All but the trial are of versions that have passed their trial.
     usual: Samples,
     answered_at: Option<Instant>,
     answered_quickly_at: Option<Instant>,
+    /// The longest mean wait in any round lately.
+    longest_wait: Duration,
+    longest_wait_at: Option<Instant>,
     trial: Trial,
 }
 
@@ -104,8 +122,13 @@ impl Clients {
             return;
         }
         self.answered_at = Some(now);
-        if served.microseconds.unsigned_abs() / served.requests < UNANSWERED_AFTER.0 * 1_000 {
+        let wait = Duration::from_micros(served.microseconds.unsigned_abs() / served.requests);
+        if wait < Duration::from_millis(UNANSWERED_AFTER.0) {
             self.answered_quickly_at = Some(now);
+        }
+        if wait > self.longest_wait || !is_lately(self.longest_wait_at, now) {
+            self.longest_wait = wait;
+            self.longest_wait_at = Some(now);
         }
     }
 
@@ -114,6 +137,7 @@ impl Clients {
         let trial = &mut self.trial;
         trial.has_answered |= round.for_model().requests > 0;
         trial.has_waiting_clients = round.waiting > 0;
+        trial.follow_stall(round, now);
         let has_new_sample = trial.samples.add(&round.served.generated, now);
         if !has_new_sample
             || !trial.is_compared
@@ -140,6 +164,13 @@ impl Clients {
     pub(super) fn doubt(&self, now: Instant) -> Option<&'static str> {
         if self.trial.doubted_until.is_some_and(|until| now < until) {
             return Some("its latest answers are unlike the old version's");
+        }
+        if self.trial.is_compared
+            && self.were_seen_lately(now)
+            && let Some(stall) = &self.trial.stall
+            && stall.end - stall.start > self.longest_wait
+        {
+            return Some("its clients wait longer than the old version's did, and none gets an answer");
         }
         if self.trial.has_waiting_clients && !self.trial.has_answered && !self.were_seen_lately(now) {
             return Some("it has answered no client yet; if it is that slow, give [model] a `validation`");
@@ -176,6 +207,29 @@ mod tests {
             assert_eq!(clients.doubt(now).is_some(), gap_ms > 20);
         }
         assert!(clients.add_tried(&round(500), now + SAMPLE_TIME).is_some());
+    }
+
+    #[test]
+    fn the_successor_of_a_slow_model_may_be_as_slow_but_must_not_hang() {
+        let mut answered = Report::default();
+        answered.served.requests = 1;
+        answered.served.microseconds = 8_000_000;
+        let mut waiting = Report::default();
+        waiting.waiting += 1;
+        let began = Instant::now();
+        let at = |second| began + Duration::from_secs(second);
+
+        for (relief, second) in [(&answered, 13), (&Report::default(), 30)] {
+            let mut clients = Clients::default();
+            clients.add_usual(&answered, began);
+            clients.begin_trial(true, true);
+            for second in 0..12 {
+                clients.add_tried(&waiting, at(second));
+                assert_eq!(clients.doubt(at(second)).is_some(), second > 8);
+            }
+            clients.add_tried(relief, at(second));
+            assert_eq!(clients.doubt(at(second)), None);
+        }
     }
 
     #[test]

@@ -373,6 +373,12 @@ impl Supervisor {
         self.publish();
     }
 
+    /// Whether a replaced version has yet to exit.
+    pub fn has_retiring(&mut self) -> bool {
+        while self.retiring.try_join_next().is_some() {}
+        !self.retiring.is_empty()
+    }
+
     pub async fn wait_for_retired(&mut self) {
         while self.retiring.join_next().await.is_some() {}
     }
