@@ -1,10 +1,11 @@
 //! Machines that lack a done release, in words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_protocol::facts::BehindReason;
+use groundswell_protocol::facts::{BehindReason, RolloutId};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, Status};
+use groundswell_release::audiences;
 use groundswell_units::formatting::span;
 
 /// Returns words to follow the machine's name, as in "lacks web 2.0: it is pinned".
@@ -36,6 +37,19 @@ pub fn describe(behind: &BehindStatus) -> String {
     format!(
         "{cause}; it is tried again {when}, or at once by `swell component start {component}` on that machine"
     )
+}
+
+/// Whether every machine that a done release is for is still fetching it, as after the only one was reinstalled. Its
+/// files may then be nowhere in the fleet.
+pub fn is_everybody_fetching(status: &Status, rollout: RolloutId) -> bool {
+    let Some(release) = status.rollouts.iter().find(|release| release.rollout == rollout) else {
+        return false;
+    };
+    let lags =
+        status.behind.iter().filter(|lag| lag.rollout == rollout && lag.reason == BehindReason::UnderWay);
+    let fetching: BTreeSet<NodeId> = lags.map(|lag| lag.node).collect();
+    !fetching.is_empty()
+        && audiences::members(status, &release.select).all(|member| fetching.contains(&member.node))
 }
 
 pub fn by_machine(status: &Status) -> BTreeMap<NodeId, Vec<&BehindStatus>> {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use groundswell_explain::behind::is_everybody_fetching;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::gate::Hold;
@@ -113,8 +114,10 @@ impl<'a> Parts<'a> {
 
     /// Whether the component needs a release even if its files are the same.
     pub(super) fn is_due(&self, component: &ComponentName) -> bool {
+        let present = self.present(component);
         self.takeover.involves(component)
-            || self.present(component).iter().any(|rollout| self.is_stuck(rollout))
+            || present.iter().any(|rollout| self.is_stuck(rollout))
+            || present.iter().any(|rollout| is_everybody_fetching(&self.session.node, rollout.rollout))
     }
 
     pub(super) fn mark_unchanged(&mut self, component: &ComponentName) {

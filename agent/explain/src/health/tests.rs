@@ -477,6 +477,11 @@ fn a_service_that_is_installed_nowhere_needs_attention_unless_it_is_on_its_way()
     assert!(outages(&agent).is_empty());
     assert_eq!(coverage(&agent).unwrap(), "web is not ready yet on m4");
 
+    let mut only_machine = agent.clone();
+    only_machine.node.rollouts[0].kind = ComponentKind::AiModel;
+    only_machine.node.rollouts[0].select = groundswell_application::environment("staging");
+    assert!(attention(&only_machine)[0].why.starts_with("none of its machines has its files"));
+
     agent.node.behind[0].reason = BehindReason::Waiting;
     assert_eq!(attention(&agent)[0].why, "on m4: it lacks web 1.1.0: it waits for web.variables");
     agent.node.rollouts[0].kind = ComponentKind::Config;

@@ -62,7 +62,10 @@ impl Survey<'_> {
             let stopped = audiences::newest_for_members(status, &row.component, &audience, |_| true);
             return row.runs && stopped.is_empty();
         }
-        row.runs || present.iter().any(|release| release.kind == ComponentKind::Service)
+        row.runs
+            || present
+                .iter()
+                .any(|release| matches!(release.kind, ComponentKind::Service | ComponentKind::AiModel))
     }
 
     /// Settings count too, since a process waits for them and restarts with them.
@@ -115,6 +118,9 @@ impl Survey<'_> {
         if self.running_ms(machine) < AGENT_START_MS {
             return false;
         }
+        if self.may_have_lost_files(row, node) {
+            return true;
+        }
         // It installs one component after another, so this one may be next.
         if self.lags_of(*node).any(|lag| lag.reason == BehindReason::UnderWay) {
             return false;
@@ -124,6 +130,15 @@ impl Survey<'_> {
             // Only beacons tell what another machine is fetching.
             None => *node == status.node || !lacks_beacons(status),
         }
+    }
+
+    fn may_have_lost_files(&self, row: &Row, node: &NodeId) -> bool {
+        let report = self.agent.health.report_of(node).and_then(|machine| machine.component(&row.component));
+        if report.is_some_and(is_starting) {
+            return false;
+        }
+        let mut lags = self.lags_of(*node).filter(|lag| lag.component == row.component);
+        lags.any(|lag| behind::is_everybody_fetching(&self.agent.node, lag.rollout))
     }
 
     fn running_ms(&self, machine: &MachineReport) -> u64 {
@@ -138,6 +153,10 @@ impl Survey<'_> {
     fn outage(&self, row: &Row, machines: Vec<NodeId>) -> Item {
         let component = &row.component;
         let (why, advice) = match machines.first() {
+            Some(node) if self.may_have_lost_files(row, node) => (
+                "none of its machines has its files yet, and they may have been the only ones".to_owned(),
+                "deploy it again, which uploads them".to_owned(),
+            ),
             Some(node) => {
                 let machine = self.wording.machine(node);
                 let why = format!("on {machine}: {}", self.why_not_ready(row, node));
