@@ -26,7 +26,8 @@ use crate::orders;
   swell component clean --machine web-7
 
 The agent applies each component's `keep` in agent.toml automatically. A limit given here overrides it for this \
-run. The active version, the rollback target and versions that a rollout needs are always kept.")]
+run. The active version, the rollback target and versions that a rollout needs are kept. \
+Of a removed component that you name, `--bytes 0B` also deletes the rollback target.")]
 pub struct CleanArgs {
     /// The component [default: all]
     #[arg(value_parser = ComponentName::new)]

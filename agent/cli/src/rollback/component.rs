@@ -12,7 +12,7 @@ use groundswell_release::rollback::PastRelease;
 
 use super::{Fleet, RollbackArgs};
 use crate::catalog::released_files::Holders;
-use crate::catalog::{Agent, definition_of, rollouts_of};
+use crate::catalog::{Agent, definition_of, is_removal, rollouts_of};
 
 #[derive(Clone)]
 pub(super) struct Component<'a> {
@@ -47,8 +47,12 @@ impl Component<'_> {
         if target.has_files {
             return true;
         }
-        // Machines report only what they run, but each also keeps the version before.
         let audience = &target.manifest.select;
+        // After a removal, an operator may have freed the last version.
+        if self.running(audience).iter().any(|release| is_removal(&release.manifest)) {
+            return self.is_kept_elsewhere(target);
+        }
+        // Machines report only what they run, but each also keeps the version before.
         let completed = self
             .history
             .past

@@ -73,11 +73,32 @@ impl GarbageCollector {
         };
 
         let mut keep: Vec<Digest> = record.still_needed().chain(trees.iter().copied()).collect();
-        let versions = by_rule(&self.data, &slots, record, &plan.installed[component], &self.request);
+        let installed = &plan.installed[component];
+        let removal = finished_removal(installed, &record);
+        let mut versions = by_rule(&self.data, &slots, record, installed, &self.request);
         // Without a plan for the component, one of its manifests is unknown, and all versions stay.
-        let planned = plan.slots.get(component);
+        let mut planned = plan.slots.get(component).cloned();
+
+        // No later release will displace the last version of a removed component. Only an operator gives it up.
+        let is_told_to_empty = self.request.component.is_some() && self.request.bytes == Some(0);
+        if is_told_to_empty
+            && let Some(removal) = removal
+            && let Some(planned) = &mut planned
+        {
+            if !self.request.dry_run {
+                slots.give_up_previous(&removal).map_err(|error| error.to_string())?;
+            }
+            for version in versions.iter_mut().filter(|version| version.reason == Reason::Fallback) {
+                version.reason = Reason::TooLarge;
+                // A rollout that needs the version has listed it once more.
+                if let Some(position) = planned.iter().position(|tree| *tree == version.tree) {
+                    planned.remove(position);
+                }
+            }
+        }
+
         let staying = versions.iter().filter(|version| version.reason.stays() || planned.is_none());
-        keep.extend(staying.map(|version| &version.tree).chain(planned.into_iter().flatten()));
+        keep.extend(staying.map(|version| &version.tree).chain(planned.iter().flatten()));
         Ok(Selection { slots, keep, versions })
     }
 
@@ -118,6 +139,18 @@ impl GarbageCollector {
         }
         Ok(versions)
     }
+}
+
+/// Returns the tree of the component's removal, if that is done in the fleet and nothing has followed it.
+fn finished_removal(installed: &Installed, record: &ComponentRecord) -> Option<Digest> {
+    let tree = installed.active.as_ref()?.tree;
+    if installed.trial.is_some()
+        || installed.anchor.as_ref()?.tree != tree
+        || !record.released(tree)?.is_removal()
+    {
+        return None;
+    }
+    Some(tree)
 }
 
 fn add_error(report: &mut CleanReport, component: &ComponentName, error: &str) {

@@ -146,6 +146,15 @@ impl Component {
             .map_err(SlotError::disk("remove", &link))
     }
 
+    /// Lets a clean-up remove the previous slot, provided that this tree is still the active one.
+    pub fn give_up_previous(&self, active: &Digest) -> Result<(), SlotError> {
+        let state = self.lock();
+        if self.linked_in(&state, SlotLink::Active).is_none_or(|slot| slot.tree != *active) {
+            return Ok(());
+        }
+        self.set_link(SlotLink::Previous, active)
+    }
+
     /// Durably makes a staged tree the anchor.
     pub fn set_anchor(&self, tree: &Digest) -> Result<(), SlotError> {
         let state = self.lock();
