@@ -21,6 +21,7 @@ from stories import SITES, STORIES, Result, Site, Story
 
 CLIENT_PATIENCE_S = 10
 DEPLOY_PATIENCE_S = 900
+METRICS_BASE = 9745
 OF_VISITORS = ["GET /shop"] * 8 + ["GET /cart", "POST /order"]
 # The database is down while this file exists.
 OUTAGE = Path("database/outage")
@@ -50,6 +51,8 @@ class Fleet:
 fleet = "../fleet/fleet.bundle"
 listen = ["/ip4/127.0.0.1/udp/{7000 + number}/quic-v1"]
 bootstrap = {json.dumps(bootstrap)}
+metrics = "127.0.0.1:{METRICS_BASE + number}"
+log_readers = ["operator"]
 [[component]]
 name = "web"
 runner = "agent"

@@ -4,8 +4,8 @@
     tests/models/run.py target/debug/swell
     tests/models/run.py target/debug/swell --servers ollama --fleets quiet --steps garbage,fine-tune
 
-Needs root, iproute2, and the servers and weights that `.ci/nightly models` keeps. Exits with 1 if a bad model gets
-beyond the first machine, or if the fine-tune is not done or costs a stream.
+Needs root, iproute2, Prometheus, and the servers and weights that `.ci/nightly models` keeps. Exits with 1 if a bad
+model gets beyond the first machine, if the fine-tune is not done or costs a stream, or if the dashboard stays empty.
 """
 
 import argparse
@@ -22,10 +22,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import dashboard
+
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "judging"))
 from stories import Site  # noqa: E402
-from story import Fleet  # noqa: E402
+from story import METRICS_BASE, Fleet  # noqa: E402
 
 SERVERS = ["llama.cpp", "ollama"]
 FLEETS = ["quiet", "busy"]
@@ -183,12 +185,18 @@ def main() -> int:
         return 0 if all(results) else 1
 
     [server] = options.servers
+    is_busy = options.fleets == ["busy"]
+    prometheus = shutil.which("prometheus") or str(cache / "servers/usr/bin/prometheus")
     os.chdir(options.inside)
     prepare_namespaces(cache / server)
     # Its processes end with the namespaces.
     fleet = Fleet(options.swell, SITE)
     fleet.start()
-    asyncio.run(play(fleet, server, options.fleets == ["busy"], options.steps, cache / "models"))
+    if is_busy:
+        dashboard.start_prometheus(prometheus, [METRICS_BASE + machine for machine in fleet.numbers])
+    asyncio.run(play(fleet, server, is_busy, options.steps, cache / "models"))
+    if is_busy:
+        dashboard.check()
     return 0
 
 
