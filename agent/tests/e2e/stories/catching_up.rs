@@ -41,7 +41,10 @@ fn a_service_never_starts_with_the_settings_of_another_version() {
 
     // The settings are in place, and the code waits.
     fleet.ok("pin web --reason test --until 1h --key fleet/keys/operator.key");
+    // On a busy machine, a trial of one second can end before a probe has seen the exit.
+    let quick_plan = std::mem::replace(&mut fleet.plan, "trial_s = 5".to_owned());
     fleet.publish_pair("2", "sleep 0.5; exit 1");
+    fleet.plan = quick_plan;
     fleet.until_prints("status", "web keeps db 1");
     assert_eq!(fleet.until_web_runs("1"), pid);
     fleet.crash_and_restart(0);
