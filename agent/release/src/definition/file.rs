@@ -257,6 +257,7 @@ impl DefinitionFile {
 
         let opener = default_opener(&installs, &runs);
         let checks_headers = self.trusted_proxies.is_some();
+        let clients = self.ports.clients();
         let (ports, proxied) =
             self.ports.into_ports(opener, host_port, checks_headers, runs.container_mut(), mistakes);
         let has_proxy = !proxied.is_empty();
@@ -313,6 +314,7 @@ impl DefinitionFile {
             is_exclusive: self.exclusive,
             ports,
             proxied,
+            clients,
             hosts,
             https,
             trusted_proxies: self.trusted_proxies,

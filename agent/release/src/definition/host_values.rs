@@ -117,6 +117,10 @@ pub struct Network {
 }
 
 impl Network {
+    pub fn is_ipv4(&self) -> bool {
+        self.address.is_ipv4()
+    }
+
     /// An IPv4 client of an IPv6 socket counts by its IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
         let equal_bits = match (self.address, address.to_canonical()) {

@@ -10,6 +10,7 @@
 mod ai_model;
 mod boot;
 mod building;
+mod clients;
 mod container;
 mod file;
 mod host_values;
@@ -42,6 +43,7 @@ pub(crate) use self::rules::check_ring_programs;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
 pub use building::{Build, Dependencies, PYTHON_PACKAGES, RUNTIME_FOLDER};
+pub use clients::{Clients, NetworkPolicy};
 pub use container::{Completes, Container, ImageSource, Source, Volume, is_dockerfile, is_known_option};
 pub use host_values::{Authority, Host, Network, is_private_name};
 pub use hosts::{FRONT_PORTS, FRONT_USER, HOST_PORT, Hosts, Https, Site};

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
+use super::clients::Clients;
 use super::container::Container;
 use super::host_values::Host;
 use super::mistakes::Mistake;
@@ -49,6 +50,9 @@ struct PortFile {
     proxy_protocol: Option<bool>,
     /// The port on which the program listens inside its container. Default: the same number as in `address`, or else 80.
     inside: Option<u16>,
+    /// Who may connect: applications of the same environment and address ranges, such as `["web", "10.0.0.0/8"]`, or
+    /// `"everyone"`. A list needs nftables, and an agent that runs as root. Default: everyone, with a warning.
+    from: Option<Clients>,
 }
 
 impl TryFrom<Value> for PortFile {
@@ -63,7 +67,11 @@ impl TryFrom<Value> for PortFile {
             }
             return Ok(Self { address: Some(address(&value)?), ..Self::default() });
         };
-        check_fields(table, "a port", &["address", "opened_by", "protocol", "proxy_protocol", "inside"])?;
+        check_fields(
+            table,
+            "a port",
+            &["address", "opened_by", "protocol", "proxy_protocol", "inside", "from"],
+        )?;
         let field = |name: &str| table.get(name).cloned();
         let passing = |_| "`protocol` is \"http\", \"tcp\" or \"auto\", and `proxy_protocol` true or false";
         Ok(Self {
@@ -73,6 +81,7 @@ impl TryFrom<Value> for PortFile {
             protocol: field("protocol").map(Value::try_into).transpose().map_err(passing)?,
             proxy_protocol: field("proxy_protocol").map(Value::try_into).transpose().map_err(passing)?,
             inside: table.get("inside").map(address).transpose()?.map(|inside| inside.port()),
+            from: table.get("from").map(Clients::read).transpose()?,
         })
     }
 }
@@ -93,6 +102,11 @@ impl PortsFile {
         self.0.values().map(Spanned::get_ref).any(|port| {
             port.opened_by == Some(Opener::Proxy) || port.inside.is_some() || port.address.is_none()
         })
+    }
+
+    /// Returns, by name, the `from` of those that have one.
+    pub(super) fn clients(&self) -> BTreeMap<String, Clients> {
+        self.0.iter().filter_map(|(name, port)| Some((name.clone(), port.get_ref().from.clone()?))).collect()
     }
 
     /// Returns the ports in the order of the file, and by name how the proxy passes on those behind it. Records in
@@ -118,7 +132,7 @@ impl PortsFile {
         let mut ports = Vec::new();
         let mut proxied = BTreeMap::new();
         for (name, port) in written {
-            let PortFile { address, opened_by, protocol, proxy_protocol, inside } = port.into_inner();
+            let PortFile { address, opened_by, protocol, proxy_protocol, inside, from } = port.into_inner();
             let is_for_host = host_port == Some(name.as_str());
             let opener = match opened_by {
                 Some(opener) => opener,
@@ -132,6 +146,10 @@ impl PortsFile {
                 note("the port's `address` is missing");
             } else if address.is_none() && opener == Opener::Program {
                 note("it opens its port itself, so say where in [ports], as in address = \"127.0.0.1:8080\"");
+            } else if matches!(from, Some(Clients::Only(_))) && address.is_none_or(|at| at.port() == 0) {
+                note(
+                    "`from` limits direct connections to a fixed `address`, and not the clients of a `host`",
+                );
             }
 
             if opener == Opener::Proxy {

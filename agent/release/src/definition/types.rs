@@ -12,8 +12,8 @@ use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Build, Container, Hosts, Https, Installs, MetricsEndpoint, Network, Passing, PlacementRules, Process,
-    Reload, ReplicaCount, Runs, Scaling,
+    Build, Clients, Container, Hosts, Https, Installs, MetricsEndpoint, Network, Passing, PlacementRules,
+    Process, Reload, ReplicaCount, Runs, Scaling,
 };
 use crate::placeholders::secret_names;
 use crate::schedule::Schedule;
@@ -39,6 +39,8 @@ pub struct Definition {
     pub ports: Vec<Port>,
     /// By name, those of `ports` that the agent opens for a proxy.
     pub proxied: BTreeMap<String, Passing>,
+    /// By name, who may connect to those of `ports` that say so.
+    pub clients: BTreeMap<String, Clients>,
     pub hosts: Hosts,
     pub https: Https,
     /// Whose word about a client counts. `None` believes everybody, and never goes with a host.
@@ -122,7 +124,7 @@ impl Definition {
         if self.has_project_state() || self.shares_state || ships_runtime {
             return AgentVersion::UNRELEASED;
         }
-        if self.resources.gpus.is_some() {
+        if self.resources.gpus.is_some() || !self.clients.is_empty() {
             return AgentVersion::UNRELEASED;
         }
         if self.model().is_some_and(super::Model::has_newer_keys) {

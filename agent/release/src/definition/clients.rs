@@ -1,0 +1,136 @@
+//! `from` in `[ports]`: who may connect to a port.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use groundswell_protocol::trust::names::ComponentName;
+use serde::{Deserialize, Serialize};
+use toml::Value;
+
+use super::host_values::Network;
+use super::types::{Definition, Port};
+
+const EVERYONE: &str = "everyone";
+/// Other tools have these words for [`EVERYONE`]. Read as applications' names, they would close the port.
+const LIKE_EVERYONE: [&str; 6] = ["*", "all", "any", "anyone", "anywhere", "everybody"];
+const HOW_TO_WRITE: &str =
+    "`from` is \"everyone\", or lists applications and address ranges, like [\"web\", \"10.0.0.0/8\"]";
+
+/// What `from` says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Clients {
+    Everyone,
+    Only(NetworkPolicy),
+}
+
+/// Who may connect, besides root and the port's own application on its machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkPolicy {
+    /// Each is an application or one of its processes, in the environment of the port's machine.
+    pub applications: BTreeSet<ComponentName>,
+    pub networks: Vec<Network>,
+}
+
+impl Clients {
+    pub(super) fn read(value: &Value) -> Result<Self, String> {
+        let entries = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let mut words = Vec::new();
+        for entry in entries {
+            let text = entry.as_str().ok_or(HOW_TO_WRITE)?;
+            let parts = text.split(|letter: char| letter.is_whitespace() || ",;".contains(letter));
+            words.extend(parts.filter(|word| !word.is_empty()).map(str::to_lowercase));
+        }
+        if words == [EVERYONE] {
+            return Ok(Self::Everyone);
+        }
+        let mut policy = NetworkPolicy::default();
+        for word in words {
+            policy.add(&word)?;
+        }
+        Ok(Self::Only(policy))
+    }
+}
+
+impl NetworkPolicy {
+    fn add(&mut self, word: &str) -> Result<(), String> {
+        if word == EVERYONE || LIKE_EVERYONE.contains(&word) {
+            return Err(format!("to let all clients in, write from = \"{EVERYONE}\" and nothing else"));
+        }
+        if word == "localhost" {
+            return Err(
+                "for all programs of its machine, write \"127.0.0.1\" and \"::1\" in `from`".to_owned()
+            );
+        }
+        let is_address = word.contains(['/', ':']) || !word.contains(char::is_alphabetic);
+        if is_address {
+            self.networks.push(word.parse()?);
+            return Ok(());
+        }
+        let name = ComponentName::new(word).map_err(|error| format!("{HOW_TO_WRITE}: {error}"))?;
+        self.applications.insert(name);
+        Ok(())
+    }
+}
+
+impl fmt::Display for NetworkPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut words: Vec<String> = self.applications.iter().map(ToString::to_string).collect();
+        words.extend(self.networks.iter().map(ToString::to_string));
+        if words.is_empty() {
+            return f.write_str("its own application");
+        }
+        f.write_str(&words.join(", "))
+    }
+}
+
+impl Definition {
+    /// Returns `None` for a port that takes whoever reaches its address.
+    pub fn policy_of(&self, port: &Port) -> Option<&NetworkPolicy> {
+        match self.clients.get(&port.name)? {
+            Clients::Everyone => None,
+            Clients::Only(policy) => Some(policy),
+        }
+    }
+
+    /// Whether a machine needs nftables to run it.
+    pub fn has_network_policy(&self) -> bool {
+        self.clients.values().any(|clients| *clients != Clients::Everyone)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::version::AgentVersion;
+
+    use super::*;
+
+    fn read(from: &str) -> Result<String, String> {
+        let text = format!("run = ['db']\nports.db = {{ address = 5432, from = {from} }}");
+        let definition = Definition::parse(&text).map_err(|all| all[0].to_string())?;
+        assert_eq!(definition.min_agent(), AgentVersion::UNRELEASED);
+        Ok(definition.policy_of(&definition.ports[0]).map_or(EVERYONE.to_owned(), ToString::to_string))
+    }
+
+    #[test]
+    fn from_takes_names_and_ranges_however_they_are_separated() {
+        for (from, meant) in [
+            ("['web', '10.0.0.0/8']", "web, 10.0.0.0/8"),
+            ("' Web,10.0.0.0/8; '", "web, 10.0.0.0/8"),
+            ("['FD00::/8', '192.0.2.1']", "fd00::/8, 192.0.2.1/32"),
+            ("[]", "its own application"),
+            ("['Everyone']", EVERYONE),
+        ] {
+            assert_eq!(read(from).as_deref(), Ok(meant), "{from}");
+        }
+    }
+
+    #[test]
+    fn what_could_mean_something_else_is_refused() {
+        for from in
+            ["'any'", "['web', 'everyone']", "'10.0.0'", "'10.0.0.0/33'", "'localhost'", "true", "[1]"]
+        {
+            assert!(read(from).is_err(), "{from}");
+        }
+        assert!(Definition::parse("run = ['a']\nhost = 'a.test'\nports.http.from = ['10.0.0.0/8']").is_err());
+    }
+}
