@@ -3,6 +3,7 @@
 //! Nothing here starts or stops a process. The record is changed only through these methods, and written by
 //! `Installation::save`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::{Definition, Instances, Keep};
 use groundswell_running::self_update::channel::Launched;
+use groundswell_running::service::{Account, RunAs, Supervisor};
 use groundswell_secrets::keyring::Keyring;
 use groundswell_state::Format;
 use groundswell_state::dataset::Directories;
@@ -48,6 +50,7 @@ use crate::record::{
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
 use crate::version::{Copies, Version, snapshot_interval};
+use crate::visitors::{Visitors, Visits, visits_of};
 use crate::warning::Warning;
 
 /// Which old versions stay, for releases with a definition. Others keep none unless `agent.toml` says so.
@@ -60,6 +63,7 @@ pub struct Host {
     pub data: PathBuf,
     pub slots: Arc<Slots>,
     pub statuses: Statuses,
+    pub visitors: Visitors,
     pub keyring: Arc<Keyring>,
     /// The machine's environment. After a move it changes only once all that cannot come along has stopped.
     pub settled_environment: watch::Receiver<Option<String>>,
@@ -350,6 +354,8 @@ impl Installation {
         let verdict = Verdict::on(released, &self.config, &self.limits());
         let links = self.as_reader().links(tree, verdict.definition());
         let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;
+        let visits = self.visits(tree, &version.definition, version.base.account.as_ref());
+        self.host.visitors.add(self.data(), &self.config.name, visits);
         if file_access::of_version(&version) == FileAccess::Writable {
             let detached = self.on_slots(move |slots| slots.stop_sharing(&tree)).await;
             detached.map_err(|error| WorkError::Blocked(error.to_string()))?;
@@ -363,6 +369,38 @@ impl Installation {
             version.add_application_variables(source, variables);
         }
         Ok(version)
+    }
+
+    fn visits(&self, tree: Digest, definition: &Definition, account: Option<&Account>) -> Visits {
+        if account.is_none() && RunAs::of(definition).is_some() {
+            // A user that cannot be found must not pass for root.
+            return Visits::new();
+        }
+        let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
+        let is_encrypted = slot.is_some_and(|slot| envelopes::of_encrypted(&slot).is_some());
+        visits_of(&self.config.name, definition, account.map(Account::uid), is_encrypted)
+    }
+
+    /// Shuts out the users that its versions in use do not need. It waits while the service is being replaced.
+    pub(crate) async fn review_visitors(&self, supervisor: &Supervisor) {
+        let trees: BTreeSet<Digest> = self.current().into_iter().chain(self.slots.held_trees()).collect();
+        if supervisor.has_other_version() || self.host.visitors.is_reviewed(&self.config.name, &trees) {
+            return;
+        }
+        let mut visits = Visits::new();
+        for &tree in &trees {
+            let definition = self.definition_of(tree);
+            let account = match RunAs::of(&definition) {
+                Some(wanted) => wanted.look_up().await.ok(),
+                None => None,
+            };
+            visits.extend(self.visits(tree, &definition, account.as_ref()));
+            // The process keeps its user if `agent.toml` has changed since, or the user database does not answer.
+            if let Some(running) = supervisor.current().and_then(|service| service.program.account.as_ref()) {
+                visits.extend(self.visits(tree, &definition, Some(running)));
+            }
+        }
+        self.host.visitors.replace(self.data(), &self.config.name, trees, visits, &self.statuses().names());
     }
 
     /// Whether a loaded version has other variables than it should. During their switch, their driver sees to that.
@@ -719,6 +757,7 @@ impl Host {
             data: data.to_owned(),
             slots,
             statuses: Statuses::default(),
+            visitors: Visitors::default(),
             keyring: Arc::new(keyring),
             settled_environment: watch::channel(None).1,
             limits: watch::Sender::default().subscribe(),

@@ -82,7 +82,7 @@
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | | `workers` | releases for a stopped worker; exits after a batch of jobs |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
-//! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
+//! | what is there | [`installation`], [`decryption`], `links`, [`visitors`] | slots and record; decrypted files; links to settings; who may read them |
 //! | | [`envelopes`] | which secrets and encrypted files a version may have opened |
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | [`custody`] | the record of whose data this machine has |
@@ -204,6 +204,7 @@ pub mod takeover;
 pub mod task;
 mod version;
 pub mod versions;
+pub mod visitors;
 mod warning;
 mod workers;
 

@@ -38,6 +38,10 @@ pub(crate) struct RingChecks {
 }
 
 impl RingChecks {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
     /// Starts a check in the background, in place of any other. It ends when its version is left. Returns the result
     /// of one that cannot begin.
     pub(crate) async fn start(

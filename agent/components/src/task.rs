@@ -490,6 +490,10 @@ impl Task {
         }
         self.component.let_drivers_look().await;
         self.component.retry().await;
+        // A check runs a version that is not in use yet.
+        if self.checks.is_idle() {
+            self.component.installed().review_visitors(self.component.processes().supervisor()).await;
+        }
     }
 
     async fn shut_down(mut self, keep_running: bool) {

@@ -120,6 +120,7 @@ impl Components {
             data: config.data.clone(),
             slots: Arc::clone(slots),
             statuses: Statuses::default(),
+            visitors: Default::default(),
             keyring: Arc::clone(&membership.keyring),
             settled_environment,
             limits: shared.limits.subscribe(),

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -46,7 +46,7 @@ impl Archive {
             return File::open(path)?.set_modified(SystemTime::now());
         }
         if !self.folder.exists() {
-            fs::create_dir(&self.folder)?;
+            fs::DirBuilder::new().mode(0o700).create(&self.folder)?;
         }
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
         file.write_all(&self.key.encrypt(name.as_bytes(), secret.to_vec()))

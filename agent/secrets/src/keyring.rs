@@ -19,6 +19,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Binding, Envelope};
+use groundswell_storage::access::create_private;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use tokio::sync::watch;
 
@@ -121,7 +122,7 @@ impl Keyring {
         )?;
 
         let path = self.path_of(binding);
-        if std::fs::create_dir_all(&self.folder).is_err() || write_atomic(&path, &sealed, 0o600).is_err() {
+        if create_private(&self.folder).is_err() || write_atomic(&path, &sealed, 0o600).is_err() {
             tracing::warn!("A key cannot be kept in {}, and will be asked for again.", self.folder.display());
         }
         Ok(key)
@@ -129,7 +130,7 @@ impl Keyring {
 
     /// Keeps keys that an operator has sealed for this machine, each with the header of its envelope.
     pub fn keep(&self, keys: &[(String, Vec<u8>)]) -> std::io::Result<()> {
-        std::fs::create_dir_all(&self.folder)?;
+        create_private(&self.folder)?;
         for (header, sealed) in keys {
             let binding =
                 Binding::parse(header).filter(|binding| binding.open(sealed, &self.identity).is_some());

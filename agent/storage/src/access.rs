@@ -1,5 +1,5 @@
 //! Sets the permissions of the data folder. A new one is private to its owner, and nobody else may ever write to it.
-//! Programs that run as other users may traverse it, but read only versions.
+//! Programs that run as other users may traverse it, and `visitors` says which components' folders they may enter.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -24,7 +24,9 @@ pub const VOLUMES: &str = "volumes";
 pub const OWN_COPY: &str = "swell-for-units";
 /// All permissions of the group and of others, and the right of others to enter a folder.
 const OTHERS_ALL: u32 = 0o077;
-const OTHERS_ENTER: u32 = 0o001;
+pub(crate) const OTHERS_ENTER: u32 = 0o001;
+/// The mode of a component's folder that only its visitors may enter.
+pub(crate) const CLOSED_MODE: u32 = 0o750;
 /// Entries of a folder that are looked at for one of another user.
 const WORKERS_SEARCH_MAX: usize = 1_000;
 
@@ -117,7 +119,7 @@ pub fn let_workers_in(folder: &Path) {
     }
 }
 
-/// Lets other users traverse to a component's folders, and denies them everything else.
+/// Lets other users traverse up to a component's folders, and its visitors on to its versions. Denies them all else.
 pub fn let_others_enter(data: &Path, component: &str) {
     // Created later, the umask might lock others out. A failure is reported when the folder is needed.
     for folder in COMPONENT_FOLDERS {
@@ -134,11 +136,15 @@ pub fn let_others_enter(data: &Path, component: &str) {
         }
     }
 
-    let versions = data.join("components").join(component);
-    let way_in = [versions.join("slots"), versions, data.join("services").join(component), data.to_owned()];
+    let way_in = [data.join("components").join(component).join("slots"), data.to_owned()];
     for folder in passages.iter().chain(&way_in) {
         open_for_passage(folder);
     }
+}
+
+/// Keeps other users out of a new component's folder, before any version is in it.
+pub(crate) fn close_component(folder: &Path) {
+    change_mode(folder, |_| CLOSED_MODE);
 }
 
 /// Keeps all other users out of a version's folder, until [`reopen_version`].
@@ -255,7 +261,7 @@ mod tests {
         fs::write(data.join("journal"), "").expect("written");
         let_others_enter(&data, "web");
         let may = |path: &str| mode(&data.join(path)) & 0o007;
-        for passage in ["", "components", "components/web", "components/web/slots", "state", "services/web"] {
+        for passage in ["", "components", "components/web/slots", "state", "services"] {
             assert_eq!(may(passage) & OTHERS_ENTER, OTHERS_ENTER, "{passage}");
         }
         for closed in ["journal", "blobs", "services/web/output"] {

@@ -217,6 +217,7 @@ fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
     let folder = parent(path);
     let bytes = codec::encode(signed);
     if !folder.exists() {
+        crate::access::create_private(parent(folder))?;
         fs::create_dir_all(folder)?;
         sync_directory(parent(folder))?;
     }

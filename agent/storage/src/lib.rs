@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`access`] | the permissions of the data folder |
+//! | `visitors` | which users may enter a component's directories |
 //! | [`beneath`] | reaches paths where a service, a container or an import can have put a symbolic link |
 //! | [`store`] | content-addressed blobs, and the journal of the core's records |
 //! | [`slots`] | a directory for each version, and the switch between them |
@@ -27,6 +28,7 @@ pub mod leaving;
 pub mod listing;
 pub mod slots;
 pub mod store;
+pub mod visitors;
 
 /// From this size on, a version, a file or a delta is not worth a second copy on the same disk.
 pub const LARGE_BYTES: u64 = 32 << 20;

@@ -17,6 +17,7 @@ use groundswell_running::service::{
     Account, OWN_BINARY, RunAs, Service, ServiceError, Sockets, Supervisor, check_access, own_copy, systemd,
 };
 use groundswell_storage::access::let_others_enter;
+use groundswell_storage::visitors::{Visitor, admit_only};
 use groundswell_units::clock::unix_ms;
 use tokio::time::{Instant, sleep};
 
@@ -113,8 +114,10 @@ impl FrontProcess {
         let mut account = None;
         if rustix::process::geteuid().is_root() {
             let user = RunAs { user: Some(FRONT_USER.to_owned()), group: None, no_new_privileges: true };
-            account = Some(user.look_up().await?);
+            let found = user.look_up().await?;
             let_others_enter(data, FRONT_SERVICE);
+            admit_only(&folder(data), &[Visitor::User(found.uid())]);
+            account = Some(found);
         }
         Ok(Self {
             data: data.to_owned(),

@@ -28,9 +28,11 @@ struct Contents {
 /// Opens a component's slots, and creates missing directories.
 pub(super) fn open(name: &ComponentName, directory: PathBuf) -> Result<Component, SlotError> {
     let layout = Layout::new(directory);
-    for path in [&layout.directory, &layout.slots] {
-        disk::ensure_directory(path).map_err(SlotError::disk("make", path))?;
+    disk::ensure_directory(&layout.directory).map_err(SlotError::disk("make", &layout.directory))?;
+    if !layout.slots.exists() {
+        crate::access::close_component(&layout.directory);
     }
+    disk::ensure_directory(&layout.slots).map_err(SlotError::disk("make", &layout.slots))?;
     let mut contents = list(&layout).map_err(SlotError::disk("list", &layout.slots))?;
     contents.leftovers.extend(SlotLink::ALL.map(|link| layout.new_link(link)));
     let orphans = contents.indexes.difference(&contents.slots);

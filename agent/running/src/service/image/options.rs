@@ -195,8 +195,8 @@ fn spelled_for(engine: &Engine, option: &str) -> Vec<String> {
 
 /// Passes the container its variables, through `file` wherever that format can hold them.
 ///
-/// Of the others, a plain one goes on the command line. Every user can read that, so a secret goes through the
-/// environment of the engine's client instead.
+/// Every user can read a command line, so the others go through the environment of the engine's client, unless they
+/// would act on that.
 fn add_variables(
     command: &mut Command,
     plain: &BTreeMap<String, String>,
@@ -206,18 +206,18 @@ fn add_variables(
     let mut lines = String::new();
     for (name, value) in plain.iter().chain(secret) {
         let line = format!("{name}={value}");
+        let acts_on_client =
+            name.ends_with("PATH") || CLIENT_VARIABLE_PREFIXES.iter().any(|start| name.starts_with(start));
         if line.len() <= LINE_MAX && !line.contains(['\n', '\r']) {
             lines.extend([&line, "\n"]);
-        } else if !secret.contains_key(name) {
-            command.arg(format!("--env={line}"));
-        } else if name.ends_with("PATH")
-            || CLIENT_VARIABLE_PREFIXES.iter().any(|start| name.starts_with(start))
-        {
+        } else if !acts_on_client {
+            command.arg(format!("--env={name}")).env(name, value);
+        } else if secret.contains_key(name) {
             return Err(io::Error::other(format!(
                 "a container takes the secret in {name} only as a file: it is long, or has line ends"
             )));
         } else {
-            command.arg(format!("--env={name}")).env(name, value);
+            command.arg(format!("--env={line}"));
         }
     }
     command.arg(format!("--env-file={}", file.display()));

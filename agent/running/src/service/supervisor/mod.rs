@@ -373,6 +373,11 @@ impl Supervisor {
         self.publish();
     }
 
+    /// Whether another version than the current one still serves, or finishes its requests.
+    pub fn has_other_version(&self) -> bool {
+        self.previous.is_some() || self.draining.strong_count() > 0
+    }
+
     /// Whether a replaced version has yet to exit.
     pub fn has_retiring(&mut self) -> bool {
         while self.retiring.try_join_next().is_some() {}

@@ -1,0 +1,66 @@
+//! Who may enter a component's directories in `components` and `services`.
+//!
+//! Released files keep their modes, and may be hard links to another component's. So the directory above them decides.
+//! Its group may always enter, which lets an administrator share it by `chgrp`.
+
+#![cfg(target_os = "linux")]
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use groundswell_release::acl;
+use rustix::io::Errno;
+
+use crate::access::{CLOSED_MODE, OTHERS_ENTER};
+
+const OPEN_MODE: u32 = 0o755;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Visitor {
+    User(u32),
+    Everybody,
+}
+
+pub fn is_open_to_all(directory: &Path) -> bool {
+    directory.metadata().is_ok_and(|found| found.mode() & OTHERS_ENTER != 0)
+}
+
+/// Lets these in, and keeps out nobody who may enter now.
+pub fn admit(directory: &Path, mut visitors: Vec<Visitor>) {
+    if is_open_to_all(directory) {
+        return;
+    }
+    visitors.extend(acl::named_users(directory).into_iter().map(Visitor::User));
+    admit_only(directory, &visitors);
+}
+
+/// Lets these in, and nobody else. A missing directory is passed over.
+pub fn admit_only(directory: &Path, visitors: &[Visitor]) {
+    if let Err(error) = set(directory, visitors)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!("The permissions of {} cannot be changed: {error}.", directory.display());
+    }
+}
+
+fn set(directory: &Path, visitors: &[Visitor]) -> io::Result<()> {
+    let set_mode = |mode| fs::set_permissions(directory, Permissions::from_mode(mode));
+    let mut users = BTreeSet::new();
+    for visitor in visitors {
+        let Visitor::User(user) = visitor else { return set_mode(OPEN_MODE) };
+        users.insert(*user);
+    }
+    if directory.metadata()?.mode() & 0o777 == CLOSED_MODE && acl::named_users(directory) == users {
+        return Ok(());
+    }
+    match acl::let_only_enter(directory, &users) {
+        // A service must run on a file system without ACLs too. `swell doctor` names it.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NOTSUP) => {
+            set_mode(if users.is_empty() { CLOSED_MODE } else { OPEN_MODE })
+        }
+        outcome => outcome,
+    }
+}
