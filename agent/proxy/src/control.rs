@@ -256,13 +256,34 @@ pub async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
     join_all(pids.into_iter().map(|pid| exchange::<Report>(pid, route))).await.into_iter().flatten().collect()
 }
 
-pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, message: &impl Serialize) -> io::Result<R> {
+/// Connects to the socket with this name, if it is that of the process.
+fn connect_by_name(name: &str, pid: u32) -> io::Result<UnixStream> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
-    socket.connect(&SockAddr::unix(format!("\0{}", name(pid)))?)?;
-    let mut stream = UnixStream::from_std(socket.into())?;
+    socket.connect(&SockAddr::unix(format!("\0{name}"))?)?;
+    let stream = UnixStream::from_std(socket.into())?;
     if stream.peer_cred()?.pid() != Some(pid.cast_signed()) {
         return Err(io::Error::other("another process has the proxy's socket"));
     }
+    Ok(stream)
+}
+
+/// Connects to a proxy, under either of the names that [`listen`] chooses from.
+async fn connect(pid: u32) -> io::Result<UnixStream> {
+    let usual = name(pid);
+    let error = match connect_by_name(&usual, pid) {
+        Ok(stream) => return Ok(stream),
+        Err(error) => error,
+    };
+    let table = tokio::fs::read("/proc/net/unix").await?;
+    let table = String::from_utf8_lossy(&table);
+    let names = table.split_ascii_whitespace().filter_map(|word| word.strip_prefix('@'));
+    let prefix = format!("{usual}-");
+    let mut candidates = names.filter(|name| name.starts_with(&prefix));
+    candidates.find_map(|name| connect_by_name(name, pid).ok()).ok_or(error)
+}
+
+pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, message: &impl Serialize) -> io::Result<R> {
+    let mut stream = connect(pid).await?;
     let exchanged = async {
         write(&mut stream, message).await?;
         read(&mut stream).await
@@ -270,10 +291,17 @@ pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, message: &impl Seria
     timeout(TIMEOUT, exchanged).await?
 }
 
-/// Opens this proxy's socket.
+/// Opens this proxy's socket. Any user can take its usual name beforehand, which then gets a random ending.
 pub(crate) fn listen() -> io::Result<UnixListener> {
-    let listener =
-        unix::UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(name(std::process::id()))?)?;
+    let bind = |name: &str| unix::UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(name)?);
+    let usual = name(std::process::id());
+    let listener = match bind(&usual) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            let ending = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+            bind(&format!("{usual}-{ending:016x}"))?
+        }
+        outcome => outcome?,
+    };
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener)
 }
@@ -292,4 +320,18 @@ pub(crate) async fn answer<M: DeserializeOwned, R: Serialize>(
         write(&mut stream, &report).await
     };
     timeout(TIMEOUT, answered).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_proxy_is_reached_although_its_usual_name_was_taken() {
+        let taken = listen().unwrap();
+        let listener = listen().unwrap();
+        drop(taken);
+        let _agent = connect(std::process::id()).await.unwrap();
+        listener.accept().await.unwrap();
+    }
 }

@@ -1,9 +1,9 @@
 //! Sets the permissions of the data folder. A new one is private to its owner, and nobody else may ever write to it.
 //! Programs that run as other users may traverse it, and `visitors` says which components' folders they may enter.
 
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::listing::{entries_in, paths_in};
@@ -38,6 +38,7 @@ pub fn ensure_data_folder(data: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(data) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && data.is_dir() => {
             close_programs_folders(data);
+            remove_open_locks(data);
             write_protect_agent_files(data);
             Ok(())
         }
@@ -54,6 +55,22 @@ fn close_programs_folders(data: &Path) {
     }
     for service in paths_in(&data.join("services")) {
         close_to_others(&service.join("output"));
+    }
+}
+
+/// Opens or creates a file to lock. Whoever can read a file can lock it, so it is for its owner alone.
+pub fn open_lock(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).mode(0o600).open(path)
+}
+
+/// Removes the lock files that earlier agents let everybody read. A new mode would not affect those who have them open.
+fn remove_open_locks(data: &Path) {
+    for path in paths_in(&data.join("services")).iter().flat_map(|service| paths_in(service)) {
+        let is_lock = path.extension().is_some_and(|extension| extension == "lock");
+        if is_lock && path.metadata().is_ok_and(|found| found.mode() & OTHERS_ALL != 0) {
+            // One that stays still works as a lock.
+            let _ = fs::remove_file(path);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The socket on which a keeper receives its service's sd_notify(3) messages.
 
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -37,7 +38,9 @@ impl NotifySocket {
         let inner =
             tempfile::Builder::new().prefix("").rand_bytes(SECRET_LETTERS).tempdir_in(outer.path())?.keep();
         let path = inner.join("s");
-        let socket = UnixDatagram::bind(&path)?;
+        // Everybody can read in /proc/net/unix by which path a socket was bound.
+        let folder = std::fs::File::open(&inner)?;
+        let socket = UnixDatagram::bind(format!("/proc/self/fd/{}/s", folder.as_raw_fd()))?;
         for (path, mode) in [(outer.path(), 0o711), (&inner, 0o711), (&path, 0o666)] {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
         }

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::time::Duration;
 
 use groundswell_release::definition::Container;
+use groundswell_storage::access::open_lock;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +45,7 @@ impl Naming<'_> {
     async fn wait_for_turn(&self) -> File {
         let path = self.setup.service_folder().join("container-name.lock");
         loop {
-            if let Ok(file) = File::options().create(true).append(true).open(&path)
+            if let Ok(file) = open_lock(&path)
                 && file.try_lock().is_ok()
             {
                 return file;

@@ -7,6 +7,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use groundswell_storage::access::open_lock;
+
 use super::engine::{Engine, agent_tag};
 use super::setup::Setup;
 
@@ -24,8 +26,9 @@ fn agent_label(data: &Path) -> String {
 ///
 /// Without the lock, Docker before 25 could make two networks of one name.
 pub(super) async fn lock(data: &Path) -> io::Result<File> {
-    let folder = File::open(data.join("services"))?;
-    tokio::task::spawn_blocking(move || folder.lock().map(|()| folder)).await?
+    // No component can have this name.
+    let file = open_lock(&data.join("services/_networks.lock"))?;
+    tokio::task::spawn_blocking(move || file.lock().map(|()| file)).await?
 }
 
 /// Creates those of the container's networks that do not exist yet. The caller holds the [`lock`].

@@ -1,12 +1,13 @@
 //! Records what runs in `running.json`, and takes it over from an earlier agent.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_release::definition::Port;
+use groundswell_storage::access::open_lock;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -135,7 +136,7 @@ pub(crate) fn recorded_grace(directory: &Path) -> Duration {
 pub(super) async fn lock(state_directory: &Path) -> Result<File, ServiceError> {
     let path = state_directory.join("supervisor.lock");
     let failed = |source| ServiceError::StateDirectory { path: path.clone(), source };
-    let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).map_err(failed)?;
+    let file = open_lock(&path).map_err(failed)?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
