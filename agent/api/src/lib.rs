@@ -23,6 +23,7 @@ pub mod compression;
 pub mod diff;
 pub mod discovery;
 pub mod hosts;
+pub mod inspection;
 pub mod jury;
 pub mod logs;
 pub mod maintenance;

@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 5] = ["state", "cache", "logs", "snapshots", "datasets"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 39] = [
+const OF_MEMBERSHIP: [&str; 40] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -33,6 +33,7 @@ const OF_MEMBERSHIP: [&str; 39] = [
     "copies",
     "disks.json",
     "egress.json",
+    "engine",
     "environment.json",
     "fleet",
     "former-members.json",

@@ -112,6 +112,28 @@ async fn an_engine_that_is_down_full_or_old_is_not_held_against_the_image() {
 }
 
 #[tokio::test]
+async fn a_second_engine_does_not_replace_the_one_in_use() {
+    let Some(root) = machine() else { return };
+    load(&docker_archive(&root, "a"), "web", &root).await.expect("loaded");
+    let docker = Engine::of("other", &root);
+    write(&root.join("podman"), include_str!("docker.sh"));
+    assert_eq!(Engine::of("other", &root), docker);
+    std::fs::remove_file(root.join("docker")).expect("removed");
+    assert!(Engine::of("other", &root).is_installed());
+}
+
+#[tokio::test]
+async fn docker_as_a_snap_is_not_held_against_the_image() {
+    let Some(root) = machine() else { return };
+    std::fs::rename(root.join("docker"), root.join("snap")).expect("renamed");
+    symlink("snap", root.join("docker")).expect("linked");
+    let Err(LoadError::Machine(why)) = load(&docker_archive(&root, "a"), "web", &root).await else {
+        panic!("a snap")
+    };
+    assert_contains(&why, "installed as a snap");
+}
+
+#[tokio::test]
 async fn bad_archives_and_a_missing_engine_are_explained() {
     let Some(root) = rerun_with("PATH") else { return };
     let with_manifest = |name, text: &str| archive(root.join(name), &[("manifest.json", text.to_owned())]);

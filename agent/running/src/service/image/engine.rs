@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use groundswell_api::inspection::MachineFault;
+use groundswell_release::disk::write_atomic;
 use rustix::process::Pid;
 use serde_json::Value;
 use tokio::process::Command;
@@ -28,6 +30,11 @@ const SETTING_VARIABLES: [&str; 6] = [
 const PODMAN_MIN: (u32, u32) = (4, 1);
 /// Marks a container that may be renamed, as `WANTED NAME/OWN NAME`.
 pub(super) const RENAMED_LABEL: &str = "swell.renamed";
+/// The engines, in the order of preference.
+const NAMES: [&str; 2] = ["podman", "docker"];
+/// This file of the data folder names the engine in use. All components have the same, since they share networks.
+const CHOICE_FILE: &str = "engine";
+const SNAP_DOCKER: &str = "/snap/bin/docker";
 const TAG_LENGTH: usize = 8;
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -78,17 +85,52 @@ fn component_tag(data: &Path, component: &str) -> String {
     blake3::hash(path.as_os_str().as_encoded_bytes()).to_hex()[..TAG_LENGTH].to_owned()
 }
 
+fn recorded_choice(data: &Path) -> Option<&'static str> {
+    let text = std::fs::read_to_string(data.join(CHOICE_FILE)).ok()?;
+    NAMES.into_iter().find(|name| text.trim().eq_ignore_ascii_case(name))
+}
+
+/// Every command of a snap is a link to the program `snap`.
+fn is_snap(program: &str) -> bool {
+    Path::new(program).canonicalize().is_ok_and(|real| real.ends_with("snap"))
+}
+
 impl Engine {
-    /// Finds the engine in `PATH`, preferring podman. `data` is the agent's data folder.
+    /// Finds the engine in `PATH`: the one in use, for as long as that is installed. `data` is the agent's data folder.
     pub fn of(component: &str, data: &Path) -> Self {
-        let program =
-            tool::find("podman").or_else(|| tool::find("docker")).unwrap_or_else(|| "docker".into());
+        let mut candidates = recorded_choice(data).into_iter().chain(NAMES);
+        let program = candidates.find_map(tool::find).unwrap_or_else(|| "docker".into());
         let name =
             component.to_ascii_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         Self {
             program: program.to_string_lossy().into_owned(),
             scope: format!("swell-{name}-{}", component_tag(data, component)),
         }
+    }
+
+    /// Keeps the machine with this engine when another is installed, which would know none of its containers.
+    pub(super) fn record_choice(&self, data: &Path) {
+        let name = if self.is_podman() { "podman" } else { "docker" };
+        if recorded_choice(data) == Some(name) || is_snap(&self.program) {
+            return;
+        }
+        if let Err(problem) = write_atomic(&data.join(CHOICE_FILE), format!("{name}\n").as_bytes(), 0o600) {
+            tracing::warn!("The choice of {name} is not recorded: {}.", problem.why);
+        }
+    }
+
+    /// Warns if both engines are installed, while the operator can still choose without moving any container.
+    pub fn open_choice(data: &Path) -> Option<MachineFault> {
+        if recorded_choice(data).is_some() || NAMES.into_iter().any(|name| tool::find(name).is_none()) {
+            return None;
+        }
+        Some(MachineFault::warning(
+            "both podman and Docker are installed, and containers will run under podman",
+            format!(
+                "if you want Docker, run `echo docker > {:?}` before you deploy one",
+                data.join(CHOICE_FILE)
+            ),
+        ))
     }
 
     pub fn is_installed(&self) -> bool {
@@ -101,22 +143,36 @@ impl Engine {
 
     /// Says why no container can be started now, if that is so.
     pub async fn check(&self) -> Result<(), String> {
+        self.diagnose().await.map_err(|fault| fault.to_string())
+    }
+
+    /// Like [`Self::check`], with the remedy apart.
+    pub async fn diagnose(&self) -> Result<(), MachineFault> {
+        // A unit's PATH may lack the snaps.
+        let program = if self.is_installed() { self.program.as_str() } else { SNAP_DOCKER };
+        if is_snap(program) {
+            return Err(MachineFault::blocking(
+                "Docker is installed as a snap, which may not read the agent's files",
+                "install podman, or replace the snap by the package docker.io; removing it deletes its volumes",
+            ));
+        }
         if !self.is_installed() {
-            return Err(
-                "`image` needs podman or docker, and neither is in the agent's PATH: install one".to_owned()
-            );
+            let what = "`image` needs podman or docker, and neither is in the agent's PATH";
+            return Err(MachineFault::blocking(what, "install one"));
         }
 
         let side = if self.is_podman() { "Client" } else { "Server" };
         let format = format!("--format={{{{.{side}.Version}}}}");
         let version = tool::output(self.command().args(["version", &format]), VERSION_TIMEOUT).await;
-        let version = version.map_err(|why| format!("the container engine is down: {why}"))?;
+        let remedy = if self.is_podman() { "see `podman info`" } else { "run `systemctl start docker`" };
+        let version = version
+            .map_err(|why| MachineFault::blocking(format!("the container engine is down: {why}"), remedy))?;
 
         let mut numbers = version.trim().split('.').map_while(|number| number.parse().ok());
         match numbers.next().zip(numbers.next()) {
-            Some(found) if self.is_podman() && found < PODMAN_MIN => Err(format!(
-                "podman {} is too old: upgrade it to 4.1, or replace it by docker",
-                version.trim()
+            Some(found) if self.is_podman() && found < PODMAN_MIN => Err(MachineFault::blocking(
+                format!("podman {} is too old", version.trim()),
+                "upgrade it to 4.1, or replace it by docker",
             )),
             _ => Ok(()),
         }

@@ -195,7 +195,10 @@ pub async fn load(path: &Path, component: &str, data: &Path) -> Result<String, L
     let marker = images_marker(component, data);
     std::fs::create_dir_all(&marker)
         .map_err(|error| LoadError::Machine(format!("cannot create {}: {error}", marker.display())))?;
-    loading::load(&Engine::of(component, data), path).await
+    let engine = Engine::of(component, data);
+    let id = loading::load(&engine, path).await?;
+    engine.record_choice(data);
+    Ok(id)
 }
 
 /// Gives up the component's images but those at `keep`. What fails is tried again next time.
