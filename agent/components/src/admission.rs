@@ -11,6 +11,7 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::image::{self, Engine, LoadError};
+use groundswell_running::service::{execution, selinux};
 use groundswell_state::snapshots::Snapshots;
 
 use crate::record::{ComponentRecord, StoppedBy, parse_definition};
@@ -33,12 +34,38 @@ pub fn admit(
     if !definition.is_removal() && !is_taken_while_stopped(&definition, manifest.rolls_back) {
         check_not_stopped(&manifest.component, statuses)?;
     }
+    check_mount(&definition, config, data)?;
     memory::check_total(&definition, manifest.bytes, definition.instances.min)?;
     drivers::admit(&definition, manifest, config)?;
     if manifest.rolls_back {
         check_snapshot(manifest, data)?;
     }
     dependencies::check(manifest, &definition, node, statuses)
+}
+
+/// Whether anything in the data folder may be executed for it: its own programs and libraries, or the agent's proxy.
+fn executes_from_data(definition: &Definition) -> bool {
+    let has_own_process = definition.has_process() && definition.runs.existing_unit().is_none();
+    has_own_process || !definition.commands().is_empty()
+}
+
+fn check_mount(definition: &Definition, config: &ComponentConfig, data: &Path) -> Result<(), String> {
+    if definition.is_removal() || !(config.agent || executes_from_data(definition)) {
+        return Ok(());
+    }
+    execution::check_mount(data).map_err(|fault| fault.to_string())
+}
+
+/// Checks that SELinux lets systemd start the release's programs, which only a trial can tell.
+pub async fn check_selinux(manifest: &Manifest, data: &Path) -> Result<(), String> {
+    if !selinux::is_enabled() {
+        return Ok(());
+    }
+    let definition = parse_definition(manifest.definition.as_deref())?.unwrap_or_default();
+    if !executes_from_data(&definition) {
+        return Ok(());
+    }
+    execution::try_unit(data).await.map_err(|fault| fault.to_string())
 }
 
 fn check_not_stopped(name: &ComponentName, statuses: &Statuses) -> Result<(), String> {
@@ -55,6 +82,7 @@ fn check_not_stopped(name: &ComponentName, statuses: &Statuses) -> Result<(), St
 pub async fn would_accept(definition: &str, config: &ComponentConfig, data: &Path) -> Result<(), String> {
     let definition = parse_definition(Some(definition))?.unwrap_or_default();
     config.check_allowed(&definition)?;
+    check_mount(&definition, config, data)?;
     bare_system::check_commands(&config.resolve(Some(&definition)))?;
     if definition.image().is_some() {
         Engine::of(config.name.as_str(), data).check().await?;
@@ -99,10 +127,7 @@ pub(crate) fn check_fits(manifest: &Manifest, config: &ComponentConfig) -> Resul
 }
 
 /// Reads the component's record, and the definition of its current version.
-pub(crate) fn read_installed(
-    component: &ComponentName,
-    data: &Path,
-) -> Option<(ComponentRecord, Definition)> {
+pub fn read_installed(component: &ComponentName, data: &Path) -> Option<(ComponentRecord, Definition)> {
     let record = ComponentRecord::read(data, component.as_str()).ok()?;
     let definition = record.released(record.switch?.to)?;
     Some((record, definition))

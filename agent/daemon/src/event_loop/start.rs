@@ -11,6 +11,7 @@ use groundswell_network::link::Meter;
 use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::overlay::message::Channel;
 use groundswell_running::self_update::channel::Launched;
+use groundswell_running::service::{OWN_BINARY, selinux};
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::{BlobStore, StoreLimits};
 use groundswell_storage::store::journal::Writer;
@@ -82,6 +83,9 @@ pub(super) async fn start(
     } else {
         None
     };
+
+    // Units run this program too, and it may have come as a release.
+    selinux::label_if_released(Path::new(OWN_BINARY), data);
 
     // The disk, and what runs already
     let (Restored { node, mut head, membership, journal }, listeners) =

@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use groundswell_api::messages::FetchChoiceView;
-use groundswell_components::admission::load_image;
+use groundswell_components::admission::{check_selinux, load_image};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -102,6 +102,7 @@ impl Staging {
             if let Some(manifest) = manifest
                 && let Some(slot) = stager.slot_path(&work)
             {
+                check_selinux(&manifest, &data).await.map_err(DriverError::Refused)?;
                 load_image(&manifest, &slot, &data).await.map_err(DriverError::Refused)?;
             }
             Ok(())

@@ -15,7 +15,7 @@
 //! | containers and packages | [`image`], [`package`] |
 //! | deadlines that hold without the agent | [`lease`], [`watcher`], [`freeze`] |
 //! | an operator's command | [`attached`] |
-//! | the machine | [`proc`], `identity`, [`tool`], `own_copy` |
+//! | the machine | [`proc`], `identity`, [`tool`], `own_copy`, [`execution`], [`selinux`] |
 
 mod account;
 pub mod attached;
@@ -25,6 +25,7 @@ mod binding;
 mod deployment;
 mod environment;
 mod error;
+pub mod execution;
 mod folders;
 pub mod freeze;
 mod group;
@@ -48,6 +49,7 @@ mod record;
 mod retirement;
 pub mod runner;
 pub mod sandbox;
+pub mod selinux;
 mod shim;
 pub mod stamps;
 mod status;

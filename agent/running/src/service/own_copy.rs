@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_storage::access::OWN_COPY;
 
-use super::ServiceError;
+use super::{ServiceError, selinux};
 
 /// Brings the copy of `shim` up to date, and returns its path. That stays the same when the agent is updated.
 pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError> {
@@ -35,6 +35,7 @@ fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
     let size_and_time = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
     let (length, modified) = size_and_time(original)?;
     if size_and_time(copy).ok() == Some((length, modified)) {
+        selinux::label(copy);
         // Earlier agents closed it to other users.
         return fs::set_permissions(copy, Permissions::from_mode(0o755));
     }
@@ -43,6 +44,7 @@ fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
     let written = fs::copy(original, &partial).and_then(|_| {
         let file = fs::File::open(&partial)?;
         file.set_permissions(Permissions::from_mode(0o755))?;
+        selinux::label(&partial);
         file.set_modified(modified)?;
         file.sync_all()?;
         fs::rename(&partial, copy)

@@ -5,23 +5,24 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::names::Label;
-use super::units::{Units, write_unit};
-use super::{exit, journal, program};
+use super::units::write_unit;
+use super::{SystemdRunner, exit, journal, program};
 use crate::service::ServiceError;
 use crate::service::runner::{CommandFailure, Program};
 
 /// Runs the hook `name` in a new unit, and removes that again. Cancelling `stop` ends it early.
 pub(super) async fn run(
-    units: &Units,
+    runner: &SystemdRunner,
     name: &str,
     program: &Program,
     timeout: Duration,
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
+    let units = &runner.units;
     let not_run = |error: ServiceError| CommandFailure::without_code(error.to_string());
     let unit = units.reserve(Label::Role("hook", name), "service").await.map_err(not_run)?;
     let since = journal::now_unix_us();
-    let failure = run_unit(units, &unit, name, program, timeout, stop).await;
+    let failure = run_unit(runner, &unit, name, program, timeout, stop).await;
     units.remove(&unit).await;
     let Some(failure) = failure.map_err(not_run)? else { return Ok(()) };
     let last_lines = journal::last_lines(&units.names, &unit, since, journal::SYNC_AFTER_FAILURE).await;
@@ -30,18 +31,19 @@ pub(super) async fn run(
 
 /// Writes and starts the unit, and waits for its end. Returns `None` if the command succeeded.
 async fn run_unit(
-    units: &Units,
+    runner: &SystemdRunner,
     unit: &str,
     name: &str,
     program: &Program,
     timeout: Duration,
     stop: &CancellationToken,
 ) -> Result<Option<CommandFailure>, ServiceError> {
+    let units = &runner.units;
     let description = format!("{name} of {} {}", units.names.component, program.version);
     let mut text = program::prepare(&units.names, unit, &description, program)?;
     // `mixed` kills what the command leaves behind at once, so that this cannot turn success into a timeout.
     text.set("Type", "oneshot").set("KillMode", "mixed").time("TimeoutStartSec", timeout);
-    text.command("ExecStart", &program::command(program)?);
+    text.command("ExecStart", &program::command(program, &runner.passer.data)?);
     write_unit(unit, &text)?;
     units.update_slice().await?;
 

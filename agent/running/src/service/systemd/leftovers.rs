@@ -9,9 +9,9 @@ use futures::future::join_all;
 
 use super::manager::Manager;
 use super::names::{Names, component_of};
-use super::slices;
 use super::timers::{Timer, jobs_with_timers};
 use super::units::{Units, all_units};
+use super::{needrestart, slices};
 use crate::service::ServiceError;
 
 /// The units that one agent has made.
@@ -72,6 +72,7 @@ impl AgentUnits {
         }
         // Stopping the parent would also stop the services of other agents.
         if all_units().next().is_none() {
+            needrestart::remove_exceptions();
             slices::stop_parent(&Manager::shared()).await?;
         }
         Ok(())

@@ -11,6 +11,7 @@
 //! | `watch`, `runs`, `exit`, `journal` | tell what a unit does, how it ended and what it printed |
 //! | `socket_passer` | passes sockets from systemd to the agent or to a program |
 //! | `manager`, `connection`, `version` | talk to systemd |
+//! | [`needrestart`] | keeps that tool from restarting tasks |
 //! | [`bus`] | hears of the network and of sleep, for devices |
 
 pub mod bus;
@@ -23,6 +24,7 @@ mod journal;
 mod leftovers;
 mod manager;
 mod names;
+pub mod needrestart;
 mod program;
 mod restarts;
 mod runs;
@@ -135,7 +137,7 @@ impl SystemdRunner {
         let names = &self.units.names;
         let description = format!("{} {}", names.component, program.version);
         let mut text = program::prepare(names, unit, &description, program)?;
-        let command = program::command(program)?;
+        let command = program::command(program, &self.passer.data)?;
         let command = self.passer.with_ordered_sockets(sockets, command).await?;
         text.command("ExecStart", &command);
         program::add_instance_settings(&mut text, program, sockets);
@@ -223,6 +225,6 @@ impl Runner for SystemdRunner {
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
         let program = super::image::on_machine(program);
         let name = name.to_owned();
-        Box::pin(async move { hook::run(&self.units, &name, &program, timeout, &stop).await })
+        Box::pin(async move { hook::run(self, &name, &program, timeout, &stop).await })
     }
 }

@@ -15,7 +15,7 @@ use super::syntax::{UnitText, environment_file, path_text, quote};
 use super::units::{private_folder, write_error, write_file};
 use crate::service::runner::{Program, Socket};
 use crate::service::sandbox::{open_writable, secrets};
-use crate::service::{Account, ServiceError, base_environment, image};
+use crate::service::{Account, ServiceError, base_environment, image, selinux};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -103,14 +103,16 @@ fn add_secrets(text: &mut UnitText, unit: &str, program: &Program) -> Result<(),
     Ok(())
 }
 
-/// The command with its program as an absolute path. systemd itself would ignore `PATH`.
-pub(super) fn command(program: &Program) -> Result<Vec<String>, ServiceError> {
+/// Returns the command with its program as an absolute path, since systemd would ignore `PATH`. Also lets systemd
+/// execute that program under SELinux.
+pub(super) fn command(program: &Program, data: &Path) -> Result<Vec<String>, ServiceError> {
     let mut words = program.command.clone();
     if words.is_empty() || words.iter().any(|word| word.contains('\0')) {
         return Err(ServiceError::Settings { what: "the command is empty or contains NUL".to_owned() });
     }
     let file =
         if words[0].contains('/') { program.slot.join(&words[0]) } else { find_in_path(&words[0], program)? };
+    selinux::label_if_released(&file, data);
     words[0] = file.to_string_lossy().into_owned();
     Ok(words)
 }

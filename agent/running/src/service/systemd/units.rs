@@ -16,9 +16,9 @@ use futures::future::join_all;
 
 use super::manager::{CallError, Manager};
 use super::names::{Label, Names};
-use super::slices;
 use super::syntax::UnitText;
 use super::watch::UnitWatch;
+use super::{needrestart, slices};
 use crate::directory::readable_entries;
 use crate::service::ServiceError;
 
@@ -85,6 +85,8 @@ impl Units {
 
     /// Asks systemd to start the unit, and does not wait. The returned watch delivers all its states from then on.
     pub(super) async fn start(&self, unit: &str) -> Result<UnitWatch, ServiceError> {
+        // It may have been installed since the last start. `swell doctor` reports a failure.
+        let _ = needrestart::add_exceptions();
         let watch = UnitWatch::open(self.manager(), unit).await?;
         match self.manager().queue("StartUnit", unit).await {
             Ok(()) => Ok(watch),
