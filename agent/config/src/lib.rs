@@ -213,6 +213,12 @@ impl Config {
     pub fn component_names(&self) -> BTreeSet<ComponentName> {
         self.components.iter().map(|component| component.name.clone()).collect()
     }
+
+    /// Whether any component may run containers here.
+    pub fn allows_containers(&self) -> bool {
+        let mut sections = self.allow.iter().chain(self.components.iter().map(|component| &component.allow));
+        sections.any(Allow::has_containers)
+    }
 }
 
 /// The warning for components that run as root.

@@ -34,6 +34,7 @@ use crate::datasets::Datasets;
 use crate::discovery::Discovery;
 use crate::fronts;
 use crate::health::Exchange;
+use crate::inspection::inspect;
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
 use crate::migrations::Migrations;
@@ -212,6 +213,11 @@ impl CallServer {
 
             // Releases
             Call::Platform => request::Platform::answer(&platform::find().await),
+            Call::Inspect => {
+                let config = self.mailbox.ask(Request::Config).await?;
+                let (report, _) = self.mailbox.ask(Request::Report).await?;
+                request::Inspect::answer(&inspect(&config, Some(&report), self.peers.is_device).await)
+            }
             Call::Accepts { component, definition, platforms } => {
                 let config = self.mailbox.ask(Request::Config).await?;
                 let why_not = platform::refusal(&config, &component, definition.as_deref(), &platforms).await;

@@ -72,6 +72,7 @@
 //! | `links`, `uplink` | connections to peers; limits on the transfer of files |
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
+//! | `inspection` | tries what a deployment will need of this machine, such as open ports |
 //! | `stopped_processes` | new processes that end when their application goes back |
 //! | `environment` | stops what cannot come along when this machine moves to another environment |
 //! | `homes`, `retirement` | keep files for the successor of a machine with state; find out whether this one was retired |
@@ -177,6 +178,7 @@ mod fronts;
 mod health;
 mod homes;
 mod imports;
+mod inspection;
 mod journal;
 mod links;
 mod mailbox;
@@ -207,3 +209,4 @@ mod vitals;
 
 pub use discovery::resolver;
 pub use fronts::FRONT_SERVICE;
+pub use inspection::inspect;

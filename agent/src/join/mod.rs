@@ -1,8 +1,8 @@
 //! `swell join`: sets this machine up from a token, and starts its agent.
 //!
 //! [`run`] writes `agent.toml` (`config`, `permissions`) and a [`JoinRecord`] with the token, says what releases may do
-//! here (`rights`), and starts the agent (`start`). The agent then asks the fleet for admission. Running the command
-//! again changes only what differs.
+//! here (`rights`), tries what they will need, and starts the agent (`start`). The agent then asks the fleet for
+//! admission. Running the command again changes only what differs.
 
 #![cfg(target_os = "linux")]
 
@@ -18,12 +18,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Args;
+use groundswell_api::inspection::MachineFault;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
 use groundswell_cli::daemon::Daemon;
 use groundswell_cli::members::fingerprint;
 use groundswell_cli::status::membership::before_admission;
 use groundswell_config::Config;
+use groundswell_daemon::inspect;
 use groundswell_http::proxy::{self, Proxy};
 use groundswell_network::joining::identity::{set_aside_if_cloned, set_key_aside};
 use groundswell_protocol::identity::NodeId;
@@ -40,6 +42,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::labels::{LabelChanges, parse_label};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
@@ -141,6 +144,8 @@ struct JoinReport {
     join: Option<JoinView>,
     /// What releases may do here, and how to narrow it.
     rights: Vec<String>,
+    /// What will be in the way of deployments.
+    faults: Vec<MachineFault>,
 }
 
 pub(crate) fn default_config() -> CommandOutput {
@@ -192,6 +197,15 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
     let node = keys::read_or_make(&config.data.join("identity.key"))?.0.public();
     report.node = Some(node);
     report.fingerprint = Some(fingerprint(&node));
+
+    let is_device = args.device || written.device.is_some();
+    report.faults = single_threaded("join")?.block_on(inspect(&written, None, is_device));
+    if !screen.json {
+        for fault in &report.faults {
+            print_note(&format!("warning: {}\n  hint: {}", fault.what, fault.remedy));
+        }
+    }
+
     let outdated = if report.changed { running.map(|status| status.pid) } else { None };
     args.start(&daemon, report, outdated, screen)
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use groundswell_config::{Allow, ComponentConfig, Config};
+use groundswell_config::{ComponentConfig, Config};
 use groundswell_release::definition::{Definition, Runs};
 use groundswell_running::service::image::Engine;
 
@@ -82,8 +82,7 @@ fn unrestricted(config: &Config) -> Vec<&str> {
 }
 
 fn has_unused_engine(config: &Config) -> bool {
-    let mut sections = config.allow.iter().chain(config.components.iter().map(|component| &component.allow));
-    !sections.any(Allow::has_containers) && Engine::of("", &config.data).is_installed()
+    !config.allows_containers() && Engine::of("", &config.data).is_installed()
 }
 
 /// Whether a release that names no user would be allowed, and so run as the agent's.

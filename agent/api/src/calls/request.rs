@@ -19,6 +19,7 @@ pub use super::certificate::{Certificate, CertificateAnswer};
 use super::permit::Order;
 use super::{Call, CopyStep, CopyView, message};
 use crate::hosts::BackendOffer;
+use crate::inspection::MachineFault;
 use crate::network::{Route, Waiting};
 use crate::reports::{self, ComponentPast, MachineReport, Period, Trouble};
 use crate::rollouts::RolloutRecord;
@@ -33,6 +34,8 @@ const HEALTH_TIME_LIMIT: Duration = Duration::from_secs(8);
 /// A member whose report takes longer is shown as lost.
 const REPORT_TIME_LIMIT: Duration = Duration::from_secs(10);
 const USUAL_TIME_LIMIT: Duration = Duration::from_secs(20);
+/// It waits for systemd, the container engine and the firewall in turn.
+const INSPECTION_TIME_LIMIT: Duration = Duration::from_secs(60);
 const BULK_TIME_LIMIT: Duration = Duration::from_secs(600);
 /// An order may move state that is as large as a disk. A lost link ends the call sooner.
 const ORDER_TIME_LIMIT: Duration = Duration::from_secs(7 * 86_400);
@@ -143,6 +146,19 @@ impl Request for Platform {
 
     fn to_call(&self) -> Call {
         Call::Platform
+    }
+}
+
+/// Asks the member to try what a deployment will need.
+pub struct Inspect;
+
+impl Request for Inspect {
+    type Answer = Vec<MachineFault>;
+
+    const TIME_LIMIT: Duration = INSPECTION_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Inspect
     }
 }
 

@@ -96,6 +96,7 @@ fn requests_have_the_json_that_released_agents_read() {
             r#""token":7,"step":{"end":{"Ok":null}}}"#
         ),
     );
+    assert_json(&request::Inspect, r#"{"call":"inspect"}"#);
     assert_json(&request::Platform, r#"{"call":"platform"}"#);
     assert_json(
         &request::Accepts { component: web(), definition: None, platforms: Vec::new() },

@@ -49,6 +49,7 @@ pub enum Call {
     Migration { migration: duty::Migration, token: u64, step: duty::Step },
     Scheduled { task: scheduled::TaskId, question: scheduled::Question },
     Platform,
+    Inspect,
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
     Space(SpaceRequest),
     Compose { project: Project },

@@ -51,6 +51,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Cont
     check_users(findings, agent, &wording);
     check_rules(findings, agent);
     check_machines(findings, agent, &wording);
+    super::setup::check(findings, agent, &wording, context);
     check_receivers(findings, agent, &wording);
 }
 

@@ -48,6 +48,7 @@ pub(crate) use self::announcer::any_change;
 pub(crate) use self::choice::Choice;
 use self::directory::Directory;
 use self::packet_rules::PacketRules;
+pub(crate) use self::packet_rules::shut_out_bridges;
 use crate::control::server::BindError;
 use crate::environment::model_with_sources;
 use crate::mailbox::Mailbox;

@@ -4,14 +4,17 @@
 //!   another port, and the table leads its queries there.
 //! - musl asks all name servers at once, and believes the first that answers. The others must stay listed for when the
 //!   agent is down, so the table turns their denial of a fleet's name into a refusal, which clients pass over.
+//! - No table can overrule a firewall that drops the queries of containers. This one notices it, for `swell doctor`.
 //!
 //! It uses no NAT, which would make the kernel track all connections of the machine.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use groundswell_config::Dns;
+use serde_json::Value;
 use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
 
@@ -29,6 +32,8 @@ const NAME_OFFSET: usize = 8 + 12;
 const PREFIX_MAX: usize = 66;
 /// Reloading a firewall often deletes all tables.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
+/// How the names of containers' bridges begin. A firewall is right to drop queries from anywhere else.
+const BRIDGE_PREFIXES: [&str; 4] = ["docker", "br-", "podman", "cni"];
 
 /// Deletes the table when it is dropped.
 pub(super) struct PacketRules(());
@@ -73,6 +78,37 @@ async fn are_in_force() -> io::Result<bool> {
     Ok(from == Dns::System.address())
 }
 
+/// Returns the bridges whose latest query the machine's firewall has dropped.
+pub(crate) async fn shut_out_bridges() -> Vec<String> {
+    let listing = run("nft", &["--json", &format!("list table {TABLE}")]).await.unwrap_or_default();
+    let mut shut_out = Vec::new();
+    for bridge in shut_out_in(&serde_json::from_str(&listing).unwrap_or_default()) {
+        // Its network may have been removed since.
+        if run("ip", &["link", "show", "dev", &bridge]).await.is_ok() {
+            shut_out.push(bridge);
+        }
+    }
+    shut_out
+}
+
+fn shut_out_in(listing: &Value) -> Vec<String> {
+    let delivered = seconds_left(listing, "delivered");
+    let mut asked = seconds_left(listing, "asked");
+    asked.retain(|name, _| BRIDGE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+    // The times of one query may be rounded to different seconds.
+    asked.retain(|name, left| delivered.get(name).is_none_or(|other| other + 1 < *left));
+    asked.into_keys().collect()
+}
+
+/// Returns the time until each element of a set expires. The more recent one has more.
+fn seconds_left(listing: &Value, set: &str) -> BTreeMap<String, u64> {
+    let mut objects = listing["nftables"].as_array().into_iter().flatten();
+    let Some(found) = objects.find(|object| object["set"]["name"] == set) else { return BTreeMap::new() };
+    let read =
+        |entry: &Value| Some((entry["elem"]["val"].as_str()?.to_owned(), entry["elem"]["expires"].as_u64()?));
+    found["set"]["elem"].as_array().into_iter().flatten().filter_map(read).collect()
+}
+
 pub(super) async fn exist() -> bool {
     run("nft", &[&format!("list table {TABLE}")]).await.is_ok()
 }
@@ -101,4 +137,22 @@ fn script() -> String {
         lines.push(format!("add rule {TABLE} denials {has_domain} goto overrule"));
     }
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_bridge_is_shut_out_while_its_latest_query_is_lost() {
+        let set = |name: &str, times: &[(&str, u64)]| {
+            let element = |(name, left): &(&str, u64)| json!({ "elem": { "val": name, "expires": left } });
+            json!({ "set": { "name": name, "elem": Vec::from_iter(times.iter().map(element)) } })
+        };
+        let asked = set("asked", &[("br-1", 90), ("docker0", 90), ("eth0", 90), ("podman0", 90)]);
+        let delivered = set("delivered", &[("br-1", 50), ("podman0", 89)]);
+        assert_eq!(shut_out_in(&json!({ "nftables": [asked, delivered] })), ["br-1", "docker0"]);
+    }
 }
