@@ -58,7 +58,7 @@ fn is_ready(site: &Site, table: &Table, heard: &Heard) -> bool {
 
 fn service(site: &Site, locals: &Locals, heard: &Heard) -> Service {
     let trusted_proxies = site.route.definition.trusted_proxies.clone().unwrap_or_default();
-    let mut service = Service { trusted_proxies, ..Service::default() };
+    let mut service = Service { host: site.route.host.name.clone(), trusted_proxies, ..Service::default() };
     if site.may_run_here
         && let Some(local) = locals.get(&site.route.component)
         && local.readiness != Readiness::Unready

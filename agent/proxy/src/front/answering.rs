@@ -2,8 +2,8 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use groundswell_http::Body;
@@ -48,6 +48,8 @@ pub(super) struct Client {
     peer: Peer,
     scheme: Scheme,
     has_asked: AtomicBool,
+    /// Its place in the share of the name that it has asked for last. A load balancer uses one connection for many.
+    named: Mutex<Option<Place>>,
     _place: Place,
 }
 
@@ -55,6 +57,8 @@ pub(super) struct Client {
 enum Destination {
     Service(Arc<Backend>),
     Front(Response<Body>),
+    /// The name has no room for another connection.
+    Crowded,
 }
 
 /// What a request holds until its answer has ended.
@@ -62,7 +66,7 @@ struct Lease {
     instance: Arc<Instance>,
     link: Option<Link>,
     _memory: Share,
-    _place: Place,
+    _places: [Place; 2],
 }
 
 impl Counter for Lease {
@@ -74,7 +78,13 @@ impl Counter for Lease {
 }
 
 impl Client {
-    pub(super) fn new(front: Arc<Front>, address: IpAddr, scheme: Scheme, place: Place) -> Arc<Self> {
+    pub(super) fn new(
+        front: Arc<Front>,
+        address: IpAddr,
+        scheme: Scheme,
+        place: Place,
+        named: Option<Place>,
+    ) -> Arc<Self> {
         let peer = Peer::new(address, scheme);
         Arc::new(Self {
             front,
@@ -83,12 +93,24 @@ impl Client {
             peer,
             scheme,
             has_asked: AtomicBool::new(false),
+            named: Mutex::new(named),
             _place: place,
         })
     }
 
     pub(super) fn has_asked(&self) -> bool {
         self.has_asked.load(Ordering::Relaxed)
+    }
+
+    /// Counts the connection towards a name. Returns false if that has used up its share.
+    fn count_for(&self, name: &str) -> bool {
+        let mut named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        if named.as_ref().is_some_and(|place| place.is_for_name(name)) {
+            return true;
+        }
+        let Some(place) = self.front.connections_by_name.take_for_name(name) else { return false };
+        *named = Some(place);
+        true
     }
 
     pub(super) async fn answer(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
@@ -120,6 +142,8 @@ impl Client {
         let mut response = match destination {
             Destination::Service(backend) => self.pass_on(&backend, request, progress, busy).await,
             Destination::Front(response) => response,
+            Destination::Crowded if is_http1 => return with_close(unavailable(), true),
+            Destination::Crowded => unavailable(),
         };
         // Otherwise a server that speaks 1.0 would end the client's connection too.
         *response.version_mut() = Version::HTTP_11;
@@ -163,6 +187,9 @@ impl Client {
         if let Some(response) = answer_challenge(name, request.uri().path()) {
             return Destination::Front(response);
         }
+        if !self.count_for(&host) {
+            return Destination::Crowded;
+        }
         let Some((prefix, service)) = longest_path(name, request.uri().path()) else {
             return refuse(StatusCode::NOT_FOUND, "nothing is served here under this path");
         };
@@ -196,6 +223,9 @@ impl Client {
         busy: Busy,
     ) -> Response<Body> {
         let Some(place) = self.front.admit_request(self.address) else { return unavailable() };
+        let Some(named) = self.front.requests_by_name.take_for_name(&backend.service.host) else {
+            return unavailable();
+        };
         let mut memory = backend.budget.share();
         let has_instance = backend.local.is_some() || !backend.remote.is_empty();
         if !has_instance || !memory.try_grow(REQUEST_BYTES) {
@@ -207,7 +237,7 @@ impl Client {
         }
         match outcome {
             Ok(Answer { response, instance, link }) => {
-                let lease = Lease { instance, link: Some(link), _memory: memory, _place: place };
+                let lease = Lease { instance, link: Some(link), _memory: memory, _places: [place, named] };
                 Tap::new(lease, progress).watch(Ok(response), busy)
             }
             Err(Unanswered::Failed(error)) => Tap::uncounted(progress).watch(Err(error), busy),
@@ -304,7 +334,7 @@ fn rewrite_hop_headers(request: &mut Request<Body>) -> Option<OnUpgrade> {
     Some(upgrade)
 }
 
-/// `connection` keeps its place in the quota meanwhile.
+/// `connection` keeps its places in the quotas meanwhile.
 async fn relay_upgraded(client: OnUpgrade, server: OnUpgrade, connection: Arc<Client>) -> io::Result<()> {
     let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
     relay_websocket(

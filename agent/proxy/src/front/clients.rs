@@ -30,10 +30,10 @@ const LEAVE_AFTER: Duration = Duration::from_millis(250);
 /// The most that one record of TLS holds.
 const RELAY_BUFFER: usize = 16 << 10;
 
-/// What a connection carries.
+/// What a connection carries. A client's comes with its place in the share of the name that it has asked for.
 enum Purpose {
-    Http1,
-    Http2,
+    Http1(Place),
+    Http2(Place),
     Tunnel { caller: PeerKey, service: String },
 }
 
@@ -59,14 +59,18 @@ async fn serve(
 ) -> io::Result<()> {
     tunnel::keep_alive(&stream)?;
     if scheme == Scheme::Http {
-        serve_http1(Client::new(front, from, scheme, place), Box::new(stream)).await;
+        serve_http1(Client::new(front, from, scheme, place, None), Box::new(stream)).await;
         return Ok(());
     }
     // Boxed, since the connection would keep the handshake's memory.
     let (stream, purpose) = timeout(HANDSHAKE_TIMEOUT, Box::pin(shake_hands(&front, stream))).await??;
     match purpose {
-        Purpose::Http1 => serve_http1(Client::new(front, from, scheme, place), stream).await,
-        Purpose::Http2 => serve_http2(Client::new(front, from, scheme, place), stream).await,
+        Purpose::Http1(named) => {
+            serve_http1(Client::new(front, from, scheme, place, Some(named)), stream).await;
+        }
+        Purpose::Http2(named) => {
+            serve_http2(Client::new(front, from, scheme, place, Some(named)), stream).await;
+        }
         Purpose::Tunnel { caller, service } => {
             // A front stands for many clients, and any other caller is turned away at once.
             drop(place);
@@ -80,10 +84,12 @@ async fn shake_hands(front: &Front, stream: TcpStream) -> io::Result<(Box<dyn St
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let routing = front.routing();
     if !tls::wants_tunnel(&start.client_hello()) {
+        let name = start.client_hello().server_name().unwrap_or_default().trim_end_matches('.').to_owned();
+        let named = front.connections_by_name.take_for_name(&name).ok_or(io::ErrorKind::QuotaExceeded)?;
         let stream = start.into_stream(Arc::clone(&routing.client_tls)).await?;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2_ALPN);
         let stream: Box<dyn Stream> = Box::new(stream);
-        return Ok((stream, if is_http2 { Purpose::Http2 } else { Purpose::Http1 }));
+        return Ok((stream, if is_http2 { Purpose::Http2(named) } else { Purpose::Http1(named) }));
     }
 
     let settings = routing.tunnel_tls.as_ref().ok_or(io::ErrorKind::PermissionDenied)?;
@@ -161,8 +167,12 @@ async fn serve_tunnel(
     caller: &PeerKey,
     service: &str,
 ) -> io::Result<()> {
-    let offered = front.routing().offered_to(caller, service).map(|backend| backend.local.clone());
-    let Some(local) = offered else { return tunnel::reply(&mut stream, tunnel::NOT_ALLOWED).await };
+    let offered = front.routing().offered_to(caller, service);
+    let offered = offered.map(|backend| (backend.local.clone(), backend.service.host.clone()));
+    let Some((local, host)) = offered else { return tunnel::reply(&mut stream, tunnel::NOT_ALLOWED).await };
+    let Some(_place) = front.connections_by_name.take_for_name(&host) else {
+        return tunnel::reply(&mut stream, tunnel::NOT_SERVING).await;
+    };
     let server = match local {
         Some(local) => local.connect(CONNECT_TIMEOUT).await.ok(),
         None => None,

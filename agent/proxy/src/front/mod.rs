@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`table`] | what the agent and the front tell each other |
 //! | `shared` | the table in force, and what else all connections share |
-//! | `limits`, `quota` | how much it takes on, and for how long; how much of that from one client |
+//! | `limits`, `quota` | how much it takes on, and for how long; how much of that for one client or name |
 //! | `clients` | accepts connections, and lets them go without losing a request |
 //! | `answering` | one request: its service, its headers, and the front's own answers |
 //! | `passing` | which instance gets a request, and which one next |

@@ -32,6 +32,8 @@ pub(super) struct Front {
     budget: Budget,
     connection_quota: Quota,
     request_quota: Quota,
+    pub(super) connections_by_name: Quota,
+    pub(super) requests_by_name: Quota,
     pub(super) https_port: u16,
     pub(super) ending: CancellationToken,
     /// Cancelled when it is asked to exit. A front that is merely relieved may keep its clients for a day.
@@ -65,6 +67,8 @@ impl Front {
             budget: Budget::new(capacity * REQUEST_BYTES, 0),
             connection_quota: Quota::new(capacity),
             request_quota: Quota::new(capacity),
+            connections_by_name: Quota::new(capacity),
+            requests_by_name: Quota::new(capacity),
             https_port,
             ending: CancellationToken::new(),
             exiting: CancellationToken::new(),

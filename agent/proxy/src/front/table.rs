@@ -70,6 +70,8 @@ pub struct Certificate {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Service {
+    /// The host name whose share its requests and tunnels use.
+    pub host: String,
     /// Its port on this machine. To stop it without loss, first have a table without it acknowledged.
     pub local: Option<SocketAddr>,
     /// Our proxy has the local port, and not the program itself.

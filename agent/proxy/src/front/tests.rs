@@ -78,7 +78,13 @@ impl Machine {
             paths: BTreeMap::from([(String::new(), "shop".to_owned())]),
         };
         let remote = others.iter().copied().map(Self::peer).collect();
-        let service = Service { local, remote, callers: vec![key_of([1; 32])], ..Service::default() };
+        let service = Service {
+            host: NAME.to_owned(),
+            local,
+            remote,
+            callers: vec![key_of([1; 32])],
+            ..Service::default()
+        };
         let table = Table {
             serial: 0,
             seed: Some([number; 32]),
@@ -678,4 +684,29 @@ async fn a_page_of_the_front_has_no_body_for_a_head() {
     let answer = machine.ask(Request::head(format!("https://{NAME}/")).body(Body::empty()).unwrap()).await;
     assert_eq!(answer.status(), 503);
     assert!(answer.body().is_empty());
+}
+
+#[tokio::test]
+async fn websockets_of_one_name_leave_room_for_another_at_both_ends_of_a_tunnel() {
+    let (server, address) = listen().await;
+    let mut machines = chain(address);
+    for machine in &mut machines {
+        let paths = BTreeMap::from([(String::new(), "blog".to_owned())]);
+        machine.table.names.insert("blog.test".to_owned(), Name { paths, ..Name::default() });
+        machine.trust_loopback();
+    }
+    let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let mut sockets = Vec::new();
+    for _ in 0..CAPACITY / 8 * 7 {
+        let mut client = machines[0].open(&format!("GET / HTTP/1.1\r\nHost: shop.test\r\n{upgrade}")).await;
+        let mut program = arrival(&server).await;
+        say(&mut program, &format!("HTTP/1.1 101 Switching Protocols\r\n{upgrade}hello")).await;
+        until(&mut client, "hello").await;
+        sockets.push((client, program));
+    }
+    for machine in &machines {
+        assert!(machine.secure(NAME, "h2").await.is_err());
+        assert!(machine.ask_plainly("/", "Host: shop.test").await.contains(" 503 "));
+        assert!(machine.ask_plainly("/", "Host: blog.test").await.contains(" 308 "));
+    }
 }
