@@ -66,6 +66,8 @@ pub struct ComponentStatus {
     pub has_process: bool,
     /// It is in a job, each of whose steps has a time limit.
     pub is_switching: bool,
+    /// It has taken the machine out of service for a reboot, and has not put it back yet.
+    pub drains_machine: bool,
     /// How many other members should have its state.
     pub copies: u8,
     /// Its state folders, as its definition names them.

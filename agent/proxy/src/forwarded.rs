@@ -174,7 +174,7 @@ fn may_pass(name: &str, is_trusted: bool) -> bool {
     is_trusted || !OF_TRUSTED.iter().any(|start| name.starts_with(start))
 }
 
-fn is_among(address: IpAddr, networks: &[Network]) -> bool {
+pub(crate) fn is_among(address: IpAddr, networks: &[Network]) -> bool {
     networks.iter().any(|network| network.contains(address))
 }
 

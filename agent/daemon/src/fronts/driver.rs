@@ -50,6 +50,8 @@ pub(super) struct Inputs {
     pub(super) closed_names: BTreeSet<String>,
     /// The agent ends, and with it the services that are no units.
     pub(super) is_leaving: bool,
+    /// An operator has drained this machine.
+    pub(super) is_drained: bool,
     pub(super) shutdown: Option<Shutdown>,
 }
 
@@ -182,7 +184,7 @@ impl Driver {
             let mut added = self.statuses.subscribe();
             let mut statuses = self.review_locals(current);
             self.state.heard.clone_from(&heard.borrow_and_update());
-            self.review(setup).await;
+            self.review(setup, current).await;
 
             tokio::select! {
                 biased;
@@ -197,9 +199,19 @@ impl Driver {
         }
     }
 
+    /// Whether the front is about to end with the agent.
+    fn is_ending(&self, inputs: &Inputs) -> bool {
+        inputs.is_leaving && !self.process.as_ref().is_some_and(FrontProcess::is_unit)
+    }
+
+    fn is_draining(&self, inputs: &Inputs) -> bool {
+        let is_rebooting = self.statuses.all().values().any(|status| status.borrow().drains_machine);
+        inputs.is_drained || is_rebooting || self.is_ending(inputs)
+    }
+
     /// Returns the statuses that show the next change.
     fn review_locals(&mut self, inputs: &Inputs) -> Vec<watch::Receiver<ComponentStatus>> {
-        let is_leaving = inputs.is_leaving && !self.process.as_ref().is_some_and(FrontProcess::is_unit);
+        let is_leaving = self.is_ending(inputs);
         let is_settling = self.started_at.elapsed() < SETTLING_TIME;
         let mut locals = Locals::new();
         let mut receivers = Vec::new();
@@ -227,9 +239,9 @@ impl Driver {
         receivers
     }
 
-    async fn review(&mut self, setup: &Setup) {
+    async fn review(&mut self, setup: &Setup, inputs: &Inputs) {
         let credentials = self.credentials();
-        let table = self.table(&credentials);
+        let table = Table { is_draining: self.is_draining(inputs), ..self.table(&credentials) };
         let services = table.services.clone();
         // Whatever keeps this from being written is reported for the table.
         if self.saved.as_ref() != Some(&self.state) && self.state.write(&self.data).is_ok() {
@@ -245,7 +257,9 @@ impl Driver {
     fn table(&self, credentials: &BTreeMap<String, Credentials>) -> Table {
         let mut table = routing::table(&self.sites, &self.state.locals, &self.state.heard);
         table.seed = self.state.seed;
+        let fronted = fronted_names(&self.sites);
         for (name, entry) in &mut table.names {
+            entry.has_load_balancer = fronted.get(name.as_str()).is_some_and(|site| site.has_load_balancer());
             let Some(held) = credentials.get(name) else { continue };
             entry.thumbprint.clone_from(&held.thumbprint);
             entry.certificate = match &held.certificate {
@@ -279,6 +293,9 @@ impl Driver {
         let ordered = self.certificates.watch();
         let mut all = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
+            if site.has_load_balancer() {
+                continue;
+            }
             let https = &site.route.https;
             let mut credentials = Credentials::default();
             if acme_directory(https).is_none() {
@@ -354,7 +371,7 @@ impl Driver {
     }
 }
 
-/// Returns `None` if the operator supplies the certificate.
+/// Returns `None` if the certificate is the operator's, or a load balancer's.
 fn acme_directory(https: &Https) -> Option<&str> {
     match &https.authority {
         Authority::Acme(directory) if https.certificate.is_none() => Some(directory),

@@ -38,6 +38,7 @@ use groundswell_components::status::Statuses;
 use groundswell_config::Config;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::{Event, Node};
+use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_secrets::keyring::Keyring;
 use groundswell_settings::certificates::component_of;
@@ -98,6 +99,7 @@ impl Fronts {
             departing: BTreeSet::new(),
             closed_names: BTreeSet::new(),
             is_leaving: false,
+            is_drained: false,
             shutdown: None,
         });
         let exchange = Exchange::new(peers.clone());
@@ -127,12 +129,14 @@ impl Fronts {
 
     /// Passes on the documents that decide about sites. The driver touches nothing before the first call.
     /// `departing` are the components that may still run as those of this machine's former environment.
-    pub(crate) fn update(&mut self, node: &Node, departing: BTreeSet<ComponentName>) {
+    pub(crate) fn update(&mut self, node: &LocalNode, departing: BTreeSet<ComponentName>) {
         let Some(census) = self.peers.census() else { return };
         let progress = self.progress_in(node);
+        let is_drained = !self.named.is_empty() && self.is_drained(node);
         self.inputs.send_if_modified(|inputs| {
             if inputs.census.as_ref() == Some(&census)
                 && inputs.departing == departing
+                && inputs.is_drained == is_drained
                 && self.progress == progress
             {
                 return false;
@@ -142,10 +146,17 @@ impl Fronts {
             }
             inputs.census = Some(census);
             inputs.departing = departing;
+            inputs.is_drained = is_drained;
             self.close_keys(inputs);
             true
         });
         self.progress = progress;
+    }
+
+    fn is_drained(&self, node: &LocalNode) -> bool {
+        let drain = Demand::Drain { node: self.peers.own_node() };
+        let directives = node.placement(node.now()).directives;
+        directives.iter().any(|directive| !directive.is_lifted && directive.demand == drain)
     }
 
     fn progress_in(&self, node: &Node) -> Vec<Progress> {

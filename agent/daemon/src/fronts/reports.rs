@@ -33,6 +33,10 @@ pub(super) fn of_site(site: &Site, condition: &Condition) -> HostReport {
         expires_unix_ms: None,
         last_error: condition.problem.clone(),
     };
+    if site.has_load_balancer() {
+        // Clients use the load balancer's port.
+        report.https_port = None;
+    }
     if let Some(holder) = site.route.standing.rival() {
         report.state = HostState::Conflict;
         report.last_error = Some(format!("{holder} has this host too: change `host` in one of the two"));

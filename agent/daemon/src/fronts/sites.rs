@@ -8,7 +8,7 @@ use groundswell_config::Config;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Authority, Definition};
 
 /// A route that concerns this machine.
 pub(super) struct Site {
@@ -37,6 +37,10 @@ impl Site {
 
     pub(super) fn is_front(&self) -> bool {
         self.role == Role::Front
+    }
+
+    pub(super) fn has_load_balancer(&self) -> bool {
+        self.route.https.authority == Authority::LoadBalancer
     }
 
     pub(super) fn holds_host(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Answers one request: finds its service, rewrites it for that, or answers it in the front's own name.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::activity::{Activity, Busy};
 use crate::compressing::Compressor;
 use crate::counting::{Counter, Outcome, Progress, Tap};
 use crate::failures::has_type;
-use crate::forwarded::{Peer, Scheme, named_scheme};
+use crate::forwarded::{FORWARDED_PROTO, Peer, Scheme, is_among, named_scheme};
 use crate::forwarding::{list_items, refusal_reason, strip_hop_headers, with_close};
 use crate::relay::relay_websocket;
 use crate::translating::to_http1;
@@ -172,10 +172,13 @@ impl Client {
     /// Finds who answers, and rewrites a service's request for it.
     fn route(&self, request: &mut Request<Body>) -> Destination {
         let refuse = |status, why| Destination::Front(page(status, why));
+        let routing = self.front.routing();
+        if written_host(request).is_some_and(is_address) {
+            return Destination::Front(answer_health_check(&routing));
+        }
         let Some((host, has_port)) = host_of(request) else {
             return refuse(StatusCode::BAD_REQUEST, "the request names no valid host");
         };
-        let routing = self.front.routing();
         let Some(name) = routing.names.get(&host) else {
             // A browser that has reused another name's connection then opens a new one.
             let status = match self.scheme {
@@ -195,12 +198,24 @@ impl Client {
         };
 
         let backend = routing.backends.get(service);
-        let trusted = backend.map(|backend| backend.service.trusted_proxies.as_slice());
-        self.peer.rewrite(request, trusted.unwrap_or_default());
+        let trusted = backend.map(|backend| backend.service.trusted_proxies.as_slice()).unwrap_or_default();
+        if name.has_load_balancer {
+            if !is_among(self.address, trusted) {
+                let why = "only the load balancer in `trusted_proxies` is served under this name";
+                return refuse(StatusCode::FORBIDDEN, why);
+            }
+            // One that passes on TCP adds no headers.
+            request.headers_mut().entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static("https"));
+        }
+        self.peer.rewrite(request, trusted);
         let target = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
         if named_scheme(request.headers()) != Some(Scheme::Https) {
             // A client that came to port 80 expects 443, whichever ports those are mapped to.
-            let port = if has_port { format!(":{}", self.front.https_port) } else { String::new() };
+            let port = if has_port && !name.has_load_balancer {
+                format!(":{}", self.front.https_port)
+            } else {
+                String::new()
+            };
             return Destination::Front(redirect(format!("https://{host}{port}{target}")));
         }
         // Without the slash, a page's relative links would lead out of its application.
@@ -227,8 +242,7 @@ impl Client {
             return unavailable();
         };
         let mut memory = backend.budget.share();
-        let has_instance = backend.local.is_some() || !backend.remote.is_empty();
-        if !has_instance || !memory.try_grow(REQUEST_BYTES) {
+        if !backend.has_instance() || !memory.try_grow(REQUEST_BYTES) {
             return unavailable();
         }
         let mut outcome = passing::send(backend, request).await;
@@ -272,14 +286,34 @@ fn is_for_page(request: &Request<Body>) -> bool {
         && accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
 }
 
+fn written_host(request: &Request<Body>) -> Option<&str> {
+    match request.uri().authority() {
+        Some(authority) => Some(authority.as_str()),
+        None => request.headers().get(HOST)?.to_str().ok(),
+    }
+}
+
+fn is_address(host: &str) -> bool {
+    host.parse::<SocketAddr>().is_ok() || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}
+
+/// Answers a load balancer, which asks by address. One application's failure must not cost the others this machine.
+fn answer_health_check(routing: &Routing) -> Response<Body> {
+    if routing.is_draining {
+        return page(StatusCode::SERVICE_UNAVAILABLE, "this machine is draining");
+    }
+    let mut services = routing.names.values().flat_map(|name| name.paths.values());
+    if !services.any(|service| routing.backends.get(service).is_some_and(|backend| backend.has_instance())) {
+        return page(StatusCode::SERVICE_UNAVAILABLE, "no application is ready");
+    }
+    page(StatusCode::OK, "this machine serves applications by their host names")
+}
+
 /// Returns the name that a request is for, and whether it has a port other than 80.
 ///
 /// Programs build links from the header, so nothing but a port may follow the name.
 fn host_of(request: &Request<Body>) -> Option<(String, bool)> {
-    let written = match request.uri().authority() {
-        Some(authority) => authority.as_str(),
-        None => request.headers().get(HOST)?.to_str().ok()?,
-    };
+    let written = written_host(request)?;
     let (name, port) = written.split_once(':').unwrap_or((written, "80"));
     let port: u16 = port.parse().ok()?;
     Some((name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase(), port != 80))
@@ -348,7 +382,7 @@ async fn relay_upgraded(client: OnUpgrade, server: OnUpgrade, connection: Arc<Cl
 /// Answers HTTP-01 for any token, so that no front needs to know of an order (RFC 8555, 8.3).
 fn answer_challenge(name: &Name, path: &str) -> Option<Response<Body>> {
     let token = path.strip_prefix(CHALLENGE_PATH)?;
-    if name.thumbprint.is_none() && name.certificate.is_none() {
+    if name.thumbprint.is_none() && name.certificate.is_none() && !name.has_load_balancer {
         // It has not heard of the account yet. By a redirect, the front that orders would take it for a stranger.
         return Some(unavailable());
     }

@@ -92,6 +92,10 @@ impl Backend {
         }
     }
 
+    pub(super) fn has_instance(&self) -> bool {
+        self.local.is_some() || !self.remote.is_empty()
+    }
+
     /// Returns the instances in the order in which to try them.
     fn candidates(&self) -> Vec<&Arc<Instance>> {
         let mut order = Vec::with_capacity(self.remote.len() + 1);

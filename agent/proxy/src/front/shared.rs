@@ -51,6 +51,7 @@ pub(super) struct Routing {
     seed: Option<[u8; 32]>,
     certificates: Arc<Certificates>,
     bad_certificates: BTreeMap<String, String>,
+    pub(super) is_draining: bool,
     pub(super) names: BTreeMap<String, Name>,
     pub(super) backends: BTreeMap<String, Arc<Backend>>,
     pub(super) client_tls: Arc<ServerConfig>,
@@ -168,11 +169,11 @@ impl Front {
         if before.digest == digest {
             return Ok(());
         }
-        let Table { serial, seed, names, services } = serde_json::from_slice(&bytes)?;
+        let Table { serial, seed, names, services, is_draining } = serde_json::from_slice(&bytes)?;
         let tunnel_tls = seed.as_ref().map(TunnelTls::new).transpose().map_err(io::Error::other)?;
         // The copy has the same key for tickets, so clients go on resuming their sessions.
         let empty = Routing::new(ServerConfig::clone(&before.client_tls));
-        let mut routing = Routing { digest, serial, seed, names, tunnel_tls, ..empty };
+        let mut routing = Routing { digest, serial, seed, is_draining, names, tunnel_tls, ..empty };
         routing.load_certificates(&before);
 
         for (name, service) in services {
@@ -202,6 +203,7 @@ impl Routing {
             seed: None,
             certificates: Arc::default(),
             bad_certificates: BTreeMap::new(),
+            is_draining: false,
             names: BTreeMap::new(),
             backends: BTreeMap::new(),
             client_tls: Arc::new(client_tls),

@@ -47,6 +47,8 @@ pub struct Table {
     /// The services behind those names, and those that run here for other fronts. All machines must give a service the
     /// same name, of at most 1,024 bytes.
     pub services: BTreeMap<String, Service>,
+    /// Load balancers are to send new clients elsewhere. Those that come are still served.
+    pub is_draining: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +58,8 @@ pub struct Name {
     pub certificate: Option<Certificate>,
     /// The thumbprint of the ACME account that orders for the name.
     pub thumbprint: Option<String>,
+    /// TLS ends at a trusted proxy, and nobody else is served.
+    pub has_load_balancer: bool,
     /// The service of each path, such as `""` or `"/api"`. The longest that matches whole segments wins.
     pub paths: BTreeMap<String, String>,
 }

@@ -75,6 +75,7 @@ impl Machine {
         let name = Name {
             certificate: Some(certificate),
             thumbprint: Some("print".to_owned()),
+            has_load_balancer: false,
             paths: BTreeMap::from([(String::new(), "shop".to_owned())]),
         };
         let remote = others.iter().copied().map(Self::peer).collect();
@@ -87,6 +88,7 @@ impl Machine {
         };
         let table = Table {
             serial: 0,
+            is_draining: false,
             seed: Some([number; 32]),
             names: BTreeMap::from([(NAME.to_owned(), name)]),
             services: BTreeMap::from([("shop".to_owned(), service)]),
@@ -709,4 +711,30 @@ async fn websockets_of_one_name_leave_room_for_another_at_both_ends_of_a_tunnel(
         assert!(machine.ask_plainly("/", "Host: shop.test").await.contains(" 503 "));
         assert!(machine.ask_plainly("/", "Host: blog.test").await.contains(" 308 "));
     }
+}
+
+#[tokio::test]
+async fn a_check_by_address_passes_while_any_application_is_ready_and_the_machine_is_not_draining() {
+    let mut machine = Machine::new(1, None, &[]);
+    assert!(machine.ask_plainly("/", "Host: 192.0.2.1").await.contains(" 503 "));
+    machine.add_api(echo("api").await);
+    for host in ["192.0.2.1", "192.0.2.1:8080", "[2001:db8::1]", "[2001:db8::1]:80"] {
+        assert!(machine.ask_plainly("/health", &format!("Host: {host}")).await.contains(" 200 "), "{host}");
+    }
+    machine.table.is_draining = true;
+    machine.publish();
+    assert!(machine.ask_plainly("/", "Host: 192.0.2.1").await.contains(" 503 "));
+    assert_eq!(machine.ask(get("/api/")).await.status(), 200);
+}
+
+#[tokio::test]
+async fn where_tls_ends_at_a_load_balancer_only_that_is_served() {
+    let mut machine = Machine::new(1, Some(echo("shop").await), &[]);
+    machine.name().has_load_balancer = true;
+    machine.publish();
+    assert!(machine.ask_plainly("/", "Host: shop.test\r\nX-Forwarded-Proto: https").await.contains(" 403 "));
+    machine.trust_loopback();
+    assert!(machine.ask_plainly("/", "Host: shop.test").await.contains("x-forwarded-proto: https\r\n"));
+    let plain = machine.ask_plainly("/", "Host: shop.test:8080\r\nX-Forwarded-Proto: http").await;
+    assert!(plain.contains("location: https://shop.test/\r\n"));
 }

@@ -184,6 +184,8 @@ pub enum Authority {
     Acme(String),
     /// A root that lies with the operator's keys.
     Own,
+    /// TLS ends at a load balancer, so the fleet has no certificate.
+    LoadBalancer,
 }
 
 impl Default for Authority {
@@ -199,9 +201,14 @@ impl TryFrom<String> for Authority {
         if text.trim().eq_ignore_ascii_case("own") {
             return Ok(Self::Own);
         }
+        if text.trim().eq_ignore_ascii_case("load_balancer") {
+            return Ok(Self::LoadBalancer);
+        }
         match Url::parse(&text) {
             Ok(url) if url.scheme() == "https" && url.password().is_none() => Ok(Self::Acme(url.into())),
-            _ => Err("`authority` is \"own\", or the https:// address of an ACME directory"),
+            _ => {
+                Err("`authority` is \"own\", \"load_balancer\", or the https:// address of an ACME directory")
+            }
         }
     }
 }

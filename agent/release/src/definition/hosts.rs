@@ -78,8 +78,8 @@ pub struct Https {
     /// Needs agent 0.4.0.
     #[serde(deserialize_with = "fronts")]
     pub fronts: Option<Select>,
-    /// The URL of an ACME directory, or `"own"` for a private CA that is stored with your keys. Default: Let's Encrypt.
-    /// Needs agent 0.4.0.
+    /// The URL of an ACME directory, `"own"` for a private CA that is stored with your keys, or `"load_balancer"` if TLS
+    /// ends at one of `trusted_proxies`. Default: Let's Encrypt. Needs agent 0.4.0, and 0.5.0 for `"load_balancer"`.
     pub authority: Authority,
     /// The CA certificate with which the ACME server's own certificate is verified, as PEM text. Default: the usual
     /// trusted CAs. Needs agent 0.4.0.
@@ -111,13 +111,18 @@ impl Https {
         }
     }
 
+    /// Whether TLS ends at a load balancer in any environment.
+    pub(super) fn has_load_balancer(&self) -> bool {
+        self.authority == Authority::LoadBalancer || self.environments.values().any(Self::has_load_balancer)
+    }
+
     /// Whether both get a name's certificate from the same place.
     pub fn has_source_of(&self, other: &Self) -> bool {
         self.authority == other.authority && self.certificate == other.certificate
     }
 
     fn bad_values(&self) -> Vec<Mistake> {
-        let is_supplied = self.certificate.is_some() || self.authority == Authority::Own;
+        let is_supplied = self.certificate.is_some() || !matches!(self.authority, Authority::Acme(_));
         let is_root = |text: &str| text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY");
         let is_email = |text: &str| text.contains('@') && !text.contains([' ', ',', ':']);
         mistakes_if(&[
@@ -236,6 +241,11 @@ impl Definition {
         mistakes_if(&[
             (!self.has_process(), "host", "`host` needs `run`, `serve`, `image` or `unit`"),
             (self.host_port().is_none(), "host", no_port.as_str()),
+            (
+                self.https.has_load_balancer() && self.trusted_proxies.as_ref().is_none_or(Vec::is_empty),
+                "https",
+                "say where the load balancer connects from, like trusted_proxies = [\"10.0.1.0/24\"]",
+            ),
             (
                 passing.protocol == Protocol::Tcp || passing.proxy_protocol,
                 "host",
@@ -384,6 +394,7 @@ mod tests {
             ("host = 'a.test'\nports.http = 80", "the front has port 80"),
             ("host = 'a.test'\nports.http.opened_by = 'program'", "say where"),
             ("host = 'a.test'\nports.http.protocol = 'tcp'", "plain HTTP"),
+            ("host = 'a.test'\nhttps.authority = 'load_balancer'", "trusted_proxies"),
             ("host = 'a.test'\nhttps.fronts = {}", "needs a label"),
             ("host = 'a.test'\nhttps.environments.b.authority = 'own'", "the environment b"),
             ("host.b = 'a.test'\nhttps.environments.b.email = 'me'", "one address"),

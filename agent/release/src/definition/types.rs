@@ -127,6 +127,9 @@ impl Definition {
         if self.resources.gpus.is_some() || !self.clients.is_empty() {
             return AgentVersion::UNRELEASED;
         }
+        if self.https.has_load_balancer() {
+            return AgentVersion::UNRELEASED;
+        }
         if self.model().is_some_and(super::Model::has_newer_keys) {
             return AgentVersion::UNRELEASED;
         }

@@ -119,3 +119,20 @@ fn the_front_waits_for_its_port_and_ends_with_the_last_name() {
     until("closed ports", || is_closed("http") && is_closed("https"));
     assert!(fleet.status(0).hosts.is_empty());
 }
+
+#[test]
+fn a_load_balancer_needs_no_certificate_and_learns_of_a_drain() {
+    let fleet = named_project(1, "trusted_proxies = ['127.0.0.1']");
+    fleet.write("web/component.toml", fleet.read("web/component.toml").replace("'own'", "'load_balancer'"));
+    fleet.ok(DEPLOY);
+    let front = fleet.machine(0).front("http");
+    let check = || fetch(front, &format!("http://{front}/"), None).0;
+    assert_eq!(check(), 200);
+
+    let drain = format!("fleet drain {}", fleet.machine(0).node());
+    fleet.ok(&drain);
+    until("a failing check", || check() == 503);
+    assert_eq!(fetch(front, "http://shop.test/", None), (200, "one".to_owned()));
+    fleet.ok(&format!("{drain} --lift"));
+    until("a passing check", || check() == 200);
+}
