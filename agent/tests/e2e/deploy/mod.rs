@@ -11,6 +11,7 @@ mod judging;
 mod labels;
 mod migrations;
 mod naming;
+mod neighbours;
 mod own_certificates;
 mod platforms;
 mod processes;
