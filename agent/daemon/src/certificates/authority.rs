@@ -182,7 +182,7 @@ impl HttpClient for Authority {
 }
 
 fn write_roots(roots: &str, folder: &Path) -> io::Result<Arc<NamedTempFile>> {
-    std::fs::create_dir_all(folder)?;
+    groundswell_storage::access::create_private(folder)?;
     let file = NamedTempFile::new_in(folder)?;
     std::fs::write(file.path(), roots)?;
     Ok(Arc::new(file))

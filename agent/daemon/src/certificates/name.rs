@@ -181,7 +181,7 @@ impl Name {
         } else {
             let text =
                 sealed::seal(&stored, &self.host, identity, &identity.public()).ok_or("sealing failed")?;
-            std::fs::create_dir_all(folder).map_err(|error| error.to_string())?;
+            groundswell_storage::access::create_private(folder).map_err(|error| error.to_string())?;
             write_atomic(&path, text.as_bytes(), 0o600).map_err(|problem| problem.why)?;
         }
         *on_disk = stored;
