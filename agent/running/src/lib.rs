@@ -64,6 +64,7 @@
 //! |---|---|
 //! | [`service`] | a component's processes and sockets, under systemd or under keepers |
 //! | [`health`] | probes |
+//! | [`firewall`] | the table in nftables that closes ports |
 //! | [`gpu`] | GPUs |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`notify`], [`own_usage`] | the agent's own process: its service manager, its memory and CPU |
@@ -87,6 +88,7 @@
 #![cfg(target_os = "linux")]
 
 mod directory;
+pub mod firewall;
 pub mod gpu;
 pub mod health;
 pub mod notify;
