@@ -4,11 +4,12 @@
 //! ends the child by closing the socket between them.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::process::ExitStatus;
 
 use groundswell_running::service::image::News;
+use groundswell_running::service::inner_ports::{CONTAINER_PROXY_USER, Reservation};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -20,8 +21,6 @@ use super::{LAST_ANSWERS_TIME, Settings, accept_clients, spawn, start_proxy};
 use crate::shared::Proxy;
 use crate::{control, readiness};
 
-const NOBODY: u32 = 65_534;
-
 /// Starts the wrapper, and serves clients from when the container is ready until it ends or SIGTERM comes.
 pub(super) async fn serve(
     command: &[String],
@@ -29,8 +28,9 @@ pub(super) async fn serve(
     sockets: Vec<std::net::TcpListener>,
 ) -> io::Result<ExitStatus> {
     let mut terminate = signal(SignalKind::terminate())?;
+    let reserved = Reservation::make(1)?;
     let control = control::listen()?;
-    let direct = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let direct = TcpListener::bind(reserved.addresses[0]).await?;
     let (our_end, child_end) = std::os::unix::net::UnixStream::pair()?;
     let mut child = spawn(command, |child| child.stdin(OwnedFd::from(child_end)))?;
     let proxy = start_proxy(&settings, control, false);
@@ -92,8 +92,8 @@ async fn until_listening(
 /// Switches to the user `nobody`. The process must have one thread. A user namespace may have no such user, and then it
 /// stays what it is.
 fn give_up_root() {
-    let user = Uid::from_raw(NOBODY);
-    let group = Gid::from_raw(NOBODY);
+    let user = Uid::from_raw(CONTAINER_PROXY_USER);
+    let group = Gid::from_raw(CONTAINER_PROXY_USER);
     if geteuid().is_root() {
         let _ = set_thread_groups(&[])
             .and_then(|()| set_thread_res_gid(group, group, group))

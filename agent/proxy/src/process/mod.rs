@@ -4,9 +4,7 @@ mod container;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self as unix, UnixDatagram};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
@@ -14,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_release::definition::{Answers, Network, PORT_VARIABLE, Passing, Protocol, variable_name};
+use groundswell_running::service::inner_ports::Reservation;
 use groundswell_running::service::{Descendants, expand, port_variables, print_error};
 use listenfd::ListenFd;
 use rustix::process::{
@@ -43,9 +42,6 @@ pub const VALIDATION_VARIABLE: &str = "SWELL_MODEL_VALIDATION";
 pub const GRACE_FOR_REQUESTS: f64 = 0.9;
 /// Open requests are reported this long before they are cut, since the agent cannot ask a proxy that has ended.
 const CUT_NOTICE: Duration = Duration::from_secs(2);
-/// The ports that programs are given. They lie below the kernel's range for outgoing connections, one of which could
-/// take the port while the program starts.
-const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
 /// The wait status of a failed start. An error would give the code of a program that was not found.
 const EXITED_WITH_1: i32 = 1 << 8;
 /// How long a server that never had clients may take to end. The runner kills what is left.
@@ -145,9 +141,10 @@ async fn serve(
 ) -> io::Result<ExitStatus> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut reloads = reload_signals()?;
-    let (addresses, _reserved): (Vec<_>, Vec<_>) = free_addresses(sockets.len())?.into_iter().unzip();
+    let reserved = Reservation::make(1 + sockets.len())?;
+    let addresses = reserved.addresses[1..].to_vec();
     let control = control::listen()?;
-    let direct = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let direct = TcpListener::bind(reserved.addresses[0]).await?;
     let mut server = start_server(command, &settings, &addresses)?;
     let serves_files = command.get(1).is_some_and(|word| word == FOLDER_COMMAND);
     let proxy = start_proxy(&settings, control, serves_files);
@@ -302,26 +299,6 @@ fn reload_signals() -> io::Result<tokio::sync::mpsc::Receiver<Signal>> {
         );
     }
     Ok(received)
-}
-
-/// Picks free ports on loopback. Each comes with a socket whose name keeps other proxies from choosing it before the
-/// program has opened it.
-fn free_addresses(count: usize) -> io::Result<Vec<(SocketAddr, UnixDatagram)>> {
-    let skipped =
-        getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as usize % SERVER_PORTS.len();
-    let ports = SERVER_PORTS.cycle().skip(skipped).take(SERVER_PORTS.len());
-    let reserve = |port| {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let name = unix::SocketAddr::from_abstract_name(format!("swell-proxy-port-{port}")).ok()?;
-        // A program may listen on all addresses.
-        std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).ok()?;
-        Some((address, UnixDatagram::bind_addr(&name).ok()?))
-    };
-    let free: Vec<_> = ports.filter_map(reserve).take(count).collect();
-    if free.len() < count {
-        return Err(io::Error::other("no port from 20000 to 29999 is free"));
-    }
-    Ok(free)
 }
 
 /// Starts the server, with its ports filled into its command and its variables.

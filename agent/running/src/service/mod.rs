@@ -7,7 +7,7 @@
 //! | subject | modules |
 //! |---|---|
 //! | versions side by side | `supervisor`, `deployment`, `retirement`, `status` |
-//! | ports | `binding`, `traffic`, `port_owner` |
+//! | ports | `binding`, `traffic`, `port_owner`, [`inner_ports`] |
 //! | runners | [`runner`], [`systemd`], [`process`], `backoff`, `batches` |
 //! | inside a keeper | `keeper`, `shim`, [`sandbox`], `readiness`, `output`, [`stamps`] |
 //! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
@@ -32,6 +32,7 @@ mod group;
 mod handle;
 mod identity;
 pub mod image;
+pub mod inner_ports;
 mod keeper;
 pub mod lease;
 pub mod leftovers;
@@ -74,7 +75,7 @@ pub use output::rotate as rotate_output;
 pub use own_copy::own_copy;
 pub use ownership::share_version;
 pub(crate) use port_owner::listening_addresses;
-pub use port_owner::{parse_ip, ports_below};
+pub use port_owner::{is_ssh_port, parse_ip, ports_below};
 pub use proc::resident_bytes;
 pub use shim::print_error;
 pub use shim::{SHIM_COMMAND, exec_shim};

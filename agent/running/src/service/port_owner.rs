@@ -41,6 +41,21 @@ pub(super) fn find_owner(port: u16) -> Option<Pid> {
         .find_map(|(pid, target)| targets.contains(&target).then_some(pid))
 }
 
+/// Whether the machine's ssh server listens on this port. systemd may hold the usual one for it.
+pub fn is_ssh_port(port: u16) -> bool {
+    let listening: Vec<String> =
+        listeners().filter(|(at, _)| at.port() == port).map(|(_, link)| link).collect();
+    if listening.is_empty() {
+        return false;
+    }
+    let serves_ssh = |pid: &Pid| match proc::command_name(*pid).as_deref() {
+        Some("sshd" | "dropbear") => true,
+        Some("systemd") => port == 22,
+        _ => false,
+    };
+    proc::all_processes().filter(serves_ssh).flat_map(descriptor_links).any(|link| listening.contains(&link))
+}
+
 /// The local addresses with a listener on this port.
 pub(crate) fn listening_addresses(port: u16) -> Vec<SocketAddr> {
     listeners().map(|(at, _)| at).filter(|at| at.port() == port).collect()
@@ -127,7 +142,7 @@ pub fn parse_ip(text: &str) -> Option<IpAddr> {
 }
 
 /// Lists what a process's descriptors link to, such as `socket:[1234]`.
-fn descriptor_links(pid: Pid) -> impl Iterator<Item = String> {
+pub(super) fn descriptor_links(pid: Pid) -> impl Iterator<Item = String> {
     let entries = readable_entries(format!("/proc/{}/fd", pid.as_raw_nonzero()));
     entries.filter_map(|entry| Some(fs::read_link(entry.path()).ok()?.to_str()?.to_owned()))
 }

@@ -73,7 +73,7 @@ fn status_field(pid: Pid, field: &str) -> Option<String> {
 }
 
 /// The real user id of a process that has not ended.
-pub(super) fn user_of(pid: Pid) -> Option<u32> {
+pub fn user_of(pid: Pid) -> Option<u32> {
     if !is_running(pid) {
         return None;
     }

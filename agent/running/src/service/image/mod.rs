@@ -19,9 +19,11 @@
 //! | `naming` | gives it the name that its definition asks for |
 //! | `serving`, `inside` | finds the container that serves; runs a probe in it |
 //! | `volumes`, `network`, `links` | its folders; its networks; addresses that outlast an update |
+//! | `endpoints` | its addresses, for the firewall |
 //! | `unpacking` | fills a new volume with the image's files |
 
 mod container;
+mod endpoints;
 mod engine;
 mod first_processes;
 pub mod foreign;
@@ -51,6 +53,7 @@ use super::identity::identity;
 use super::runner::Program;
 use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, INSIDE_FLAG, SHIM_COMMAND, own_command};
 pub(super) use container::{clean_up, run_container};
+pub use endpoints::Endpoint;
 pub use engine::Engine;
 pub(super) use first_processes::first_processes;
 pub use first_processes::has_no_container;

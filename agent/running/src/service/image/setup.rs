@@ -59,11 +59,18 @@ impl Setup {
         let user = definition.user.as_ref().map(|user| {
             definition.group.as_ref().map_or_else(|| user.clone(), |group| format!("{user}:{group}"))
         });
+        let mut container = Container { inside: [].into(), ..definition.container()?.clone() };
+        let is_on_default_bridge =
+            container.networks.is_empty() && container.option_values("--network").next().is_none();
+        if is_on_default_bridge && definition.has_network_policy() {
+            // What passes between the containers of one bridge does not come by the firewall.
+            container.networks.push(format!("{component}.private"));
+        }
         Some(Self {
             data: std::path::absolute(data).unwrap_or_else(|_| data.to_owned()),
             component: component.to_owned(),
             image: definition.image()?.path().to_owned(),
-            container: Container { inside: [].into(), ..definition.container()?.clone() },
+            container,
             user,
             no_new_privileges: definition.no_new_privileges == Some(true),
             secret_files: definition.secrets.clone(),
