@@ -115,6 +115,10 @@ pub enum TroubleKind {
     Backup,
     /// It lacks a done release, and does not get it by itself.
     Behind,
+    /// A port's `from` does not hold, or not in full.
+    Unenforced,
+    /// A port's `from` has rejected the fleet's own machines or programs.
+    Rejected,
     /// Its state has no recent copy on another machine.
     Uncopied,
     /// It keeps data that a rollback or another machine has replaced, until an operator removes that.
@@ -139,6 +143,7 @@ impl TroubleKind {
                 | Self::Certificate
                 | Self::Disk
                 | Self::Backup
+                | Self::Unenforced
                 | Self::Uncopied
                 | Self::SetAside
                 | Self::Behind

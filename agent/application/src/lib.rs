@@ -16,6 +16,7 @@
 //! | Which machines get the key of a secret? | [`secret_keys`] |
 //! | What does a new `ring` label mean? | `relabelling` and `reissuing` for the command, [`moving`] for the machine |
 //! | Where does a name lead? | [`lookup`] for DNS, by the releases' [`origins`]; [`routes`] for HTTPS |
+//! | Which machines may connect to a port? | `clients` |
 //! | Since when are a task's runs owed? | [`schedules`] |
 //!
 //! # Invariants
@@ -26,6 +27,7 @@
 mod application;
 mod audience;
 pub mod certificates;
+mod clients;
 pub mod compose;
 mod fleet;
 pub mod homes;

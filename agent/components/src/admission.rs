@@ -18,7 +18,7 @@ use crate::record::{ComponentRecord, StoppedBy, parse_definition};
 use crate::status::Statuses;
 use crate::version::choose_runner;
 use crate::workers::is_taken_while_stopped;
-use crate::{bare_system, dependencies, drivers, memory, permission};
+use crate::{bare_system, dependencies, drivers, memory, permission, tenants};
 
 /// Checks that this machine may and can take the release. The error says why not, for operators.
 pub fn admit(
@@ -36,6 +36,7 @@ pub fn admit(
     }
     check_mount(&definition, config, data)?;
     memory::check_total(&definition, manifest.bytes, definition.instances.min)?;
+    tenants::admit(&definition)?;
     drivers::admit(&definition, manifest, config)?;
     if manifest.rolls_back {
         check_snapshot(manifest, data)?;
@@ -83,6 +84,7 @@ pub async fn would_accept(definition: &str, config: &ComponentConfig, data: &Pat
     let definition = parse_definition(Some(definition))?.unwrap_or_default();
     config.check_allowed(&definition)?;
     check_mount(&definition, config, data)?;
+    tenants::check(&config.resolve(Some(&definition))).await?;
     bare_system::check_commands(&config.resolve(Some(&definition)))?;
     if definition.image().is_some() {
         Engine::of(config.name.as_str(), data).check().await?;

@@ -49,6 +49,7 @@ use crate::record::{
 };
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
+use crate::tenants::{Tenancy, Tenants};
 use crate::version::{Copies, Version, snapshot_interval};
 use crate::visitors::{Visitors, Visits, visits_of};
 use crate::warning::Warning;
@@ -64,6 +65,7 @@ pub struct Host {
     pub slots: Arc<Slots>,
     pub statuses: Statuses,
     pub visitors: Visitors,
+    pub tenants: Tenants,
     pub keyring: Arc<Keyring>,
     /// The machine's environment. After a move it changes only once all that cannot come along has stopped.
     pub settled_environment: watch::Receiver<Option<String>>,
@@ -153,6 +155,10 @@ impl Installation {
 
     pub(crate) fn statuses(&self) -> &Statuses {
         &self.host.statuses
+    }
+
+    pub(crate) fn tenancy(&self) -> Tenancy {
+        Tenancy { component: self.config.name.clone(), tenants: self.host.tenants.clone() }
     }
 
     pub(crate) fn keyring(&self) -> &Keyring {
@@ -368,6 +374,7 @@ impl Installation {
             let variables = self.as_reader().variables(tree, &source);
             version.add_application_variables(source, variables);
         }
+        self.tenancy().introduce(&version).await;
         Ok(version)
     }
 
@@ -763,6 +770,7 @@ impl Host {
             settled_environment: watch::channel(None).1,
             limits: watch::Sender::default().subscribe(),
             fleet: watch::channel(Some(Arc::new(crate::custody::Alone) as Arc<dyn Fleet>)).1,
+            tenants: Tenants::default(),
             launcher: None,
             started_unix_ms: unix_ms(),
         }

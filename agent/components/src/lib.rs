@@ -86,6 +86,7 @@
 //! | | [`envelopes`] | which secrets and encrypted files a version may have opened |
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | [`custody`] | the record of whose data this machine has |
+//! | | [`tenants`] | has its ports closed before it starts |
 //! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
 //! | | [`bounds`] | which symbolic links are followed to its directories |
@@ -202,6 +203,7 @@ mod summary;
 mod switch;
 pub mod takeover;
 pub mod task;
+pub mod tenants;
 mod version;
 pub mod versions;
 pub mod visitors;

@@ -11,6 +11,7 @@ use crate::permission::Permitted;
 use crate::processes::Processes;
 use crate::record::StoppedBy;
 use crate::takeover;
+use crate::tenants;
 use crate::version::Version;
 use crate::workers::{is_taken_while_stopped, replaces_at_any_rate};
 
@@ -64,6 +65,7 @@ pub(crate) async fn check<'a>(
     if !installed.slots().has_pending_repair(&version.tree) {
         version.check_program()?;
     }
+    tenants::check(&version.definition).await.map_err(WorkError::Blocked)?;
     if let Some(service) = drivers.service(&version).await? {
         processes.check_ports(&service).await?;
     }

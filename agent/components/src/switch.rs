@@ -389,6 +389,10 @@ impl<'a> Switch<'a> {
     }
 
     async fn install(&mut self, version: &Version, switch: SwitchRecord) -> Result<(), WorkError> {
+        // A package may start its own server.
+        if version.definition.installs.is_machine_wide() {
+            self.processes.close_ports(version).await?;
+        }
         for driver in self.drivers.handling(&version.definition) {
             driver.install(&mut self.processes.site(self.installed), version, switch).await?;
         }

@@ -174,7 +174,7 @@ impl Task {
         let (measuring, loads) =
             MeasuringTask::start(&installed, &supervisor, host.statuses, machine, demand.clone());
         let probes = Probes::new(measuring, demand.clone(), outbox.clone());
-        let processes = Processes::new(supervisor, outbox.clone(), shutdown);
+        let processes = Processes::new(supervisor, &installed, shutdown);
         let copies = if has_recovery_key { Copies::Possible } else { Copies::Impossible };
 
         Self {

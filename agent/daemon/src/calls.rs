@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::{Arc, LazyLock};
 
+use groundswell_api::calls::firewall::Introduction;
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::packs::PackRequest;
 use groundswell_api::calls::permit::Order;
@@ -32,6 +33,7 @@ use crate::copies::Copies;
 use crate::datagrams::Inbox;
 use crate::datasets::Datasets;
 use crate::discovery::Discovery;
+use crate::firewall::Firewall;
 use crate::fronts;
 use crate::health::Exchange;
 use crate::inspection::inspect;
@@ -71,6 +73,7 @@ pub(crate) struct CallServer {
     pub(crate) copies: Arc<Copies>,
     pub(crate) datasets: Arc<Datasets>,
     pub(crate) discovery: Discovery,
+    pub(crate) firewall: Firewall,
     pub(crate) fronts: fronts::Exchange,
     pub(crate) health: Exchange,
     pub(crate) migrations: Migrations,
@@ -203,6 +206,7 @@ impl CallServer {
                 tokio::task::spawn_blocking(move || hearing.collect(requests)).await?;
                 request::Heard::answer(&())
             }
+            Call::Firewall(heard) => Introduction::answer(&self.firewall.answer(caller, heard)),
             Call::Routes => request::Routes::answer(&self.peers.routes()),
             Call::Key { header, sealed } => {
                 let key =

@@ -22,6 +22,7 @@ use groundswell_components::key_limits;
 use groundswell_components::outbox::Outbox;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_components::task::{self, Setup};
+use groundswell_components::tenants::Tenants;
 use groundswell_config::{ComponentConfig, Config, runs_as_root_warning};
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
@@ -75,6 +76,12 @@ pub(crate) struct Shared {
     vitals: Vitals,
 }
 
+/// The components' channels to other parts.
+pub(crate) struct Surroundings {
+    pub(crate) environment: watch::Receiver<Option<String>>,
+    pub(crate) tenants: Tenants,
+}
+
 /// All components of this machine.
 pub(crate) struct Components {
     handles: BTreeMap<ComponentName, TaskHandle>,
@@ -96,7 +103,7 @@ impl Components {
         config: &Config,
         slots: &Arc<Slots>,
         membership: &Membership,
-        settled_environment: watch::Receiver<Option<String>>,
+        surroundings: Surroundings,
         launched: Option<Arc<Launched>>,
         vitals: Vitals,
     ) -> (Self, mpsc::Receiver<(ComponentName, Report)>) {
@@ -122,7 +129,8 @@ impl Components {
             statuses: Statuses::default(),
             visitors: Default::default(),
             keyring: Arc::clone(&membership.keyring),
-            settled_environment,
+            settled_environment: surroundings.environment,
+            tenants: surroundings.tenants,
             limits: shared.limits.subscribe(),
             fleet: shared.fleet.subscribe(),
             launcher: launched.clone(),

@@ -92,6 +92,7 @@
 //! | `copies` | encrypted copies of state on other members |
 //! | `datasets` | which machine owns each component's data, as its witnesses remember |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
+//! | `firewall` | who may connect to the ports of releases |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
 //! | `orders` | operators' signed commands to this machine |
@@ -174,6 +175,7 @@ mod discovery;
 mod duties;
 mod environment;
 pub mod event_loop;
+mod firewall;
 mod fronts;
 mod health;
 mod homes;

@@ -1,5 +1,6 @@
 //! How background tasks reach the event loop, which alone may touch the core and the components.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
@@ -8,6 +9,7 @@ use groundswell_api::messages::{AgentStatus, BusyRequest, ReloadOutcome};
 use groundswell_api::reports::{ComponentPast, MachineReport, Period, Troubles};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_application::Fleet;
 use groundswell_components::jobs::{OneOff, OneOffError};
 use groundswell_config::{ComponentConfig, Config};
 use groundswell_history::audit::Entry;
@@ -63,6 +65,8 @@ pub(crate) enum Request {
     RingsFor(ComponentName, Responder<Option<Vec<String>>>),
     /// Asks whom a component's releases are for, apart from those that have replicas.
     Audiences(ComponentName, Responder<Vec<Select>>),
+    /// Asks for the releases of the applications that network policies name.
+    Clients(BTreeSet<ComponentName>, Responder<Option<Fleet>>),
     /// Asks whether a component's data has come along from this machine's former environment.
     CarriesState(ComponentName, String, Responder<bool>),
     /// Asks whether a rollout of a component is for this machine and others.

@@ -28,6 +28,7 @@
 mod caller;
 mod certificate;
 mod error;
+pub mod firewall;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod message;

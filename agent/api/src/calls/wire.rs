@@ -9,6 +9,7 @@ use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
 
 use super::certificate::Certificate;
+use super::firewall::Introduction;
 use super::permit;
 use super::space::SpaceRequest;
 use crate::network::Waiting;
@@ -52,6 +53,7 @@ pub enum Call {
     Inspect,
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
     Space(SpaceRequest),
+    Firewall(Introduction),
     Compose { project: Project },
     Offer,
     HasState { component: ComponentName },
@@ -151,6 +153,8 @@ pub struct Platform {
     pub python_patch: Option<u32>,
     /// The version of Node.js, such as "20.11.1".
     pub node: Option<String>,
+    /// Why it cannot close ports, with the remedy. Agents up to 0.4.0 close none, and do not report that.
+    pub firewall_error: Option<String>,
 }
 
 impl Platform {

@@ -187,7 +187,7 @@ impl Bench {
             machine,
             demand.clone(),
         );
-        let processes = Processes::new(supervisor, installed.outbox().clone(), CancellationToken::new());
+        let processes = Processes::new(supervisor, &installed, CancellationToken::new());
         let drivers = Drivers::only(Box::new(self.driver.clone()));
         Lifecycle::new(installed, drivers, processes, Probes::new(measuring, demand, outbox))
     }

@@ -17,7 +17,7 @@ use groundswell_proxy::process::{GRACE_FOR_REQUESTS, VALIDATION_VARIABLE};
 use groundswell_release::definition::{Definition, Hook, Ready};
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::{
-    Folders, RunAs, Service, ServiceError, ServiceState, Sockets, Supervisor, share_version,
+    Account, Folders, RunAs, Service, ServiceError, ServiceState, Sockets, Supervisor, share_version,
 };
 use groundswell_storage::access::let_workers_in;
 use tokio::time::{Instant, sleep};
@@ -37,6 +37,7 @@ use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::record::SwitchStep;
 use crate::shares::Shares;
+use crate::tenants::Tenancy;
 use crate::version::Version;
 use crate::workers::{BatchRule, is_worker};
 use crate::{state_gate, takeover};
@@ -66,13 +67,14 @@ pub(crate) struct Processes {
     batch_rule: BatchRule,
     settings: DeliveredSettings,
     outbox: Outbox,
+    tenancy: Tenancy,
     /// This is cancelled when the current version is left.
     leaving: CancellationToken,
     shutdown: CancellationToken,
 }
 
 impl Processes {
-    pub(crate) fn new(supervisor: Supervisor, outbox: Outbox, shutdown: CancellationToken) -> Self {
+    pub(crate) fn new(supervisor: Supervisor, installed: &Installation, shutdown: CancellationToken) -> Self {
         Self {
             supervisor,
             running: None,
@@ -82,7 +84,8 @@ impl Processes {
             exits: Exits::default(),
             batch_rule: BatchRule::default(),
             settings: DeliveredSettings::default(),
-            outbox,
+            outbox: installed.outbox().clone(),
+            tenancy: installed.tenancy(),
             leaving: CancellationToken::new(),
             shutdown,
         }
@@ -251,10 +254,19 @@ impl Processes {
         let service = if should_run { self.service(drivers, version).await? } else { None };
         let Some(service) = service else {
             self.stop().await;
+            if !version.definition.has_process() {
+                self.close_ports(version).await?;
+            }
             return Ok(());
         };
         self.launch(installed, probes, version, &service, existing, old).await?;
         self.await_readiness(installed, version).await
+    }
+
+    /// Puts the version's network policies in force.
+    pub(crate) async fn close_ports(&self, version: &Version) -> Result<(), WorkError> {
+        let replaced = self.supervisor.current().and_then(|service| service.program.account.as_ref());
+        self.tenancy.close_ports(version, replaced.map(Account::uid)).await
     }
 
     /// Hands the service to the supervisor, after preparing what new processes need.
@@ -289,6 +301,7 @@ impl Processes {
             }
         }
 
+        self.close_ports(version).await?;
         if must_replace {
             self.supervisor.replace(service, count, sockets).await?;
         } else {
@@ -445,6 +458,7 @@ impl Processes {
         self.outbox.set_listing(Listing::Unlisted);
         self.hurry_proxies().await;
         self.supervisor.stop().await;
+        self.tenancy.release_ports().await;
     }
 
     /// Stops the processes for good: afterwards no version counts as running, or is started again by itself.

@@ -153,6 +153,19 @@ fn retarget_probes(definition: &mut Definition, released_ports: &[Port]) {
     }
 }
 
+/// Gives the ports that `listen` has added the release's first policy, since they lead to the same program.
+fn extend_policy(definition: &mut Definition, released_ports: &[Port]) {
+    let Some(closed) = released_ports.iter().find(|port| definition.policy_of(port).is_some()) else {
+        return;
+    };
+    let clients = definition.clients[&closed.name].clone();
+    for port in &definition.ports {
+        if released_ports.iter().all(|released| released.name != port.name) {
+            definition.clients.insert(port.name.clone(), clients.clone());
+        }
+    }
+}
+
 impl ComponentConfig {
     /// A section with nothing but the name.
     pub(super) fn named(name: &ComponentName) -> Self {
@@ -222,6 +235,7 @@ impl ComponentConfig {
         let released_ports = definition.ports.clone();
         if !self.listen.is_empty() {
             definition.ports = self.ports_with_listen(&released_ports);
+            extend_policy(definition, &released_ports);
         }
         for port in &mut definition.ports {
             if let Some(address) = self.ports.get(&port.name) {

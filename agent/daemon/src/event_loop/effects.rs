@@ -125,6 +125,7 @@ impl Agent {
             _ => {}
         }
         self.components.observe(&self.node, &event);
+        self.firewall.observe(&event);
         self.fronts.observe(&self.node, &event);
         self.shared.migrations.observe(&event);
         self.retention.schedule.observe(&event);

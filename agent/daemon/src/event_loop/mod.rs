@@ -47,6 +47,7 @@ use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::environment::Environment;
+use crate::firewall::Firewall;
 use crate::fronts::Fronts;
 use crate::health::{self, Health};
 use crate::imports::Imports;
@@ -115,6 +116,7 @@ struct Agent {
     retention: Retention,
     components: Components,
     environment: Environment,
+    firewall: Firewall,
     fronts: Fronts,
     busy: Busy,
     capacity: MachineCapacity,

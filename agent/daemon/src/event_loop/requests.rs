@@ -18,6 +18,7 @@ use crate::datasets::is_one_of_several;
 use crate::devices::Device;
 use crate::discovery::{audiences_of, rings_for};
 use crate::environment::carries_state;
+use crate::firewall::releases_of_clients;
 use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
@@ -57,6 +58,10 @@ impl Agent {
                 respond(answer, is_one_of_several(&component, &self.node, me));
             }
             Request::Audiences(component, answer) => respond(answer, audiences_of(&component, &self.node)),
+            Request::Clients(names, answer) => {
+                let census = self.links.peers.census();
+                respond(answer, census.map(|census| releases_of_clients(&names, &self.node, &census)));
+            }
             Request::Component(name, answer) => respond(answer, self.components.describe(&name)),
 
             Request::Submit(fact, answer) => self.submit(fact, answer),
@@ -250,7 +255,12 @@ impl Agent {
             sends_backups: self.config.backup.is_some(),
             read_unix_ms: self.shared.copies.own_read_unix_ms.load(std::sync::atomic::Ordering::Relaxed),
         };
-        Observation { copies, backup_trouble: self.shared.backups.trouble(), ..observation }
+        Observation {
+            copies,
+            firewall: self.firewall.findings(),
+            backup_trouble: self.shared.backups.trouble(),
+            ..observation
+        }
     }
 
     fn machine_details(&self) -> MachineDetails {

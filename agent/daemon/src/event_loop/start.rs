@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use groundswell_components::flags;
 use groundswell_components::status::Statuses;
+use groundswell_components::tenants::Wanted;
 use groundswell_config::Config;
 use groundswell_network::link::Meter;
 use groundswell_network::transfer::PieceStream;
@@ -16,7 +17,7 @@ use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::{BlobStore, StoreLimits};
 use groundswell_storage::store::journal::Writer;
 use groundswell_units::clock::unix_ms;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +30,7 @@ use crate::busy::Busy;
 use crate::calls::CallServer;
 use crate::certificates::Certificates;
 use crate::claims::Claims;
-use crate::components::Components;
+use crate::components::{Components, Surroundings};
 use crate::control::Backend as _;
 use crate::control::stored::Storage;
 use crate::copies::Copies;
@@ -38,6 +39,7 @@ use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::environment::Environment;
+use crate::firewall::Firewall;
 use crate::fronts::{self, Fronts};
 use crate::health::{Health, Watcher, notify_of_troubles};
 use crate::imports::Imports;
@@ -100,12 +102,13 @@ pub(super) async fn start(
     let store = BlobStore::open(&data.join("blobs"), store_limits)?;
     let slots = Arc::new(Slots::open(&data.join("components"))?);
     let environment = Environment::open(data, &node, Arc::clone(&membership), Arc::clone(&slots));
+    let (firewall, wanted_rules) = Firewall::open(data);
     let (components, reports) = Components::open(
         &node,
         &config,
         &slots,
         &membership,
-        environment.settled(),
+        Surroundings { environment: environment.settled(), tenants: firewall.tenants.clone() },
         launcher.clone(),
         vitals.clone(),
     );
@@ -194,6 +197,7 @@ pub(super) async fn start(
         retention,
         components,
         environment,
+        firewall,
         fronts,
         maintenance,
         reporting,
@@ -215,6 +219,7 @@ pub(super) async fn start(
     let mut spawner = Spawner { agent: &agent, backend, vitals, tasks: JoinSet::new() };
     spawner.answer_calls(incoming.local_calls, tunnels, call_inbox);
     spawner.run_parts(migration_runner);
+    spawner.run_firewall(wanted_rules);
     spawner.run_front(front_driver);
     let tasks = spawner.serve(listeners)?;
     Ok(Started { agent, inboxes, tasks })
@@ -303,6 +308,7 @@ impl Spawner<'_> {
             copies: Arc::clone(&shared.copies),
             datasets: Arc::clone(&shared.datasets),
             discovery: shared.discovery.clone(),
+            firewall: self.agent.firewall.clone(),
             fronts: self.agent.fronts.exchange.clone(),
             health: health.exchange.clone(),
             migrations: shared.migrations.clone(),
@@ -358,6 +364,20 @@ impl Spawner<'_> {
             let imports = shared.imports.clone();
             self.keep("imports", imports.watch_folders(config.import_from.clone(), config.socket.clone()));
         }
+    }
+
+    fn run_firewall(&self, wanted: watch::Receiver<Wanted>) {
+        let Agent { firewall, components, environment, links, process, .. } = self.agent;
+        // A drill's ports are those of the real services.
+        if process.is_drill {
+            return;
+        }
+        let statuses = components.statuses().clone();
+        let mailbox = self.backend.mailbox.clone();
+        let task =
+            firewall.clone().run(wanted, statuses, environment.settled(), links.peers.clone(), mailbox);
+        // It outlasts the other tasks, since services give up their ports as they end.
+        tokio::spawn(self.vitals.watch("firewall", task));
     }
 
     fn run_front(&mut self, driver: fronts::Driver) {

@@ -103,6 +103,11 @@ impl Definition {
                 "reload",
                 "`reload` belongs to the service that reads the settings, beside config = [\"NAME\"]",
             ),
+            (
+                self.has_network_policy() && !self.has_process() && !self.installs.is_machine_wide(),
+                "ports",
+                "`from` is for the release's own ports, and it runs nothing",
+            ),
             (self.ports.len() > PORTS_MAX, "ports", "there are more than 16 ports"),
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ]);

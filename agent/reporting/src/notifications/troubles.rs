@@ -49,6 +49,7 @@ impl Troubles {
                     (EventKind::BackupOverdue, Severity::Warning, Duration::ZERO)
                 }
                 TroubleKind::SetAside => (EventKind::DataSetAside, Severity::Warning, Duration::ZERO),
+                TroubleKind::Unenforced => (EventKind::Unhealthy, Severity::Warning, UNHEALTHY_FOR),
                 TroubleKind::Disk => (EventKind::DiskLow, Severity::Warning, UNHEALTHY_FOR),
                 TroubleKind::Host => (EventKind::HostDown, Severity::Critical, UNSERVED_FOR),
                 TroubleKind::Certificate => {

@@ -28,6 +28,12 @@ impl Survey<'_> {
         } else if matches!(item.kind, TroubleKind::Host | TroubleKind::Certificate) {
             // No restart or rollback of the application mends a name, and the front's reason says what does.
             item.advice = Some("`swell doctor` shows each name, and what to change".to_owned());
+        } else if item.kind == TroubleKind::Unenforced {
+            item.advice = Some("the agents put it in force as soon as they can".to_owned());
+        } else if item.kind == TroubleKind::Rejected {
+            let advice =
+                "if they are wanted, add the application or its address to `from` in [ports], and deploy";
+            item.advice = Some(advice.to_owned());
         } else if item.kind == TroubleKind::SetAside {
             item.advice = Some("it stays until you remove it".to_owned());
         } else if item.kind == TroubleKind::Uncopied {

@@ -472,6 +472,10 @@ impl<'a> Survey<'a> {
             TroubleKind::Stopped => format!("{component} is stopped on {names}"),
             TroubleKind::Uncopied => format!("the state of {component} on {names} has no recent copy"),
             TroubleKind::SetAside => format!("data of {component} was set aside on {names}"),
+            TroubleKind::Unenforced => {
+                format!("the network policy of {component} on {names} is not fully enforced")
+            }
+            TroubleKind::Rejected => format!("connections to {component} were rejected on {names}"),
             TroubleKind::Behind => format!("{names} {is} behind with {component}"),
             TroubleKind::Task => format!("a scheduled task of {component} has failed or was missed"),
             TroubleKind::Host => format!("a host of {component} is not served on {names}"),

@@ -188,6 +188,7 @@ impl Assembly<'_> {
                     TroubleKind::Task => problems.push("schedule"),
                     TroubleKind::Uncopied | TroubleKind::SetAside => problems.push("state"),
                     TroubleKind::Certificate => problems.push("certificate"),
+                    TroubleKind::Unenforced | TroubleKind::Rejected => problems.push("network"),
                     TroubleKind::Host => problems.push("host"),
                     TroubleKind::RolloutHeld | TroubleKind::Behind => problems.push("rollout"),
                     _ if process.is_well() => problems.push("warning"),

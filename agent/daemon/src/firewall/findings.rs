@@ -1,0 +1,115 @@
+//! Tells operators of rejected connections, and of policies that do not hold in full.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use groundswell_api::reports::TroubleKind;
+use groundswell_components::tenants::{Tenant, cannot_enforce};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::firewall::FirewallError;
+
+use super::known::{AllTenants, Known};
+use super::plan::{Client, Rejection};
+
+/// A rejection is shown for so long after the last of its kind.
+const SHOWN_FOR: Duration = Duration::from_secs(600);
+const NAMED_MAX: usize = 4;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) kind: TroubleKind,
+    /// The port's component, which may run on another machine.
+    pub(crate) component: ComponentName,
+    pub(crate) why: String,
+}
+
+struct Count {
+    packets: u64,
+    last_at: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct Rejections(BTreeMap<Rejection, Count>);
+
+impl Rejections {
+    pub(super) fn add(&mut self, rejection: &Rejection, packets: u64) {
+        self.0.retain(|_, count| count.last_at.elapsed() < SHOWN_FOR);
+        let before = self.0.get(rejection).map_or(0, |count| count.packets);
+        self.0.insert(rejection.clone(), Count { packets: before + packets, last_at: Instant::now() });
+    }
+
+    /// Forgets the clients that have been admitted or removed.
+    pub(super) fn keep_only(&mut self, possible: &[Rejection]) {
+        self.0.retain(|rejection, _| possible.contains(rejection));
+    }
+}
+
+pub(super) fn list(
+    tenants: &AllTenants,
+    known: &Known,
+    rejections: &Rejections,
+    failure: Option<&FirewallError>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (component, tenant) in tenants.iter().filter(|(_, tenant)| tenant.policies().next().is_some()) {
+        if let Some(why) = failure.map(cannot_enforce).or_else(|| unfiltered_machines(tenant, known)) {
+            findings.push(Finding { kind: TroubleKind::Unenforced, component: component.clone(), why });
+        }
+    }
+
+    let mut by_server: BTreeMap<&ComponentName, Vec<String>> = BTreeMap::new();
+    for (rejection, count) in rejections.0.iter().filter(|(_, count)| count.last_at.elapsed() < SHOWN_FOR) {
+        let entry =
+            format!("{} to port {} from {}", count.packets, rejection.port, describe(&rejection.client));
+        by_server.entry(&rejection.server).or_default().push(entry);
+    }
+    for (component, entries) in by_server {
+        let why = format!("attempts: {}", shorten(entries));
+        findings.push(Finding { kind: TroubleKind::Rejected, component: component.clone(), why });
+    }
+    findings
+}
+
+fn unfiltered_machines(tenant: &Tenant, known: &Known) -> Option<String> {
+    let outward = tenant.all_ports().filter(|port| !port.address.ip().is_loopback());
+    let policies: Vec<_> = outward.filter_map(|port| port.policy.as_ref()).collect();
+    let mut unfiltered = BTreeSet::new();
+    let mut unknown = BTreeSet::new();
+    for (node, member) in &known.members {
+        let can_filter = member.introduction.as_ref().is_none_or(|introduction| introduction.can_filter);
+        if can_filter || !policies.iter().any(|policy| known.admits(policy, node)) {
+            continue;
+        }
+        let list = if member.addresses().is_empty() { &mut unknown } else { &mut unfiltered };
+        list.insert(member.name.clone());
+    }
+    let todo = "run agent 0.5.0 or later there, as root, and install nftables";
+    if !unknown.is_empty() {
+        return Some(format!(
+            "{} cannot connect, for lack of a known address: {todo}",
+            shorten(Vec::from_iter(unknown))
+        ));
+    }
+    if !unfiltered.is_empty() {
+        return Some(format!("every program on {} can connect: {todo}", shorten(Vec::from_iter(unfiltered))));
+    }
+    None
+}
+
+fn describe(client: &Client) -> String {
+    match client {
+        Client::Application(name) => format!("the application {name}"),
+        Client::OtherUser => "a local user".to_owned(),
+        Client::Machine { name, other_environment: None } => format!("the machine {name}"),
+        Client::Machine { name, other_environment: Some(ring) } => format!("the machine {name} in {ring}"),
+        Client::BehindNat { name, address } => format!("{address}, which {name} shares with another machine"),
+    }
+}
+
+fn shorten(mut entries: Vec<String>) -> String {
+    if entries.len() > NAMED_MAX {
+        let rest = entries.split_off(NAMED_MAX).len();
+        entries.push(format!("and {rest} more"));
+    }
+    entries.join(", ")
+}

@@ -1,0 +1,107 @@
+//! What the firewall has found out about other members and about this machine's processes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use groundswell_api::calls::firewall::Introduction;
+use groundswell_components::tenants::Tenant;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::NetworkPolicy;
+use groundswell_running::service::image::Endpoint;
+use groundswell_running::service::inner_ports::InnerPorts;
+use serde::{Deserialize, Serialize};
+
+pub(super) type AllTenants = BTreeMap<ComponentName, Tenant>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Known {
+    /// This machine's addresses, as it tells them to others.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// The other machines of each name in this machine's policies.
+    pub(super) clients: BTreeMap<ComponentName, BTreeSet<NodeId>>,
+    pub(super) members: BTreeMap<NodeId, Member>,
+    pub(super) processes: BTreeMap<ComponentName, Processes>,
+    pub(super) containers: BTreeMap<ComponentName, Vec<Endpoint>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Member {
+    pub(super) name: String,
+    /// This is `None` if it is in this machine's environment.
+    pub(super) other_environment: Option<String>,
+    /// An agent before 0.5.0 counts as having given an empty one.
+    pub(super) introduction: Option<Introduction>,
+    pub(super) was_asked: bool,
+    /// Its end of the latest direct link. That may be the address of a NAT.
+    pub(super) link: Option<IpAddr>,
+    /// For each of its addresses, the one from which this machine would connect.
+    pub(super) sources: BTreeMap<IpAddr, IpAddr>,
+}
+
+/// One component's processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Processes {
+    /// The proxies, by process id.
+    pub(super) proxies: BTreeMap<u32, InnerPorts>,
+    /// The main processes of its containers.
+    pub(super) wrappers: BTreeSet<u32>,
+    /// An existing unit chooses its user itself.
+    pub(super) users: BTreeSet<u32>,
+    /// The ports on loopback that reach only the new version, each with the number of the port that it stands for.
+    pub(super) previews: BTreeMap<u16, u16>,
+}
+
+impl Member {
+    pub(super) fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.introduction.iter().flat_map(|introduction| &introduction.addresses).copied()
+    }
+
+    pub(super) fn addresses(&self) -> BTreeSet<IpAddr> {
+        self.own_addresses().chain(self.link).collect()
+    }
+
+    /// Whether it admits this machine to one of its ports.
+    pub(super) fn is_server(&self) -> bool {
+        self.introduction.as_ref().is_some_and(|introduction| !introduction.ports.is_empty())
+    }
+}
+
+impl Known {
+    pub(super) fn admits(&self, policy: &NetworkPolicy, node: &NodeId) -> bool {
+        policy.applications.iter().filter_map(|name| self.clients.get(name)).any(|nodes| nodes.contains(node))
+    }
+
+    /// Whether a policy concerns this machine, at either end.
+    pub(super) fn has_part_in_policy(&self, tenants: &AllTenants) -> bool {
+        has_policy(tenants) || self.members.values().any(Member::is_server)
+    }
+
+    /// Whether every machine of this client has had the chance to give its addresses.
+    pub(super) fn has_asked(&self, client: &ComponentName) -> bool {
+        let Some(nodes) = self.clients.get(client) else { return false };
+        nodes.iter().all(|node| self.members.get(node).is_some_and(|member| member.was_asked))
+    }
+
+    /// The ports and addresses of ended processes may be given to others at any time.
+    pub(super) fn forget_ended(&mut self) {
+        for processes in self.processes.values_mut() {
+            processes.proxies.retain(|_, ports| ports.is_held());
+        }
+        for endpoints in self.containers.values_mut() {
+            endpoints.retain(Endpoint::is_running);
+        }
+    }
+}
+
+pub(super) fn has_policy(tenants: &AllTenants) -> bool {
+    tenants.values().flat_map(Tenant::policies).next().is_some()
+}
+
+/// Returns all names in this machine's policies.
+pub(super) fn client_names(tenants: &AllTenants) -> BTreeSet<ComponentName> {
+    tenants.values().flat_map(Tenant::policies).flat_map(|policy| &policy.applications).cloned().collect()
+}

@@ -1,0 +1,319 @@
+//! Exchanges addresses and ports with the members that a policy concerns.
+//!
+//! A machine with a policy calls the others. From then on, each side calls again when its own part has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, UdpSocket};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use groundswell_api::calls::firewall::{AdmittingPort, Introduction};
+use groundswell_api::calls::{CallError, CallErrorKind, Caller as _};
+use groundswell_api::network::{Route, RouteKind};
+use groundswell_application::{Fleet, may_be_process_of};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::firewall::{Events, find_nft, is_container_bridge};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::known::{Known, Member, client_names, has_policy};
+use super::{Firewall, sleep_if_any};
+use crate::mailbox::{Mailbox, Request};
+use crate::node::LocalNode;
+use crate::peers::Peers;
+
+const CALLS_MAX: usize = 32;
+/// So many members that are not admitted are asked too, only to name them when they are rejected.
+const OTHERS_MAX: usize = 128;
+const ADDRESSES_MAX: usize = 256;
+const PORTS_MAX: usize = 256;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// An old agent does not call when it has been upgraded.
+const OLD_AGENT_PAUSE: Duration = Duration::from_secs(60);
+/// A client may have lost what it was told.
+const REPEAT_EVERY: Duration = Duration::from_secs(600);
+/// Links change without notice.
+const REVIEW_EVERY: Duration = Duration::from_secs(10);
+
+/// How the calls to one member stand.
+#[derive(Default)]
+struct Contact {
+    told: Option<Introduction>,
+    is_being_called: bool,
+    failures: u32,
+    next_call_at: Option<Instant>,
+}
+
+struct EndedCall {
+    node: NodeId,
+    sent: Introduction,
+    /// What the member had said when the call began.
+    heard_before: Option<Introduction>,
+    reply: Result<Introduction, CallError>,
+}
+
+/// Returns the releases that may belong to these applications.
+pub(crate) fn releases_of_clients(
+    names: &BTreeSet<ComponentName>,
+    node: &LocalNode,
+    census: &Census,
+) -> Fleet {
+    let mut components: BTreeSet<_> =
+        node.current_status().rollouts.into_iter().map(|found| found.component).collect();
+    components.retain(|component| names.iter().any(|name| may_be_process_of(component, name)));
+    Fleet::of_node(node, census, components.union(names))
+}
+
+pub(super) async fn follow(
+    firewall: &Firewall,
+    mut environment: watch::Receiver<Option<String>>,
+    peers: &Peers,
+    mailbox: &Mailbox,
+) {
+    let mut wanted = firewall.tenants.wanted.subscribe();
+    let mut known = firewall.known.subscribe();
+    let address_events = Events::of_addresses();
+    let mut contacts: BTreeMap<NodeId, Contact> = BTreeMap::new();
+    let mut calls = FuturesUnordered::new();
+    let mut are_audiences_stale = true;
+    loop {
+        let names = client_names(&wanted.borrow_and_update().tenants);
+        let is_server = has_policy(&wanted.borrow().tenants);
+        let is_concerned = is_server || !known.borrow().members.is_empty();
+        let ring = environment.borrow_and_update().clone().unwrap_or_default();
+        if is_concerned && let Some(census) = peers.census() {
+            if are_audiences_stale || known.borrow().clients.keys().ne(&names) {
+                are_audiences_stale = false;
+                firewall.find_clients(names, &ring, peers, mailbox).await;
+            }
+            firewall.learn(|known| {
+                choose_members(known, &census, peers.own_node(), is_server, &contacts);
+                describe_members(known, &census, &ring, &peers.routes());
+            });
+        }
+
+        let nodes = call_order(&known.borrow_and_update());
+        contacts.retain(|node, _| nodes.contains(node));
+        let can_filter = is_concerned && firewall.can_filter();
+        for node in nodes {
+            let sent = firewall.introduction_for(&node, can_filter);
+            let contact = contacts.entry(node).or_default();
+            if calls.len() < CALLS_MAX && contact.is_due(&sent) {
+                contact.is_being_called = true;
+                let heard_before =
+                    known.borrow().members.get(&node).and_then(|member| member.introduction.clone());
+                calls.push(async move {
+                    let reply = peers.ask(node, &sent).await;
+                    EndedCall { node, sent, heard_before, reply }
+                });
+            }
+        }
+
+        tokio::select! {
+            Some(call) = calls.next() => {
+                contacts.entry(call.node).or_default().note(&call);
+                firewall.take_reply(call);
+            }
+            () = firewall.audiences_changed.notified() => are_audiences_stale = true,
+            Ok(()) = environment.changed() => are_audiences_stale = true,
+            _ = wanted.changed() => {}
+            _ = known.changed() => {}
+            () = address_events.next(), if is_concerned => {}
+            () = sleep_if_any(contacts.values().map(Contact::pause).min()) => {}
+        }
+    }
+}
+
+impl Contact {
+    fn is_due(&self, introduction: &Introduction) -> bool {
+        let has_news = self.failures == 0 && self.told.as_ref() != Some(introduction);
+        !self.is_being_called && (has_news || self.next_call_at.is_some_and(|at| at <= Instant::now()))
+    }
+
+    fn pause(&self) -> Duration {
+        let left = self.next_call_at.map(|at| at.saturating_duration_since(Instant::now()));
+        left.unwrap_or(REVIEW_EVERY).clamp(RETRY_PAUSE, REVIEW_EVERY)
+    }
+
+    fn note(&mut self, call: &EndedCall) {
+        let pause = match &call.reply {
+            Ok(_) => REPEAT_EVERY,
+            Err(error) if error.kind() == CallErrorKind::TooOld => OLD_AGENT_PAUSE,
+            Err(_) => {
+                let failures = self.failures.saturating_add(1);
+                let pause = RETRY_PAUSE.saturating_mul(failures).min(RETRY_PAUSE_MAX);
+                *self = Self { failures, next_call_at: Some(Instant::now() + pause), ..Self::default() };
+                return;
+            }
+        };
+        *self = Self { told: Some(call.sent.clone()), ..Self::default() };
+        if !call.sent.ports.is_empty() {
+            self.next_call_at = Some(Instant::now() + pause);
+        }
+    }
+}
+
+impl Firewall {
+    /// Answers a member's call.
+    pub(crate) fn answer(&self, caller: NodeId, heard: Introduction) -> Introduction {
+        self.learn(|known| {
+            known.addresses = own_addresses();
+            if !heard.ports.is_empty() || known.members.contains_key(&caller) {
+                // Its ports count once the member list has shown its environment.
+                let unplaced = Member { other_environment: Some(String::new()), ..Member::default() };
+                hear(known.members.entry(caller).or_insert(unplaced), heard);
+            }
+        });
+        self.introduction_for(&caller, self.can_filter())
+    }
+
+    fn take_reply(&self, call: EndedCall) {
+        self.learn(|known| {
+            let Some(member) = known.members.get_mut(&call.node) else { return };
+            member.was_asked = true;
+            // The member's own call may have overtaken its answer.
+            if member.introduction != call.heard_before {
+                return;
+            }
+            match call.reply {
+                Ok(heard) => hear(member, heard),
+                Err(error) if error.kind() == CallErrorKind::TooOld => hear(member, Introduction::default()),
+                Err(_) => {}
+            }
+        });
+    }
+
+    fn can_filter(&self) -> bool {
+        find_nft().is_ok() && self.tenants.written.borrow().failure.is_none()
+    }
+
+    fn introduction_for(&self, node: &NodeId, can_filter: bool) -> Introduction {
+        let known = self.known.borrow();
+        let mut ports = Vec::new();
+        for (component, tenant) in &self.tenants.wanted.borrow().tenants {
+            for port in tenant.all_ports().filter(|port| !port.address.ip().is_loopback()) {
+                let Some(policy) = port.policy.clone().filter(|policy| known.admits(policy, node)) else {
+                    continue;
+                };
+                let address = Some(port.address.ip()).filter(|address| !address.is_unspecified());
+                ports.push(AdmittingPort {
+                    component: component.clone(),
+                    number: port.address.port(),
+                    address,
+                    policy,
+                });
+            }
+        }
+        Introduction { addresses: known.addresses.clone(), ports, can_filter }
+    }
+
+    async fn find_clients(
+        &self,
+        names: BTreeSet<ComponentName>,
+        ring: &str,
+        peers: &Peers,
+        mailbox: &Mailbox,
+    ) {
+        let mut clients = BTreeMap::new();
+        if !names.is_empty() {
+            let Ok(Some(fleet)) = mailbox.ask(|answer| Request::Clients(names.clone(), answer)).await else {
+                return;
+            };
+            for name in names {
+                let mut nodes = fleet.machines_of_client(&name, ring);
+                nodes.remove(&peers.own_node());
+                clients.insert(name, nodes);
+            }
+        }
+        self.learn(|known| known.clients = clients);
+    }
+}
+
+fn hear(member: &mut Member, mut heard: Introduction) {
+    heard.addresses =
+        heard.addresses.iter().map(IpAddr::to_canonical).filter(is_routed).take(ADDRESSES_MAX).collect();
+    heard.ports.truncate(PORTS_MAX);
+    let former: BTreeSet<IpAddr> = member.own_addresses().collect();
+    if member.link.is_some_and(|link| former.contains(&link) && !heard.addresses.contains(&link)) {
+        member.link = None;
+    }
+    member.introduction = Some(heard);
+}
+
+/// Adds the members that this machine must call, and forgets those with which it has nothing more to do.
+fn choose_members(
+    known: &mut Known,
+    census: &Census,
+    own: NodeId,
+    is_server: bool,
+    contacts: &BTreeMap<NodeId, Contact>,
+) {
+    let mut chosen: BTreeSet<NodeId> = known.clients.values().flatten().copied().collect();
+    if is_server {
+        let others = census.always_on().map(|member| member.node).filter(|node| !chosen.contains(node));
+        let others: Vec<NodeId> = others.take(OTHERS_MAX).collect();
+        chosen.extend(others);
+    }
+    for node in &chosen {
+        known.members.entry(*node).or_default();
+    }
+    known.members.retain(|node, member| {
+        let told = contacts.get(node).and_then(|contact| contact.told.as_ref());
+        let may_have_rules = told.is_none_or(|told| !told.ports.is_empty());
+        let is_needed = chosen.contains(node) || member.is_server() || may_have_rules;
+        is_needed && *node != own && census.member(node).is_some()
+    });
+}
+
+fn describe_members(known: &mut Known, census: &Census, ring: &str, routes: &[Route]) {
+    known.addresses = own_addresses();
+    for (node, member) in &mut known.members {
+        let Some(enrolment) = census.member(node).and_then(|found| census.enrolment(found)) else { continue };
+        member.name = enrolment.description.name.unwrap_or_else(|| node.short());
+        member.other_environment = Some(enrolment.ring).filter(|other| other != ring);
+
+        // A WebSocket may come from a proxy.
+        let mut direct = routes.iter().filter(|route| matches!(route.kind, RouteKind::Quic | RouteKind::Tcp));
+        if let Some(route) = direct.find(|route| route.node == *node) {
+            member.link = route.ip.map(|ip| ip.to_canonical()).filter(is_routed);
+        }
+        let mut ports = member.introduction.iter().flat_map(|introduction| &introduction.ports);
+        if ports.any(|port| !port.policy.networks.is_empty()) {
+            member.sources =
+                member.addresses().into_iter().filter_map(|to| Some((to, source_for(to)?))).collect();
+        }
+    }
+}
+
+/// Clients go first, and among them those that have not been asked yet.
+fn call_order(known: &Known) -> Vec<NodeId> {
+    let clients: BTreeSet<&NodeId> = known.clients.values().flatten().collect();
+    let mut nodes: Vec<NodeId> = known.members.keys().copied().collect();
+    nodes.sort_by_cached_key(|node| (!clients.contains(node), known.members[node].was_asked));
+    nodes
+}
+
+fn own_addresses() -> BTreeSet<IpAddr> {
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    let outward = interfaces.iter().filter(|interface| !is_container_bridge(&interface.name));
+    outward.map(if_addrs::Interface::ip).filter(is_routed).take(ADDRESSES_MAX).collect()
+}
+
+fn is_routed(address: &IpAddr) -> bool {
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    !is_link_local && !address.is_loopback() && !address.is_unspecified()
+}
+
+/// Returns the address from which this machine would connect. No packet is sent.
+fn source_for(destination: IpAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if destination.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect((destination, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}

@@ -1,0 +1,119 @@
+//! Enforces `from` in `[ports]`, and keeps private ports private.
+//!
+//! A packet shows only its machine. So the machine with the port admits the machines in the client's signed audience,
+//! and each of those keeps its other programs from that port.
+//!
+//! | module | job |
+//! |---|---|
+//! | `known` | all that the rules follow from, besides the components' own word |
+//! | `members` | finds the clients' machines, and exchanges addresses and ports with them |
+//! | `processes`, `containers` | follow the ports of proxies, and the addresses of containers |
+//! | `plan` | makes the rules, without IO |
+//! | `writer` | keeps them in the kernel and on disk |
+//! | `findings` | what `swell status` says |
+//!
+//! In a fleet without a policy, nothing is sent and no timer runs.
+
+mod containers;
+mod findings;
+mod known;
+mod members;
+mod plan;
+mod processes;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use groundswell_components::status::Statuses;
+use groundswell_components::tenants::{Tenants, Wanted};
+use groundswell_protocol::node::Event;
+use tokio::sync::{Notify, watch};
+
+pub(crate) use self::findings::Finding;
+use self::known::Known;
+pub(crate) use self::members::releases_of_clients;
+use crate::mailbox::Mailbox;
+use crate::peers::Peers;
+
+/// What the firewall's tasks share.
+#[derive(Clone)]
+pub(crate) struct Firewall {
+    data: PathBuf,
+    pub(crate) tenants: Tenants,
+    known: watch::Sender<Known>,
+    findings: watch::Sender<Vec<Finding>>,
+    audiences_changed: Arc<Notify>,
+}
+
+impl Firewall {
+    /// Goes on with what the last agent knew, so that a restart changes no rule. Components wait for their rules for as
+    /// long as the returned receiver exists.
+    pub(crate) fn open(data: &Path) -> (Self, watch::Receiver<Wanted>) {
+        let saved = writer::read_saved(data);
+        let (wanted, receiver) = watch::channel(Wanted { revision: 0, tenants: saved.tenants });
+        let firewall = Self {
+            data: data.to_owned(),
+            tenants: Tenants { wanted, written: watch::Sender::default() },
+            known: watch::Sender::new(saved.known),
+            findings: watch::Sender::default(),
+            audiences_changed: Arc::default(),
+        };
+        (firewall, receiver)
+    }
+
+    pub(crate) fn observe(&self, event: &Event) {
+        if matches!(
+            event,
+            Event::Rollout { .. }
+                | Event::Done { .. }
+                | Event::Policy { .. }
+                | Event::Census { .. }
+                | Event::Inventory { .. }
+        ) {
+            self.audiences_changed.notify_one();
+        }
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        self.findings.borrow().clone()
+    }
+
+    pub(crate) async fn run(
+        self,
+        wanted: watch::Receiver<Wanted>,
+        statuses: Statuses,
+        environment: watch::Receiver<Option<String>>,
+        peers: Peers,
+        mailbox: Mailbox,
+    ) {
+        self.tenants
+            .wanted
+            .send_modify(|wanted| wanted.tenants.retain(|name, _| statuses.get(name).is_some()));
+        tokio::join!(
+            writer::run(&self, wanted),
+            members::follow(&self, environment, &peers, &mailbox),
+            processes::follow(&self, &statuses),
+            containers::follow(&self),
+        );
+    }
+
+    /// Changes what is known, and wakes the other tasks if that makes a difference.
+    fn learn(&self, change: impl FnOnce(&mut Known)) {
+        self.known.send_if_modified(|known| {
+            let before = known.clone();
+            change(known);
+            *known != before
+        });
+    }
+}
+
+/// Sleeps for `pause`, or for ever.
+async fn sleep_if_any(pause: Option<std::time::Duration>) {
+    match pause {
+        Some(pause) => tokio::time::sleep(pause).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,69 @@
+//! Plans for networks that the tests with real packets do not have.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use groundswell_api::calls::firewall::{AdmittingPort, Introduction};
+use groundswell_components::tenants::{ClosedPort, Tenant};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::NetworkPolicy;
+use groundswell_running::firewall::Destination;
+
+use super::known::{AllTenants, Known, Member};
+use super::plan::plan;
+
+fn name(text: &str) -> ComponentName {
+    ComponentName::new(text).unwrap()
+}
+
+fn addresses(text: &str) -> BTreeSet<IpAddr> {
+    text.split(' ').map(|word| word.parse().unwrap()).collect()
+}
+
+fn policy() -> NetworkPolicy {
+    NetworkPolicy { applications: [name("web")].into(), networks: vec!["10.8.0.0/16".parse().unwrap()] }
+}
+
+fn member(own: &str, link: &str) -> Member {
+    let introduction = Introduction { addresses: addresses(own), ports: Vec::new(), can_filter: true };
+    Member { introduction: Some(introduction), link: link.parse().ok(), ..Member::default() }
+}
+
+#[test]
+fn a_nat_is_admitted_unless_another_member_is_seen_behind_it() {
+    let port = ClosedPort {
+        name: "sql".to_owned(),
+        address: "0.0.0.0:5432".parse().unwrap(),
+        policy: Some(policy()),
+        front: None,
+        is_bound_by_program: true,
+        inside: None,
+    };
+    let tenants = AllTenants::from([(name("db"), Tenant { ports: vec![port], ..Tenant::default() })]);
+    let mut known = Known::default();
+    known.clients.insert(name("web"), [PublicKey([1; 32])].into());
+    known.members.insert(PublicKey([1; 32]), member("10.0.0.1", "192.0.2.1"));
+    let admitted = |known: &Known| plan(&tenants, known).ruleset.rules.remove(0).admitted.members;
+
+    known.members.insert(PublicKey([2; 32]), member("10.0.0.1 192.0.2.1", "192.0.2.2"));
+    assert_eq!(admitted(&known), addresses("10.0.0.1 192.0.2.1"), "a mere claim shuts nobody out");
+    known.members.insert(PublicKey([2; 32]), member("10.0.0.2", "192.0.2.1"));
+    assert_eq!(admitted(&known), addresses("10.0.0.1"));
+}
+
+#[test]
+fn programs_are_kept_only_from_a_server_of_their_environment_that_no_range_opens_to_them() {
+    let mut server = member("10.0.0.1 10.8.0.1 192.168.122.1", "10.0.0.1");
+    let port = AdmittingPort { component: name("db"), number: 5432, address: None, policy: policy() };
+    server.introduction.as_mut().unwrap().ports.push(port);
+    server.sources.insert("10.8.0.1".parse().unwrap(), "10.8.0.2".parse().unwrap());
+    let mut known = Known { addresses: addresses("10.0.0.2 10.8.0.2 192.168.122.1"), ..Known::default() };
+    known.members.insert(PublicKey([1; 32]), server.clone());
+    let rules = plan(&AllTenants::new(), &known).ruleset.rules;
+    assert_eq!(rules[0].destination, Destination::Member(addresses("10.0.0.1")));
+
+    server.other_environment = Some("staging".to_owned());
+    known.members.insert(PublicKey([1; 32]), server);
+    assert!(plan(&AllTenants::new(), &known).ruleset.is_empty());
+}
