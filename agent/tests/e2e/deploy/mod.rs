@@ -12,6 +12,7 @@ mod labels;
 mod migrations;
 mod naming;
 mod neighbours;
+mod network_policies;
 mod own_certificates;
 mod platforms;
 mod processes;

@@ -336,6 +336,10 @@ impl Fleet {
             machine.signal(Signal::KILL);
             machine.reap();
             kill_services(&machine.data(""));
+            if machine.data("firewall.json").exists() {
+                let table = groundswell_running::firewall::table_name(&machine.data(""));
+                let _ = std::process::Command::new("nft").args(["delete", "table", "inet", &table]).output();
+            }
         }
     }
 

@@ -3,9 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The kernel gives out ports from 32768 on, to outgoing connections and to whoever asks for port 0.
-const FIRST: u32 = 12_000;
-const COUNT: u32 = 20_000;
+/// Proxies take ports from 20000 on, and the kernel gives out those from 32768 on.
+const FIRST: u32 = 10_000;
+const COUNT: u32 = 10_000;
 /// Keeps the ports of two test programs apart, even if their process ids follow each other.
 const STRIDE: u32 = 3_001;
 
