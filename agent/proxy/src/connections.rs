@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use groundswell_http::server::{self, Handler, Limits, Place};
 use groundswell_release::definition::{Passing, Protocol};
-use groundswell_running::service::print_error;
+use groundswell_running::service::{front_user, print_error, user_of_peer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
@@ -83,6 +83,7 @@ async fn serve(
 ) -> io::Result<()> {
     socket2::SockRef::from(&stream).set_keepalive(true)?;
     let local = stream.local_addr()?;
+    let origin = origin_of(&proxy, target, peer, local).ok_or(io::ErrorKind::PermissionDenied)?;
     let header = target.passing.proxy_protocol.then(|| proxy_header(peer, local));
     let upstream = Upstream::new(target.address, header).with_http2_cache(speaks_http2);
     let activity = Activity::new();
@@ -119,7 +120,7 @@ async fn serve(
         proxy: Arc::clone(&proxy),
         upstream,
         activity: activity.clone(),
-        origin: origin_of(target, peer, local),
+        origin,
         is_on_first_port: target.is_first,
         // The old version would take this proxy for the client, and might trust it more.
         may_repeat: target.is_first && !target.is_from_proxy && !target.passing.proxy_protocol,
@@ -146,15 +147,27 @@ async fn serve(
     Ok(())
 }
 
-fn origin_of(target: Target, peer: SocketAddr, local: SocketAddr) -> Origin {
+/// Returns `None` for a user who comes by the way of the front or of another version, and is neither.
+fn origin_of(proxy: &Proxy, target: Target, peer: SocketAddr, local: SocketAddr) -> Option<Origin> {
+    // Root and the service's own user control the program anyway.
+    let is_own = |user| user == 0 || user == rustix::process::geteuid().as_raw();
     if target.is_from_proxy {
-        return Origin::OtherVersion;
+        let user = user_of_peer(peer, local)?;
+        let is_known = is_own(user) || proxy.state().other_user() == Some(user);
+        return if is_known { Some(Origin::OtherVersion) } else { None };
     }
     if forwarded::is_front(peer.ip()) {
-        return Origin::Front;
+        let user = user_of_peer(peer, local)?;
+        let is_known = is_own(user) || front_user() == Some(user);
+        return if is_known { Some(Origin::Front) } else { None };
+    }
+    // In IPv6 the front has no address of its own.
+    let is_local_ipv6 = peer.ip() == local.ip() && peer.ip().to_canonical().is_ipv6();
+    if is_local_ipv6 && user_of_peer(peer, local).is_some_and(|user| front_user() == Some(user)) {
+        return Some(Origin::Front);
     }
     let is_local = peer.ip().to_canonical().is_loopback() || peer.ip() == local.ip();
-    Origin::Direct { peer: Peer::new(peer.ip(), Scheme::Http), is_local }
+    Some(Origin::Direct { peer: Peer::new(peer.ip(), Scheme::Http), is_local })
 }
 
 /// Prints a hint the first time that a client begins with a byte that cannot be HTTP.

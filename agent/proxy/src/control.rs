@@ -49,6 +49,8 @@ pub struct Route {
     pub is_replaced: bool,
     /// The proxies of the old version, while that runs beside this one.
     pub old_version: Vec<SocketAddr>,
+    /// The user of the other version, whose proxies may connect to [`Report::address`].
+    pub other_user: Option<u32>,
     /// A request that only reads is given to the old version if this one fails it.
     pub repeats: bool,
     /// The version has passed a trial, so it is ready as soon as it listens.
@@ -70,6 +72,8 @@ pub struct Report {
     /// The program has clients because it listens, and has yet to give any answer. Servers like gunicorn may still
     /// fail to load the application.
     pub is_loading: bool,
+    /// False from a proxy before 0.5.0, which takes any local user for the front.
+    pub checks_users: bool,
     pub served: Served,
     /// The part of `served` that was for the model, and not refused. Read it with [`Self::for_model`].
     pub(crate) for_model: Option<Served>,

@@ -15,7 +15,7 @@ pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwar
 pub(crate) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// The front connects to a proxy from these addresses on loopback. No other machine can, and no tunnel or proxy on this
-/// one does by accident. A local process that chooses one could as well connect to the program's own port.
+/// one does by accident. Any local user can choose one, so the proxy also asks the kernel whose connection it is.
 const FRONT_NETWORK: [u8; 3] = [127, 83, 87];
 /// What a trusted proxy may say, and nobody else.
 const OF_TRUSTED: [&str; 6] =
@@ -115,7 +115,7 @@ pub(crate) async fn connect_as_front(proxy: SocketAddr) -> io::Result<TcpStream>
     let target = match proxy.ip().to_canonical() {
         address if address.is_unspecified() => Ipv4Addr::LOCALHOST,
         IpAddr::V4(address) => address,
-        // IPv6 has one address on loopback. The agent makes the proxy of such a port trust its own.
+        // IPv6 has one address on loopback. The proxy of such a port knows the front by its user alone.
         IpAddr::V6(_) => return TcpStream::connect(proxy).await,
     };
     let [first, second, third] = FRONT_NETWORK;

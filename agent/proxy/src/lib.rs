@@ -36,7 +36,7 @@
 //! - **The proxy is part of its service, not of the agent.** The agent only sends it routes, which expire.
 //! - **The front knows only its table** (`front/table.rs`), a file in memory that the agent replaces. It runs as the service
 //!   `_front` under the usual runners, with a new key at each boot. A proxy recognises it by a source address in
-//!   127.83.87.0/24.
+//!   127.83.87.0/24, and by the user who owns the connection.
 //! - **Fronts tunnel connections to each other.** The second front connects to its service before it accepts, and then
 //!   relays bytes. So it declines before an upload begins, nothing is buffered for a retry, and there is never a second hop.
 //!   Each tunnel costs a handshake.

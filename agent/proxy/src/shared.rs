@@ -83,6 +83,11 @@ impl State {
         self.route.as_ref().is_some_and(|(route, _)| route.is_replaced)
     }
 
+    /// That does not expire, since this version hears nothing from the agent while the other starts.
+    pub(crate) fn other_user(&self) -> Option<u32> {
+        self.route.as_ref().and_then(|(route, _)| route.other_user)
+    }
+
     /// Returns the route by which the old version is reached. A version that is taken back hears no more from the
     /// agent, and keeps that route for its last requests.
     fn route_to_old(&self) -> Option<&Route> {
@@ -165,7 +170,7 @@ impl Proxy {
                 if self.answers.is_some() {
                     state.report.for_model.get_or_insert_default();
                 }
-                state.take_report()
+                Report { checks_users: true, ..state.take_report() }
             };
             match listener.accept().await {
                 // The agent asks again.

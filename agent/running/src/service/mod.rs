@@ -7,7 +7,7 @@
 //! | subject | modules |
 //! |---|---|
 //! | versions side by side | `supervisor`, `deployment`, `retirement`, `status` |
-//! | ports | `binding`, `traffic`, `port_owner`, [`inner_ports`] |
+//! | ports | `binding`, `traffic`, `port_owner`, `connection_owner`, [`inner_ports`] |
 //! | runners | [`runner`], [`systemd`], [`process`], `backoff`, `batches` |
 //! | inside a keeper | `keeper`, `shim`, [`sandbox`], `readiness`, `output`, [`stamps`] |
 //! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
@@ -22,6 +22,7 @@ pub mod attached;
 mod backoff;
 mod batches;
 mod binding;
+mod connection_owner;
 mod deployment;
 mod environment;
 mod error;
@@ -64,6 +65,7 @@ pub mod watcher;
 
 pub use account::{Account, RunAs};
 pub use batches::Batches;
+pub use connection_owner::{front_user, user_of_peer};
 pub use deployment::Service;
 pub use environment::base_environment;
 pub use error::ServiceError;

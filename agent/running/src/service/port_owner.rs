@@ -78,9 +78,17 @@ pub(super) fn has_clients(process: Pid, ports: &[u16]) -> bool {
     processes.flat_map(descriptor_links).take(DESCRIPTORS_MAX).any(|target| clients.contains(&target))
 }
 
+/// Returns the user of the socket that is connected from `from` to `to`, if a process has it open.
+pub(super) fn user_in_tables(from: SocketAddr, to: SocketAddr) -> Option<u32> {
+    let mut open = sockets_in("/proc/net").into_iter().filter(|socket| socket.link != "socket:[0]");
+    open.find(|socket| socket.address == from && socket.remote == to).map(|socket| socket.user)
+}
+
 /// A TCP socket in a table of the kernel.
 pub(super) struct SocketEntry {
     pub(super) address: SocketAddr,
+    remote: SocketAddr,
+    user: u32,
     pub(super) listens: bool,
     pub(super) is_connected: bool,
     /// What a descriptor of it links to.
@@ -111,17 +119,24 @@ fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
         .map(|socket| (socket.address, socket.link))
 }
 
-/// Parses a line of `/proc/net/tcp`. Counted from 0, field 1 is the local address, 3 the state and 9 the inode.
+/// Parses a line of `/proc/net/tcp`. Counted from 0, fields 1 and 2 are the addresses, 3 is the state, 7 the user and
+/// 9 the inode.
 fn parse_line(line: &str) -> Option<SocketEntry> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    let (ip, port) = fields.get(1)?.split_once(':')?;
     let state = *fields.get(3)?;
     Some(SocketEntry {
-        address: SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?),
+        address: parse_address(fields.get(1)?)?,
+        remote: parse_address(fields.get(2)?)?,
+        user: fields.get(7)?.parse().ok()?,
         listens: state == LISTEN,
         is_connected: state == ESTABLISHED,
         link: format!("socket:[{}]", fields.get(9)?),
     })
+}
+
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    Some(SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// An address as the tables hold it: words of 32 bits, each in the machine's own byte order.

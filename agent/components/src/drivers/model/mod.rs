@@ -90,7 +90,8 @@ fn can_take_steps(supervisor: &Supervisor) -> bool {
 async fn collect(supervisor: &Supervisor, for_new: &Route, mut for_old: Route) -> Round {
     let [current, previous] = supervisor.pids();
     let mut round = Round::default();
-    for report in ask_all(current, for_new).await {
+    let other_user = supervisor.previous().and_then(super::proxy::user_of);
+    for report in ask_all(current, &Route { other_user, ..for_new.clone() }).await {
         round.new.merge(&report);
         for_old.to.extend(report.address);
     }

@@ -22,7 +22,7 @@ use groundswell_proxy::process::{
 };
 use groundswell_release::definition::{Definition, Network, OpenedBy, Passing, Protocol, Ready, Runs};
 use groundswell_running::service::runner::Program;
-use groundswell_running::service::{OWN_BINARY, expand, own_copy};
+use groundswell_running::service::{Account, OWN_BINARY, Service, expand, own_copy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -85,9 +85,14 @@ fn routes(site: &Site<'_>) -> Routes {
             closes: share.is_some_and(|share| share > 0),
             is_replaced: true,
             is_proven: true,
+            other_user: supervisor.current().and_then(user_of),
             ..Route::default()
         },
     }
+}
+
+pub(super) fn user_of(service: &Service) -> Option<u32> {
+    service.program.account.as_ref().map(Account::uid)
 }
 
 /// Whether the current version has passed a trial. Going back and rolling back lead to one that has.
@@ -109,7 +114,8 @@ pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why:
 
     let [_, previous] = site.supervisor().pids();
     let previous_route = routes(site).previous;
-    let old_version = addresses(&ask_all(previous.clone(), &Route::default()).await);
+    let meanwhile = Route { other_user: previous_route.other_user, ..Route::default() };
+    let old_version = addresses(&ask_all(previous.clone(), &meanwhile).await);
 
     // Processes that serve are given up only for ones that serve as well.
     let is_switching = site.installed().record().switch.is_some_and(|switch| switch.next != SwitchStep::Done);
@@ -190,8 +196,9 @@ fn passing(definition: &Definition) -> BTreeMap<String, Passing> {
 
 fn trusted_proxies(definition: &Definition) -> Option<Vec<Network>> {
     let mut trusted = definition.trusted_proxies.clone()?;
-    // The proxy knows the front by its IPv4 address. To a port that has only IPv6, it comes from that port's address.
-    if definition.has_host()
+    // To a port that has only IPv6, the front comes from that port's address. Unless the agent is root, it has no user
+    // of its own to be known by either.
+    if !rustix::process::geteuid().is_root()
         && let Some(named) = definition.host_port()
         && named.address.is_ipv6()
         && !named.address.ip().is_unspecified()
