@@ -140,6 +140,8 @@
 //!   A refused link proves nothing. `retirement.rs` gives that list to the core, and each part then goes by `membership`.
 //! - **A migration or a scheduled run stops before its lease expires**, even if the agent has died: see `duties/`, and
 //!   `service/watcher.rs` in `agent/running`.
+//! - **No service starts before its network policy is in force** (`firewall/`). Only signed audiences admit a machine;
+//!   its own word adds just its addresses.
 //! - **Only `swell run` executes something that no release key has signed**, and only `access/permission.rs` allows it.
 //!
 //! ## Fronts, certificates and DNS
