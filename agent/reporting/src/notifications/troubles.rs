@@ -88,7 +88,9 @@ fn notice(item: &Item, event: EventKind, severity: Severity, wording: &Wording) 
     let notice = Notice::new(event, severity, title, describe(item, wording));
 
     let component = item.component.as_ref().map_or("", |name| name.as_str());
-    let matter = Digest::of(format!("{component} {environment}").as_bytes());
+    // An open warning of a policy must not stand in for an outage, which has the same event.
+    let aspect = if item.kind == TroubleKind::Unenforced { " policy" } else { "" };
+    let matter = Digest::of(format!("{component} {environment}{aspect}").as_bytes());
     let machines = item.machines.iter().take(MACHINES_MAX).copied().collect();
     Notice {
         key: format!("{}-{}", notice.key, matter.short()),

@@ -34,7 +34,7 @@ fn a_port_admits_only_its_clients_until_it_is_given_up() {
     assert!(connects(WEB, address) && !connects(OTHER, address));
     fleet.until_prints("status", "connections to db were rejected");
 
-    let inner = std::fs::read_to_string(fleet.machine(0).data("services/db/state/port")).unwrap();
+    let inner = std::fs::read_to_string(fleet.machine(0).data("state/db/port")).unwrap();
     let inner = SocketAddr::new(address.ip(), inner.trim().parse().unwrap());
     assert!(connects(DB, inner) && !connects(WEB, inner));
     assert!(TcpStream::connect(("127.0.0.2", inner.port())).is_err());
