@@ -98,6 +98,7 @@ after_remove() {
         printf '%s\n' "$others" >/etc/resolv.conf || true
     fi
     nft delete table inet groundswell_dns 2>/dev/null || true
+    rm -f /etc/needrestart/conf.d/groundswell.conf
     if rm /run/systemd/resolved.conf.d/groundswell.conf 2>/dev/null; then
         systemctl try-restart systemd-resolved.service || true
     fi
