@@ -5,6 +5,7 @@
 //! | [`client`] | one request over any stream |
 //! | [`connection`] | many requests over one, in HTTP/1 or HTTP/2, for a proxy |
 //! | [`post`], [`tls`], [`secret`] | a request to a configured URL, with its proxy, authorities and secrets |
+//! | [`tcp`] | a connection to whichever of a host's addresses answers |
 //! | [`proxy`] | a tunnel through an HTTP proxy |
 //! | [`server`] | accepts connections, answers them within limits, and ends them in order |
 //! | [`upgrade`] | takes a connection over for another protocol |
@@ -25,6 +26,7 @@ pub mod post;
 pub mod proxy;
 pub mod secret;
 pub mod server;
+pub mod tcp;
 pub mod tls;
 pub mod upgrade;
 

@@ -12,14 +12,13 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 use url::Position;
 pub use url::Url;
 
 use crate::client::{self, Answer};
 use crate::secret::Secret;
-use crate::{Body, Stream, tls};
+use crate::{Body, Stream, tcp, tls};
 
 /// How long a whole request may take, and likewise a mail or a command.
 pub const TIMEOUT: Duration = Duration::from_secs(15);
@@ -199,8 +198,7 @@ impl Target {
         let first_hop = self.proxy.as_ref().unwrap_or(&self.url);
         let to = if self.proxy.is_some() { " to the proxy" } else { "" };
         let connected =
-            TcpStream::connect((host_of(first_hop), first_hop.port_or_known_default().unwrap_or_default()))
-                .await;
+            tcp::connect(host_of(first_hop), first_hop.port_or_known_default().unwrap_or_default()).await;
         let mut stream: Box<dyn Stream> =
             Box::new(connected.map_err(|error| format!("no connection{to}: {error}"))?);
         if self.url.scheme() == "http" {

@@ -1,48 +1,47 @@
 //! The certificate authorities that this machine trusts, and TLS for streams that need none.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 use futures_rustls::TlsConnector;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use crate::Stream;
-
-/// Where distributions keep their authorities: Debian and Alpine, Red Hat, SUSE.
-const SYSTEM_FILES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
 /// Returns the file of authorities that `SSL_CERT_FILE` names.
 pub fn file_of_environment() -> Option<PathBuf> {
     std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
-/// Reads the authorities in `file`, or else the system's. Nothing is cached, so a new authority needs no restart.
+/// Reads the authorities in `file`, or else the system's. Files are not cached, so a new authority needs no restart.
 pub fn authorities(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let file = file.unwrap_or_else(system_file);
-    let mut certificates = match CertificateDer::pem_file_iter(&file) {
-        Ok(sections) => sections.map_while(Result::ok).collect(),
-        Err(_) => Vec::new(),
+    // A distribution's bundle is one file, where its whole store is hundreds.
+    let file = file.or_else(|| openssl_probe::probe().cert_file);
+    let mut certificates = match &file {
+        Some(file) => load_certs_from_paths(Some(file), None).certs,
+        None => platform_store(),
     };
     // Keep those that rustls accepts as a root.
     certificates.retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
     if certificates.is_empty() {
-        return Err(format!(
-            "{} holds no certificates; install ca-certificates, or set SSL_CERT_FILE",
-            file.display()
-        ));
+        let place = file.map_or_else(|| "the system's store".to_owned(), |file| file.display().to_string());
+        return Err(format!("{place} holds no certificates; install ca-certificates, or set SSL_CERT_FILE"));
     }
     Ok(certificates)
 }
 
-fn system_file() -> PathBuf {
-    let existing = SYSTEM_FILES.into_iter().find(|file| Path::new(file).exists());
-    existing.unwrap_or(SYSTEM_FILES[0]).into()
+fn platform_store() -> Vec<CertificateDer<'static>> {
+    // The keychain is too slow to ask for each connection, and a Mac runs only commands.
+    static KEYCHAIN: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
+    if cfg!(target_os = "macos") {
+        return KEYCHAIN.get_or_init(|| load_native_certs().certs).clone();
+    }
+    load_native_certs().certs
 }
 
 /// Returns a TLS client that trusts the [`authorities`] of `file`.

@@ -13,14 +13,13 @@ use std::time::Duration;
 use futures::future::{self, BoxFuture, Either, FutureExt as _};
 use groundswell_config::addresses::StreamAddress;
 use groundswell_http::proxy::Proxy;
-use groundswell_http::{Stream, tls};
+use groundswell_http::{Stream, tcp, tls};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::{DialOpts, ListenerId, PortUse, TransportError, TransportEvent};
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, Transport};
 use libp2p_websocket as websocket;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
 
@@ -91,8 +90,9 @@ impl Dialer {
         keypair: &Keypair,
     ) -> Result<Connected, String> {
         let connected = async {
-            let first_hop = proxy.map_or((to.host.trim_matches(['[', ']']), to.port), Proxy::host_and_port);
-            let socket = TcpStream::connect(first_hop).await.map_err(|error| error.to_string())?;
+            let (host, port) =
+                proxy.map_or((to.host.trim_matches(['[', ']']), to.port), Proxy::host_and_port);
+            let socket = tcp::connect(host, port).await.map_err(|error| error.to_string())?;
             socket.set_nodelay(true).map_err(|error| error.to_string())?;
             let mut stream: Box<dyn Stream> = match &self.meter {
                 Some(meter) => Box::new(meter.wrap(socket)),

@@ -76,6 +76,8 @@ fn transport(mail: &Mail) -> Result<(Transport, String), String> {
     };
     let mut transport =
         Transport::builder_dangerous(host).port(port).tls(security).hello_name(ClientId::Domain(name));
+    // `lettre` tries addresses in turn, each for this long. Dead IPv6 addresses must leave time for IPv4.
+    transport = transport.timeout(Some(TIMEOUT / 4));
     if !url.username().is_empty() {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let password = match &mail.password {
