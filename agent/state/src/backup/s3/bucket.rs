@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use data_encoding::BASE64;
 use groundswell_config::backup::S3Address;
 use groundswell_http::post::Endpoint;
 use groundswell_http::proxy::{self, Proxy};
 use groundswell_http::secret::Secret;
 use hyper::header::ACCEPT;
 use hyper::{Method, StatusCode};
-use rusty_s3::actions::ListObjectsV2;
+use md5::{Digest as _, Md5};
+use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use rusty_s3::{Credentials, S3Action as _, UrlStyle};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
@@ -26,6 +28,10 @@ const SIGNED_FOR: Duration = Duration::from_secs(6 * 3_600);
 /// A pack may end with an item as large as a message between agents.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 const ERROR_CODE_BYTES_MAX: usize = 64;
+/// A bucket with Object Lock takes no upload without a checksum, and not all storage knows the newer kinds.
+const CHECKSUM_HEADER: &str = "content-md5";
+const AMAZON_NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+const GOOGLE_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01";
 
 /// A folder in a bucket. The names of objects are relative to it.
 pub struct Bucket {
@@ -34,6 +40,11 @@ pub struct Bucket {
     credentials: Credentials,
     proxy: Option<Secret>,
     runtime: Runtime,
+}
+
+struct Upload<'a> {
+    bytes: &'a [u8],
+    checksum: &'a str,
 }
 
 struct Reply {
@@ -77,10 +88,9 @@ impl Bucket {
                 action.with_continuation_token(token.clone());
             }
             let body =
-                self.accept("list", self.send(&Method::GET, action.sign(SIGNED_FOR).as_str(), &[])?)?;
+                self.accept("list", self.send(&Method::GET, action.sign(SIGNED_FOR).as_str(), None)?)?;
             let no_list = || self.error(BucketFault::NoList);
-            let page =
-                ListObjectsV2::parse_response(&String::from_utf8_lossy(&body)).map_err(|_| no_list())?;
+            let page = parse_page(&body).ok_or_else(no_list)?;
             for object in page.contents {
                 if let Some(name) = object.key.strip_prefix(&prefix) {
                     objects.insert(name.to_owned(), object.size);
@@ -98,7 +108,7 @@ impl Bucket {
 
     pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
         let url = self.signer.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
-        let reply = self.send(&Method::GET, url.as_str(), &[])?;
+        let reply = self.send(&Method::GET, url.as_str(), None)?;
         if reply.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
@@ -107,8 +117,12 @@ impl Bucket {
 
     pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         let upload = |name: &str, bytes: &[u8]| {
-            let url = self.signer.put_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
-            self.send(&Method::PUT, url.as_str(), bytes)
+            let key = self.key(name);
+            let checksum = BASE64.encode(&Md5::digest(bytes));
+            let mut action = self.signer.put_object(Some(&self.credentials), &key);
+            action.headers_mut().insert(CHECKSUM_HEADER, checksum.as_str());
+            let url = action.sign(SIGNED_FOR);
+            self.send(&Method::PUT, url.as_str(), Some(&Upload { bytes, checksum: &checksum }))
         };
         let sent = upload(name, bytes);
         // A server that refuses a large upload may reset the connection. For a small one it gives its reason.
@@ -122,7 +136,7 @@ impl Bucket {
 
     pub(super) fn delete(&self, name: &str) -> Result<(), BackupError> {
         let url = self.signer.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
-        let reply = self.send(&Method::DELETE, url.as_str(), &[])?;
+        let reply = self.send(&Method::DELETE, url.as_str(), None)?;
         if reply.status == StatusCode::NOT_FOUND {
             return Ok(());
         }
@@ -151,31 +165,38 @@ impl Bucket {
     }
 
     /// Tries a few times, since every request here is safe to repeat.
-    fn send(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, BackupError> {
+    fn send(&self, method: &Method, url: &str, upload: Option<&Upload<'_>>) -> Result<Reply, BackupError> {
         let is_final =
             |reply: &Reply| !reply.status.is_server_error() && reply.status != StatusCode::TOO_MANY_REQUESTS;
-        let mut outcome = self.runtime.block_on(self.attempt(method, url, body));
+        let mut outcome = self.runtime.block_on(self.attempt(method, url, upload));
         for pause in RETRY_PAUSES {
             if outcome.as_ref().is_ok_and(is_final) {
                 break;
             }
             std::thread::sleep(pause);
-            outcome = self.runtime.block_on(self.attempt(method, url, body));
+            outcome = self.runtime.block_on(self.attempt(method, url, upload));
         }
         let host = self.address.endpoint.authority().to_owned();
         outcome.map_err(|why| self.error(BucketFault::Silent { host, why }))
     }
 
-    async fn attempt(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, String> {
+    async fn attempt(
+        &self,
+        method: &Method,
+        url: &str,
+        upload: Option<&Upload<'_>>,
+    ) -> Result<Reply, String> {
         let late = |limit: Duration| format!("it took more than {} s", limit.as_secs());
-        let endpoint = Endpoint {
-            url: Secret::Text(url.to_owned()),
-            headers: BTreeMap::new(),
-            proxy: self.proxy.clone(),
-        };
+        let mut headers = BTreeMap::new();
+        let mut body = Vec::new();
+        if let Some(upload) = upload {
+            headers.insert(CHECKSUM_HEADER.to_owned(), Secret::Text(upload.checksum.to_owned()));
+            body.extend_from_slice(upload.bytes);
+        }
+        let endpoint = Endpoint { url: Secret::Text(url.to_owned()), headers, proxy: self.proxy.clone() };
         let target = endpoint.read()?;
         let limit = PATIENCE + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
-        let asking = target.ask(method.clone(), (ACCEPT, "*/*"), body.to_vec());
+        let asking = target.ask(method.clone(), (ACCEPT, "*/*"), body);
         let mut answer = timeout(limit, asking).await.map_err(|_| late(limit))??;
 
         let mut reply = Reply { status: answer.status(), body: Vec::new() };
@@ -207,10 +228,33 @@ fn proxy_for(address: &S3Address) -> Result<Option<Secret>, String> {
     Ok(Some(Secret::Text(if url.contains("://") { url } else { format!("http://{url}") })))
 }
 
+/// Google's listing differs from Amazon's in its namespace, on which the parser insists.
+fn parse_page(body: &[u8]) -> Option<ListObjectsV2Response> {
+    let xml = String::from_utf8_lossy(body).replacen(GOOGLE_NAMESPACE, AMAZON_NAMESPACE, 1);
+    ListObjectsV2::parse_response(&xml).ok()
+}
+
 /// Takes only the code from an error, since the rest may repeat the signed request.
 fn error_code(body: &[u8]) -> Option<&str> {
     let code = str::from_utf8(body).ok()?.split_once("<Code>")?.1.split_once('<')?.0;
     let is_word =
         code.len() <= ERROR_CODE_BYTES_MAX && code.bytes().all(|letter| letter.is_ascii_alphanumeric());
     is_word.then_some(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_of_google_is_read_and_a_web_page_is_not() {
+        let xml = "<?xml version='1.0' encoding='UTF-8'?>\
+            <ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'><Name>shop</Name>\
+            <NextContinuationToken>next</NextContinuationToken><KeyCount>1</KeyCount><IsTruncated>true</IsTruncated>\
+            <Contents><Key>fleet/a</Key><Generation>17</Generation><Size>3</Size></Contents></ListBucketResult>";
+        let page = parse_page(xml.as_bytes()).unwrap();
+        assert_eq!((page.contents[0].key.as_str(), page.contents[0].size), ("fleet/a", Some(3)));
+        assert_eq!(page.next_continuation_token.as_deref(), Some("next"));
+        assert!(parse_page(b"<html></html>").is_none());
+    }
 }

@@ -5,6 +5,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
+use data_encoding::BASE64;
+use md5::{Digest as _, Md5};
 use rusty_s3::Credentials;
 
 use crate::backup::s3::Bucket;
@@ -60,6 +62,10 @@ fn serve(mut stream: &TcpStream, stored: &Mutex<Stored>) -> io::Result<()> {
     let length = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse::<usize>().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
+    if request.starts_with("PUT") {
+        let checksum = format!("Content-Md5: {}", BASE64.encode(&Md5::digest(&body)));
+        assert!(head.contains(&checksum), "a bucket with Object Lock refuses {head:?}");
+    }
     let (status, answer) = stored.lock().unwrap().answer(&request.replace("%2F", "/"), body);
     write!(stream, "HTTP/1.1 {status} Mock\r\nContent-Length: {}\r\n\r\n", answer.len())?;
     stream.write_all(&answer)
