@@ -21,7 +21,7 @@ use crate::values::Short;
 use crate::warnings::ListenSetting;
 use crate::{
     Allow, ComponentConfig, Config, DeviceConfig, Dns, FrontConfig, KeyHolder, LogConfig, TransferConfig,
-    backup, keys, maintenance, prometheus, receivers, transfer, warnings, web,
+    acme, backup, keys, maintenance, prometheus, receivers, transfer, warnings, web,
 };
 
 const DEFAULT_LINKS_MAX: u32 = 72;
@@ -86,6 +86,9 @@ pub(crate) struct ConfigFile {
     /// Where the machine accepts client connections for applications with a `host`. Needs agent 0.4.0.
     #[serde(default)]
     front: FrontConfig,
+    /// Keys for ACME certificate authorities that require external account binding. Needs agent 0.5.0.
+    #[serde(default)]
+    acme_binding: Vec<Spanned<acme::AcmeBindingFile>>,
     /// Serves a web page that shows the fleet, at an address such as `"127.0.0.1:9747"`.
     web: Option<Spanned<Short<web::WebFile>>>,
     /// The OpenTelemetry collector that gets traces of rollouts, such as `"http://127.0.0.1:4318"`.
@@ -200,6 +203,7 @@ impl ConfigFile {
             flags: self.flags,
             dns: self.dns,
             front: self.front,
+            acme_bindings: acme::check(&self.acme_binding, base, diagnostics),
             web,
             traces,
             notifications: receivers::check(self.notifications, &self.receiver, base, diagnostics),

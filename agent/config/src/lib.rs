@@ -7,6 +7,7 @@
 //! other modules hold one section each, in the same two forms: a type named `…File` is what serde reads. The doc
 //! comments of the fields that serde reads are published in `docs/reference/agent.md`.
 
+mod acme;
 pub mod addresses;
 pub mod backup;
 mod component;
@@ -38,6 +39,7 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 
+pub use acme::AcmeBinding;
 pub use component::{Allow, ComponentConfig, ReadyConfig, own_user};
 pub use device::DeviceConfig;
 pub use dns::Dns;
@@ -101,6 +103,7 @@ pub struct Config {
     pub dns: Option<Dns>,
     /// Where applications with a `host` are served.
     pub front: FrontConfig,
+    pub acme_bindings: Vec<AcmeBinding>,
     /// The page that shows the fleet.
     pub web: Option<web::WebConfig>,
     /// The OpenTelemetry collector.

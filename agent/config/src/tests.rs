@@ -41,6 +41,15 @@ fn a_budget_without_a_unit_and_a_folder_below_a_heading_are_explained() {
 }
 
 #[test]
+fn an_authority_has_one_binding_however_its_url_is_spelled() {
+    let section = |url: &str| format!("[[acme_binding]]\nauthority='{url}'\nkey_id='a'\nhmac_key='sesame'\n");
+    let text = format!("data='d'\nfleet='f'\n{}", section("https://CA.test:443/dir"));
+    assert_eq!(parse(&text).expect("valid").acme_bindings[0].authority, "https://ca.test/dir");
+    let error = parse(&format!("{text}{}", section("https://ca.test/dir"))).expect_err("twice");
+    assert!(error.contains("has a binding already") && !error.contains("sesame"), "{error}");
+}
+
+#[test]
 fn duplicate_component_is_rejected() {
     let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\n[[component]]\nname='web'\n";
     assert!(parse(text).expect_err("twice").contains("configured twice"));

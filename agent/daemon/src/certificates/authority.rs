@@ -18,16 +18,20 @@ use groundswell_http::secret::Secret;
 use groundswell_protocol::certificates::Cause;
 use groundswell_units::clock::unix_seconds;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
+use serde_json::Value;
 use tempfile::NamedTempFile;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Wanted;
 
 const REQUEST_TIME: Duration = Duration::from_secs(60);
-const BODY_BYTES_MAX: usize = 64 << 10;
+/// For this long a request is repeated if the authority asks for that. A failed order would cost a minute at least.
+const RETRY_TIME: Duration = Duration::from_secs(20);
+pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// How many characters of the authority's words are kept.
 const QUOTED_MAX: usize = 400;
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
+const BINDING_REQUIRED: &str = "urn:ietf:params:acme:error:externalAccountRequired";
 
 /// Why a step towards a certificate has failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +49,12 @@ impl Setback {
         Self { cause, why, wait: 0, is_account_closed: false }
     }
 
+    pub(super) fn binding_required() -> Self {
+        let why = "the CA requires external account binding; add an [[acme_binding]] with its URL to this \
+                   machine's agent.toml, and run `swell reload`";
+        Self::new(Cause::Refused, why.to_owned())
+    }
+
     fn unreachable(why: &str) -> Self {
         let advice = "check `authority`, `authority_ca`, and this machine's clock and outbound connectivity";
         Self::new(Cause::Unreachable, format!("the CA cannot be reached ({}); {advice}", quote(why)))
@@ -59,6 +69,9 @@ impl From<rcgen::Error> for Setback {
 
 impl From<Problem> for Setback {
     fn from(problem: Problem) -> Self {
+        if problem.r#type.as_deref() == Some(BINDING_REQUIRED) {
+            return Self::binding_required();
+        }
         let is_limit = problem.r#type.as_deref() == Some(RATE_LIMITED);
         let said = quote(&problem.detail.or(problem.r#type).unwrap_or_default());
         if is_limit {
@@ -84,6 +97,13 @@ fn quote(said: &str) -> String {
     said.chars().take(QUOTED_MAX).collect::<String>().replace(char::is_control, " ")
 }
 
+/// What an authority tells anybody.
+pub(super) struct Directory {
+    /// Its clock. If it tells no date, this machine's must do.
+    pub(super) date: u64,
+    pub(super) requires_binding: bool,
+}
+
 #[derive(Clone)]
 pub(super) struct Authority {
     directory: String,
@@ -106,20 +126,38 @@ impl Authority {
         Ok(Self { directory: wanted.directory.clone(), roots, wait: Arc::default() })
     }
 
-    /// Reads the authority's clock, which also shows that it is up. If it tells no date, this machine's must do.
-    pub(super) async fn date(&self) -> Result<u64, Setback> {
+    /// Reads the authority's directory, which also shows that it is up.
+    pub(super) async fn read_directory(&self) -> Result<Directory, Setback> {
         let response = self.send(Method::GET, &self.directory, Vec::new()).await?;
         if !response.status().is_success() {
             return Err(Setback::unreachable(&format!("its directory answers {}", response.status())));
         }
-        Ok(date_of(&response))
+        let listed: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let requires_binding = listed["meta"]["externalAccountRequired"].as_bool().unwrap_or(false);
+        Ok(Directory { date: date_of(&response), requires_binding })
     }
 
     pub(super) fn asked_wait(&self) -> u64 {
         self.wait.load(Ordering::Relaxed)
     }
 
+    /// Waits out a short `Retry-After`. If the authority has used the nonce up, the library signs the request again.
     async fn send(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response<Bytes>, Setback> {
+        let began = Instant::now();
+        loop {
+            let setback = match self.send_once(method.clone(), url, body.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(setback) => setback,
+            };
+            let pause = Duration::from_secs(setback.wait);
+            if pause.is_zero() || pause > RETRY_TIME.saturating_sub(began.elapsed()) {
+                return Err(setback);
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn send_once(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response<Bytes>, Setback> {
         let response = timeout(REQUEST_TIME, self.fetch(method, url, body)).await;
         let response =
             response.unwrap_or_else(|_| Err(format!("no answer within {} s", REQUEST_TIME.as_secs())));

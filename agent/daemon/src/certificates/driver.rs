@@ -6,13 +6,13 @@ use std::time::Duration;
 use groundswell_protocol::certificates::{Account, Cause, Failure, Fronts, Progress, Step};
 use groundswell_protocol::time::{Span, Time};
 use groundswell_units::clock::unix_seconds;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::authority::{Authority, Setback};
+use super::authority::{Authority, Directory, Setback};
 use super::name::{Name, State, Stored};
 use super::probe::{Leads, probe};
 use super::sharing::exchange_with_all;
-use super::{Wanted, keys, lock, order};
+use super::{Wanted, binding, keys, lock, order};
 use crate::duties::now;
 
 const AT_ONCE: Span = Span(0);
@@ -162,20 +162,21 @@ impl Driver {
         self.reading.map_or_else(unix_seconds, |(date, read_at)| date + now().since(read_at).0 / 1000)
     }
 
-    async fn read_date(&mut self) -> Result<(), Setback> {
+    /// Reads the authority's directory, and notes its clock.
+    async fn read_directory(&mut self) -> Result<Directory, Setback> {
         self.next_reading = now() + HOUR;
         let authority = Authority::new(&self.wanted, &self.name.machine.folder)?;
-        let date = authority.date().await?;
-        self.reading = Some((date, now()));
+        let directory = authority.read_directory().await?;
+        self.reading = Some((directory.date, now()));
         self.next_reading = now() + DAY;
-        Ok(())
+        Ok(directory)
     }
 
     async fn rest(&mut self, until: u64) -> Span {
         self.clear_obstacle();
         // A clock that is behind would miss the renewal. A failure here matters to nobody while nothing is due.
         if now() >= self.next_reading {
-            let _ = self.read_date().await;
+            let _ = self.read_directory().await;
         }
         Span::seconds(until.saturating_sub(self.date())).min(REST_MAX)
     }
@@ -208,8 +209,26 @@ impl Driver {
                 tracing::warn!("An order may fail: {why}.");
             }
         }
-        self.read_date().await?;
+
+        // The wait comes before the claim, whose time is limited.
+        let turn = lock(&self.name.machine.pace).take_turn(&self.wanted.directory, Instant::now());
+        sleep_until(turn).await;
+        let directory = self.read_directory().await?;
+        self.check_binding(&directory)?;
         Ok(true)
+    }
+
+    /// Finds a missing or unreadable binding without an order, after whose failure the repair would have to wait.
+    fn check_binding(&self, directory: &Directory) -> Result<(), Setback> {
+        // A renewal usually has an account that the authority knows.
+        if self.name.with_record(&self.wanted.directory, |record| record.certificate().is_some()) {
+            return Ok(());
+        }
+        match &self.wanted.binding {
+            Some(configured) => binding::read_key(configured).map(drop),
+            None if directory.requires_binding => Err(Setback::binding_required()),
+            None => Ok(()),
+        }
     }
 
     /// Whether a failed check may be overruled. The authority may well reach a name that this machine cannot, as behind

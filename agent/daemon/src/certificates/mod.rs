@@ -9,13 +9,16 @@
 //! | `sharing`, `sealed` | calls between fronts; the form in which keys travel and are kept |
 //! | `probe`, `redirects` | checks that a name leads here; which redirects an authority follows |
 //! | `order`, `authority` | one ACME order; the HTTP under it |
+//! | `pace`, `binding` | spaces orders out; ties an account to a customer of the authority |
 //! | `keys` | makes keys, and checks a certificate |
 
 mod authority;
+mod binding;
 mod driver;
 mod keys;
 mod name;
 mod order;
+mod pace;
 mod probe;
 mod redirects;
 mod sealed;
@@ -32,6 +35,7 @@ use futures::StreamExt as _;
 use futures::future::join;
 use futures::stream::FuturesUnordered;
 use groundswell_api::calls::request;
+use groundswell_config::AcmeBinding;
 pub(crate) use groundswell_protocol::certificates::Certificate;
 use groundswell_protocol::certificates::{Account, Failure};
 use groundswell_protocol::identity::{KeyPair, NodeId};
@@ -39,6 +43,7 @@ use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::keys::placeholder;
 use self::name::{Name, Stored};
+use self::pace::Pace;
 use crate::peers::Peers;
 
 /// A name of which this machine is a front, and whose certificate comes by ACME.
@@ -49,6 +54,7 @@ pub(crate) struct Wanted {
     /// The roots of the authority's own HTTPS, as PEM text, in place of the system's.
     pub(crate) roots: Option<String>,
     pub(crate) email: Option<String>,
+    pub(crate) binding: Option<AcmeBinding>,
     /// All fronts by the signed documents, up or down, with this machine. When one leaves, the keys are replaced.
     pub(crate) fronts: BTreeSet<NodeId>,
     /// The port on which this machine's front takes plain HTTP. While there is none, it orders nothing.
@@ -76,6 +82,9 @@ struct Machine {
     accounts: Mutex<BTreeMap<BTreeSet<NodeId>, Account>>,
     /// Limits the calls to each member, which drops those beyond its own limit.
     lines: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    pace: Mutex<Pace>,
+    /// Names that share an account must not both bind it, since a binding's key may be good for one use.
+    binding_turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone)]
@@ -94,6 +103,8 @@ impl Certificates {
             held: watch::Sender::default(),
             accounts: Mutex::default(),
             lines: Mutex::default(),
+            pace: Mutex::default(),
+            binding_turn: tokio::sync::Mutex::default(),
         });
         let names = watch::Sender::new(Name::read_all(&machine));
         Self { machine, names }

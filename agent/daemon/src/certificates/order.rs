@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_config::AcmeBinding;
 use groundswell_protocol::certificates::{Cause, Certificate, ORDER_SECONDS_MAX};
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, Key, NewOrder, Order,
-    OrderStatus,
+    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, HttpClient, Identifier, Key,
+    NewOrder, Order, OrderStatus,
 };
 use rcgen::KeyPair;
 use tokio::time::{sleep, timeout};
 
 use super::authority::{Authority, Setback};
+use super::binding::BoundAuthority;
 use super::name::{Name, Unfinished};
 use super::{Wanted, keys};
 
@@ -50,7 +52,7 @@ async fn attempt(
     authority: &Authority,
     account_key: &str,
 ) -> Result<(Certificate, Order), Setback> {
-    let account = register(wanted, authority, account_key).await?;
+    let account = register(name, wanted, authority, account_key).await?;
     let (mut order, key) = resume_or_begin(name, wanted, &account).await?;
     let request = keys::signing_request(&name.host, &key)?;
     let chain = complete(&mut order, authority, &request).await?;
@@ -59,16 +61,19 @@ async fn attempt(
 }
 
 /// Finds the account of this key, or makes it. So an authority that has lost its accounts needs no repair.
-async fn register(wanted: &Wanted, authority: &Authority, key: &str) -> Result<Account, Setback> {
-    let der = KeyPair::from_pem(key)?.serialize_der();
-    let key = (Key::from_pkcs8_der(der.clone().into())?, der.try_into().map_err(Error::Str)?);
-    let builder = Account::builder_with_http(Box::new(authority.clone()));
-    let account = match builder.create_from_key(key, wanted.directory.clone()).await {
-        Ok((account, _)) => account,
-        Err(Error::Api(problem)) if problem.r#type.as_deref() == Some(UNAUTHORIZED) => {
-            return Err(Setback { is_account_closed: true, ..Setback::from(problem) });
+async fn register(
+    name: &Name,
+    wanted: &Wanted,
+    authority: &Authority,
+    key: &str,
+) -> Result<Account, Setback> {
+    let key = KeyPair::from_pem(key)?.serialize_der();
+    let account = match &wanted.binding {
+        Some(binding) => {
+            let _turn = name.machine.binding_turn.lock().await;
+            find_or_bind(wanted, authority, binding, &key).await?
         }
-        Err(error) => return Err(error.into()),
+        None => find_or_create(wanted, Box::new(authority.clone()), &key).await.map_err(account_setback)?,
     };
 
     if let Some(email) = &wanted.email {
@@ -81,6 +86,46 @@ async fn register(wanted: &Wanted, authority: &Authority, key: &str) -> Result<A
         }
     }
     Ok(account)
+}
+
+async fn find_or_create(wanted: &Wanted, http: Box<dyn HttpClient>, key: &[u8]) -> Result<Account, Error> {
+    let key = (Key::from_pkcs8_der(key.into())?, key.to_vec().try_into().map_err(Error::Str)?);
+    let (account, _) =
+        Account::builder_with_http(http).create_from_key(key, wanted.directory.clone()).await?;
+    Ok(account)
+}
+
+/// Uses the binding only for an account that the authority does not know, so renewals outlast the binding's key.
+async fn find_or_bind(
+    wanted: &Wanted,
+    authority: &Authority,
+    binding: &AcmeBinding,
+    key: &[u8],
+) -> Result<Account, Setback> {
+    let pair = (Key::from_pkcs8_der(key.into())?, key.to_vec().try_into().map_err(Error::Str)?);
+    let builder = Account::builder_with_http(Box::new(authority.clone()));
+    match builder.from_key(pair, wanted.directory.clone()).await.map_err(account_setback) {
+        Ok((account, _)) => return Ok(account),
+        Err(setback) if setback.cause == Cause::Refused && !setback.is_account_closed => {}
+        Err(setback) => return Err(setback),
+    }
+
+    let bound = BoundAuthority::new(authority.clone(), binding, key, wanted.email.clone())?;
+    find_or_create(wanted, Box::new(bound), key).await.map_err(|error| {
+        let mut setback = Setback::from(error);
+        if setback.cause == Cause::Refused {
+            setback
+                .why
+                .push_str("; check `key_id` and `hmac_key` in [[acme_binding]], or get new ones from the CA");
+        }
+        setback
+    })
+}
+
+fn account_setback(error: Error) -> Setback {
+    let is_account_closed =
+        matches!(&error, Error::Api(problem) if problem.r#type.as_deref() == Some(UNAUTHORIZED));
+    Setback { is_account_closed, ..Setback::from(error) }
 }
 
 /// Returns an order, and the key that its certificate will have.

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::name::Name;
-use super::{Certificates, Held, Wanted, keys, sharing};
+use super::{Certificates, Held, Wanted, keys, order, sharing};
 use crate::testing::TestMembers;
 
 const HOST: &str = "shop.localhost";
@@ -46,6 +46,7 @@ fn wanted(members: &TestMembers, fronts: u8, port: u16) -> Wanted {
         directory: format!("http://127.0.0.1:{port}/directory"),
         roots: None,
         email: None,
+        binding: None,
         fronts: (0..fronts).map(|number| members.node(number)).collect(),
         http_port: Some(port),
     }
@@ -81,6 +82,8 @@ struct Server {
     /// Orders are refused, and not limited.
     refuses: AtomicBool,
     is_up: AtomicBool,
+    /// The next request for an account is told to come back in a second.
+    is_busy: AtomicBool,
     orders: AtomicUsize,
 }
 
@@ -95,6 +98,7 @@ impl Server {
             redirects: false.into(),
             refuses: false.into(),
             is_up: false.into(),
+            is_busy: false.into(),
             orders: AtomicUsize::new(0),
         });
         let served = Arc::clone(&server);
@@ -126,6 +130,8 @@ impl Server {
             .header("location", url("me"));
         if !self.is_up.load(Ordering::SeqCst) {
             response = response.status(503);
+        } else if path == "/account" && self.is_busy.swap(false, Ordering::SeqCst) {
+            response = response.status(503).header("retry-after", "1");
         } else if path == "/order" {
             self.orders.fetch_add(1, Ordering::SeqCst);
             if self.refuses.load(Ordering::SeqCst) {
@@ -162,6 +168,20 @@ async fn an_order_waits_for_the_name_and_the_authority_whose_limit_is_shared_and
     assert_eq!(server.orders.load(Ordering::SeqCst), 1);
     want(&parts[1], &wanted).save().await.unwrap();
     assert_eq!(held(&open(&members, 1)).failure, Some(failure));
+}
+
+#[tokio::test]
+async fn a_short_wait_that_the_authority_asks_for_fails_no_order() {
+    let members = TestMembers::new(1);
+    let part = open(&members, 0);
+    let server = Server::start(part.clone()).await;
+    server.is_up.store(true, Ordering::SeqCst);
+    server.is_busy.store(true, Ordering::SeqCst);
+    let wanted = wanted(&members, 1, server.port);
+
+    let placed = order::place(&want(&part, &wanted), &wanted, &keys::new_account().unwrap().key).await;
+    assert!(placed.is_err_and(|setback| setback.wait == 86_400), "only the limit of a day ends it");
+    assert_eq!(server.orders.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]

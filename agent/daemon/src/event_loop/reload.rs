@@ -48,7 +48,7 @@ impl Agent {
                 // Their entries are compared one by one.
                 "component" | "maintenance" => continue,
                 // Later steps of the reload apply these.
-                "receiver" | "notifications" | "traces" => {}
+                "receiver" | "notifications" | "traces" | "acme_binding" => {}
                 "backup" => self.config.backup.clone_from(&new.backup),
                 "allow" if both_take_all(&self.config, new) => {}
                 "front" => self.config.front.clone_from(&new.front),

@@ -315,6 +315,7 @@ impl Driver {
     }
 
     fn want_certificates(&self, condition: &Condition) {
+        let bindings = self.inputs.borrow().config.acme_bindings.clone();
         let mut names = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
             let https = &site.route.https;
@@ -323,6 +324,7 @@ impl Driver {
                 directory: directory.to_owned(),
                 roots: https.authority_ca.clone(),
                 email: https.email.clone(),
+                binding: bindings.iter().find(|binding| binding.authority == directory).cloned(),
                 fronts: site.fronts.clone(),
                 http_port: condition.http.first().map(SocketAddr::port),
             };

@@ -14,6 +14,7 @@ use crate::support::{Fleet, free_address, spawn, until};
 
 /// Agents ask no name server for it.
 const NAME: &str = "shop.localhost";
+const HMAC_KEY: &str = "YSBrZXkgdGhhdCBvbmx5IHRoaXMgdGVzdCBrbm93cyBvZg";
 const NEW_API_CERTIFICATE: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble \
     -keyout api.key -out api.pem -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1";
 
@@ -45,7 +46,7 @@ async fn balance(address: SocketAddr, mut fronts: Vec<SocketAddr>) {
 }
 
 /// Starts Pebble and its name server, writes its root to `root.pem`, and returns its directory.
-fn start_pebble(fleet: &Fleet, lifetime_s: u32) -> (String, [Server; 2]) {
+fn start_pebble(fleet: &Fleet, lifetime_s: u32, requires_binding: bool) -> (String, [Server; 2]) {
     let [api, management, balancer, dns, dns_management] = std::array::from_fn(|_| free_address());
     let fronts = fleet.machines().iter().map(|machine| machine.front("http")).collect();
     spawn(balance(balancer, fronts));
@@ -53,6 +54,7 @@ fn start_pebble(fleet: &Fleet, lifetime_s: u32) -> (String, [Server; 2]) {
     let config = json!({ "pebble": {
         "listenAddress": api, "managementListenAddress": management, "certificate": "api.pem",
         "privateKey": "api.key", "httpPort": balancer.port(), "certificateValidityPeriod": lifetime_s,
+        "externalAccountBindingRequired": requires_binding, "externalAccountMACKeys": { "customer": HMAC_KEY },
     }});
     fleet.write("pebble.json", config.to_string());
 
@@ -71,16 +73,22 @@ fn start_pebble(fleet: &Fleet, lifetime_s: u32) -> (String, [Server; 2]) {
     (format!("https://{api}/dir"), [names, pebble])
 }
 
-fn deployed(machines: usize, lifetime_s: u32) -> (Fleet, [Server; 2]) {
-    let fleet = begin(machines);
+/// Starts Pebble, and writes an application that uses it. Returns its directory.
+fn prepare(fleet: &Fleet, lifetime_s: u32, requires_binding: bool) -> (String, [Server; 2]) {
     for machine in fleet.machines() {
         machine.append(&front_section());
         fleet.ok(&format!("reload @{}", machine.name()));
     }
-    let (directory, servers) = start_pebble(&fleet, lifetime_s);
+    let (directory, servers) = start_pebble(fleet, lifetime_s, requires_binding);
     let https = format!("authority = '{directory}'\nauthority_ca = '''{}'''", fleet.read("api.pem"));
     fleet.write("web/text", "one");
     fleet.write("web/component.toml", format!("{SERVER}host = '{NAME}'\n[https]\n{https}\n"));
+    (directory, servers)
+}
+
+fn deployed(machines: usize, lifetime_s: u32) -> (Fleet, [Server; 2]) {
+    let fleet = begin(machines);
+    let (_, servers) = prepare(&fleet, lifetime_s, false);
     fleet.ok("deploy web --yes --plan quick.toml");
     (fleet, servers)
 }
@@ -132,6 +140,32 @@ fn three_fronts_share_one_order_and_replace_the_keys_of_a_retired_one() {
 fn a_certificate_is_renewed_with_the_same_account() {
     let (fleet, _servers) = deployed(1, 18);
     let first = expiry(&fleet, 0);
+    until("a renewal", || expiry(&fleet, 0) > first);
+    until_served(&fleet, 0);
+    assert_eq!(accounts(&fleet), 1);
+}
+
+#[test]
+#[ignore = "needs pebble"]
+fn a_missing_binding_is_named_and_its_key_is_needed_only_once() {
+    let fleet = begin(1);
+    let machine = fleet.machine(0);
+    let (directory, _servers) = prepare(&fleet, 18, true);
+    fleet.ok("deploy web --yes --plan quick.toml --detach");
+    until("the remedy", || {
+        let error = machine.until_host(NAME, HostState::NoCertificate).last_error;
+        error.is_some_and(|error| error.contains("add an [[acme_binding]]"))
+    });
+
+    let key_file = format!("{}/acme.key", machine.name());
+    fleet.write(&key_file, HMAC_KEY);
+    machine.append(&format!(
+        "\n[[acme_binding]]\nauthority = '{directory}'\nkey_id = 'customer'\nhmac_key = 'file:acme.key'\n"
+    ));
+    fleet.ok("reload");
+    let first = expiry(&fleet, 0);
+
+    std::fs::remove_file(fleet.path(&key_file)).unwrap();
     until("a renewal", || expiry(&fleet, 0) > first);
     until_served(&fleet, 0);
     assert_eq!(accounts(&fleet), 1);
