@@ -12,9 +12,10 @@ use super::keys::{EXTENSION, Keys, text_of};
 use super::translation::Translation;
 use crate::image::defaults::section;
 
-/// All but `port` are keys of a definition.
-const KEYS: [&str; 17] = [
+/// All but `from` and `port` are keys of a definition.
+const KEYS: [&str; 18] = [
     "exclusive",
+    "from",
     "hooks",
     "host",
     "https",
@@ -69,8 +70,8 @@ impl Translation<'_> {
                 keys.refuse_below(&[EXTENSION, key], hint_for_unknown(key));
                 continue;
             }
-            // `take_host_port` reads the port, and `all` is another way to write `mode: global`.
-            if key == "port" || (key == "replicas" && written == "all") {
+            // The steps for ports read the first two, and `all` is another way to write `mode: global`.
+            if key == "from" || key == "port" || (key == "replicas" && written == "all") {
                 continue;
             }
             match self.convert(&[key], written) {
@@ -204,9 +205,8 @@ fn hint_for_unknown(key: &str) -> String {
         "needs" => "the service's `depends_on`",
         "grace" => "the service's `stop_grace_period`",
         "heal" => "the service's `restart`",
-        "environment" | "image" | "ports" | "secrets" | "user" | "volumes" => {
-            "the service's own key of that name"
-        }
+        "ports" => "the service's own key of that name, and `from` here for who may connect",
+        "environment" | "image" | "secrets" | "user" | "volumes" => "the service's own key of that name",
         _ => {
             return match nearest(key, &KEYS) {
                 Some(near) => format!("there is no such key: did you mean `{near}`?"),

@@ -10,7 +10,7 @@
 //! | `source_files` | what the files say before Compose resolves them, and on which line |
 //! | `keys` | reads a table so that no key is lost |
 //! | `translation` | writes a service's definition, with the next ones |
-//! | `extension`, `hosts` | the `x-swell` block, and the port of its host |
+//! | `extension`, `hosts`, `clients` | the `x-swell` block, the port of its host, and its `from` |
 //! | `options` | options of `docker run`, limits and GPUs |
 //! | `networks` | networks, ports and dependencies |
 //! | `mounts` | volumes, mounted files and secrets |
@@ -25,6 +25,7 @@
 
 mod backups;
 mod bound_volumes;
+mod clients;
 mod extension;
 mod hosts;
 mod keys;

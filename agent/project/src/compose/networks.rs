@@ -24,6 +24,7 @@ struct FixedPort {
     has_ipv6: bool,
     /// Whether the engine publishes it, and not the proxy.
     is_direct: bool,
+    from: Option<Value>,
 }
 
 /// An entry of `depends_on`: another service, which this one needs.
@@ -112,6 +113,7 @@ impl Translation<'_> {
         let is_job = self.project.is_job(&self.service.name);
 
         let mut fixed = Vec::new();
+        let mut all_published = Vec::new();
         for mut port in ports {
             // Docker does nothing with these either.
             port.skip(&["name", "app_protocol"]);
@@ -130,14 +132,24 @@ impl Translation<'_> {
                 }
                 let has_ipv6 = host.is_none() || is_all_ipv6;
                 let host = host.filter(|host| !host.is_unspecified());
-                let new = FixedPort { inside, outside, host, has_ipv6, is_direct };
+                let from = self.clients_of(&published);
+                let new = FixedPort { inside, outside, host, has_ipv6, is_direct, from };
                 new.note_clients(&port);
                 new.add_to(&mut fixed);
+            } else if self.is_limited(&published) {
+                let why = format!(
+                    "`from` covers only a long-running service's first {PORTS_MAX} TCP ports with a fixed number. \
+                     Publish this one on a private address, and limit the others by number, as in \
+                     `from: {{ \"5432\": [web] }}`"
+                );
+                port.refuse("", why);
             } else {
                 let outside = publish_prefix(host, &published);
                 self.add_option(&port, "", format!("--publish={outside}{inside}/{protocol}"));
             }
+            all_published.push(published);
         }
+        self.refuse_unused_clients(keys, &all_published);
         self.add_fixed_ports(keys, fixed);
     }
 
@@ -146,8 +158,8 @@ impl Translation<'_> {
 
         let mut with_ipv6 = Vec::new();
         let ports = section(&mut self.definition, "ports");
-        for (index, FixedPort { inside, outside, host, has_ipv6, is_direct }) in fixed.into_iter().enumerate()
-        {
+        for (index, port) in fixed.into_iter().enumerate() {
+            let FixedPort { inside, outside, host, has_ipv6, is_direct, from } = port;
             let address: Value = match host {
                 Some(host) => SocketAddr::new(host, outside).to_string().into(),
                 None => i64::from(outside).into(),
@@ -160,6 +172,9 @@ impl Translation<'_> {
                 InlineTable::from_iter([("address", address), ("inside", i64::from(inside).into())]);
             if is_direct {
                 port.insert("opened_by", "program".into());
+            }
+            if let Some(from) = from {
+                port.insert("from", from);
             }
             ports.insert(&name, port.into());
             if has_ipv6 {

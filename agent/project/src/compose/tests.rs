@@ -457,3 +457,35 @@ fn a_key_of_the_extension_that_an_override_has_dropped_is_named() {
     let notes = project.check().unwrap();
     assert!(notes.len() == 1 && notes[0].contains("dropped `hooks`"), "{notes:?}");
 }
+
+#[test]
+fn from_limits_published_ports_or_is_refused() {
+    let tcp = "{ target: 5432, published: '5433' }";
+    let both = format!("{tcp}, {{ target: 53, published: '53', protocol: udp }}");
+    for (ports, from, expected) in [
+        (tcp, "[web, billing, 10.0.0.0/8]", Ok("billing, shop-web, 10.0.0.0/8")),
+        (tcp, "'Web, billing'", Ok("billing, shop-web")),
+        (tcp, "''", Ok("its own application")),
+        (both.as_str(), "{ '5433': web }", Ok("shop-web")),
+        (both.as_str(), "everyone", Ok("")),
+        (both.as_str(), "[web]", Err("TCP ports with a fixed number")),
+        ("{ target: 80, published: '8000-8009' }", "[web]", Err("TCP ports with a fixed number")),
+        (tcp, "{ '5432': [web] }", Err("publishes no port 5432")),
+        ("", "[web]", Err("there are none")),
+    ] {
+        let text =
+            format!("services:\n  db: {{ ports: [{ports}], x-swell: {{ from: {from} }} }}\n  web: {{}}");
+        let folder = tempfile::tempdir().unwrap();
+        let project = project(folder.path(), &text, &[]);
+        let (mut db, _) = translate_on(1, &project, &json!({})).remove(0);
+        match expected {
+            Ok(clients) => {
+                project.check().unwrap();
+                db.add_ipv6_ports(16);
+                let policies = db.ports.iter().map(|port| db.policy_of(port).map(ToString::to_string));
+                assert_eq!(Vec::from_iter(policies.map(Option::unwrap_or_default)), [clients; 2], "{from}");
+            }
+            Err(why) => assert!(project.check().unwrap_err().why.contains(why), "{from}"),
+        }
+    }
+}

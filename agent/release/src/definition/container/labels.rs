@@ -74,6 +74,9 @@ impl Definition {
                 passing.protocol = Protocol::Http;
             }
             self.proxied.insert(name.clone(), passing);
+            if let Some(clients) = self.clients.get(&port.name).cloned() {
+                self.clients.insert(name.clone(), clients);
+            }
             if let Some(container) = self.runs.container_mut() {
                 container.inside.insert(name.clone(), inside);
             }
