@@ -12,6 +12,7 @@ mod importing_state;
 mod joining;
 mod limited_keys;
 mod lost_state;
+mod machine_faults;
 mod many_devices;
 mod moving_state;
 mod on_call;
