@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use groundswell_application::Role;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_storage::visitors::{Visitor, admit, admit_only};
@@ -35,6 +37,10 @@ pub(crate) fn visits_of(
     user: Option<u32>,
     is_encrypted: bool,
 ) -> Visits {
+    let is_plain_settings = definition.is_settings() && !is_encrypted && user.is_none();
+    if is_plain_settings && Role::of(component, ComponentKind::Config, None) == Role::Main {
+        return [(versions_of(component), Visitor::UnknownReader)].into();
+    }
     let Some(visitor) = visitor_of(definition, user, is_encrypted) else { return Visits::new() };
     let read = definition.config.iter().map(versions_of);
     directories_of(component).into_iter().chain(read).map(|directory| (directory, visitor)).collect()
@@ -56,7 +62,7 @@ fn visitor_of(definition: &Definition, user: Option<u32>, is_encrypted: bool) ->
         // A program of root's may start workers as any user, as nginx does. A container's engine mounts its files.
         return Some(Visitor::Everybody);
     }
-    None
+    if has_programs { Some(Visitor::User(0)) } else { None }
 }
 
 fn versions_of(component: &ComponentName) -> PathBuf {
@@ -69,7 +75,12 @@ fn directories_of(component: &ComponentName) -> [PathBuf; 2] {
 
 fn visitors_to(directory: &Path, entries: &BTreeMap<ComponentName, Entry>) -> Vec<Visitor> {
     let visits = entries.values().flat_map(|entry| &entry.visits);
-    visits.filter(|(visited, _)| visited == directory).map(|(_, visitor)| *visitor).collect()
+    let mut visitors: Vec<_> =
+        visits.filter(|(visited, _)| visited == directory).map(|(_, visitor)| *visitor).collect();
+    if visitors.len() > 1 {
+        visitors.retain(|visitor| *visitor != Visitor::UnknownReader);
+    }
+    visitors
 }
 
 impl Visitors {
@@ -133,7 +144,7 @@ mod tests {
             ("", None, false, Some(Visitor::Everybody)),
             ("", None, true, None),
             ("kind = 'config'", None, false, None),
-            ("image = 'a@sha256:0'", None, false, None),
+            ("image = 'a@sha256:0'", None, false, Some(Visitor::User(0))),
         ] {
             assert_eq!(visitor_of(&Definition::parse(text).unwrap(), user, is_encrypted), expected, "{text}");
         }
@@ -150,8 +161,9 @@ mod tests {
         let reader = Definition::parse("run = 's'\nconfig = ['site']").unwrap();
         let visits_as = |user| visits_of(web, &reader, Some(user), false);
 
+        let unread = visits_of(site, &Definition::parse("kind = 'config'").unwrap(), None, false);
         let visitors = Visitors::default();
-        visitors.replace(data.path(), site, BTreeSet::new(), Visits::new(), &all);
+        visitors.replace(data.path(), site, BTreeSet::new(), unread, &all);
         assert!(is_open_to_all(&directory));
         visitors.replace(data.path(), web, BTreeSet::new(), visits_as(7), &all);
         assert!(!is_open_to_all(&directory));
@@ -161,5 +173,7 @@ mod tests {
         assert!(!visitors.is_reviewed(web, &BTreeSet::new()));
         visitors.replace(data.path(), web, BTreeSet::new(), visits_as(8), &all);
         assert_eq!(named_users(&directory), BTreeSet::from([8]));
+        visitors.replace(data.path(), web, BTreeSet::new(), Visits::new(), &all);
+        assert!(is_open_to_all(&directory));
     }
 }

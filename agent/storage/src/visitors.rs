@@ -22,6 +22,8 @@ const OPEN_MODE: u32 = 0o755;
 pub enum Visitor {
     User(u32),
     Everybody,
+    /// Settings that no component reads are for some other program of the machine, which may have any user.
+    UnknownReader,
 }
 
 pub fn is_open_to_all(directory: &Path) -> bool {
