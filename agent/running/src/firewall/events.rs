@@ -56,6 +56,12 @@ impl Events {
     }
 }
 
+#[expect(
+    deprecated,
+    reason = "its successor is an unsafe function, which this workspace forbids; what that one demands, that \
+              the descriptor stays open and the same for as long as it is watched, an owned descriptor that is \
+              only ever lent out immutably fulfils"
+)]
 fn subscribe(protocol: Option<Protocol>, groups: u32) -> io::Result<AsyncFd<OwnedFd>> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
