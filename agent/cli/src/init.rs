@@ -40,8 +40,8 @@ pub struct InitArgs {
     /// Serve it over HTTPS at this host name, such as shop.example or shop.example/api; can be repeated
     #[arg(long = "host", value_name = "NAME", value_delimiter = ',')]
     hosts: Vec<Host>,
-    /// The port that clients connect to [default: none with --host, else the first from 8080 that no neighbouring
-    /// project uses]
+    /// The port that clients connect to [default: none with --host, a database's usual one, else the first from 8080
+    /// that no neighbouring project uses]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// The project type, such as dockerfile, node, python or go:cmd/server; `template` writes a generic file
@@ -138,6 +138,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
             let urls: Vec<String> = args.hosts.iter().map(Host::url).collect();
             what += &format!(", for clients at {}", urls.join(", "));
         } else if !found.has_no_port {
+            port = port.or(found.backend_port);
             let number = port.get_or_insert_with(|| free_port_beside(folder));
             what += &format!(", for clients on port {number}");
         }

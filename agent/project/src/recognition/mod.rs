@@ -58,6 +58,8 @@ pub struct Recognised {
     model: Option<model::ModelServer>,
     /// The port on which the program listens whatever `$PORT` says.
     pub fixed_port: Option<u16>,
+    /// The port of an image that serves other applications and not the public, as a database does.
+    pub backend_port: Option<u16>,
     pub has_no_port: bool,
     run: Vec<String>,
     /// Only one of the main process may run in the fleet.

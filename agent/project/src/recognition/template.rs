@@ -16,6 +16,9 @@ retry_on_old_version = true
 ";
 const TRUSTED: &str =
     "trusted_proxies = [] # only these may set X-Forwarded-For, like [\"127.0.0.1\"] behind your own nginx\n";
+const PUBLIC: &str = "from = \"everyone\"";
+const FROM_HINT: &str =
+    "# `from` may list applications and address ranges, like [\"web\", \"10.0.0.0/8\"].\n";
 const EXCLUSIVE: &str = "exclusive = true # only one in the fleet, since a second would run its jobs twice\n";
 const IN_TURN: &str = "
 # The old version keeps running during a trial. If it keeps a file's data in memory, it may overwrite what the new \
@@ -80,17 +83,23 @@ impl Recognised {
         if self.has_no_port {
             return text + &self.worker_keys() + "\n[ports] # no ports, even if the image exposes some\n";
         }
+        if let (Some(inside), Some(port), []) = (self.backend_port, clients.port, clients.hosts) {
+            return format!(
+                "{text}\n[ports]\n{FROM_HINT}main = {{ address = {port}, inside = {inside}, from = [] }}\n"
+            );
+        }
         let _ = write!(text, "{}{TRUSTED}{RETRY}", clients.host_keys());
         let address = match (clients.port, self.inside) {
             (None, None) => return text,
             (None, Some(inside)) => return format!("{text}\n[ports]\nhttp = {{ inside = {inside} }}\n"),
-            (Some(port), None) => port.to_string(),
-            (Some(port), Some(inside)) => format!("{{ address = {port}, inside = {inside} }}"),
+            (Some(port), None) => format!("address = {port}"),
+            (Some(port), Some(inside)) => format!("address = {port}, inside = {inside}"),
         };
+        let from = if self.backend_port.is_some() { "from = []" } else { PUBLIC };
         format!(
             "{text}\n\
              [ports] # clients connect to this address; the image's EXPOSE, or `inside`, says where it listens\n\
-             # If it does not speak HTTP, give the port another name.\nhttp = {address}\n"
+             # If it does not speak HTTP, give the port another name.\n{FROM_HINT}http = {{ {address}, {from} }}\n"
         )
     }
 
@@ -144,14 +153,15 @@ impl Recognised {
         }
 
         if opens_port && let Some(port) = clients.port {
-            let _ = writeln!(text, "\n[ports]\nhttp = {{ address = {port}, opened_by = \"program\" }}");
+            text += &own_port_table(port, clients);
         }
         if has_proxy && let Some(port) = clients.port {
             let _ = writeln!(
                 text,
                 "\n[ports] # clients connect to this address, and the program listens on $PORT"
             );
-            let _ = writeln!(text, "http = {{ address = {port}, opened_by = \"proxy\" }}");
+            let _ =
+                writeln!(text, "{FROM_HINT}http = {{ address = {port}, opened_by = \"proxy\", {PUBLIC} }}");
         }
         if has_proxy {
             // A wrong guess would restart a sound service, so its owner must turn the probe on.
@@ -199,6 +209,19 @@ impl Recognised {
         }
         text
     }
+}
+
+/// Returns `[ports]` for a program that listens on a fixed port.
+fn own_port_table(port: u16, clients: Clients<'_>) -> String {
+    if clients.hosts.is_empty() {
+        return format!(
+            "\n[ports]\n{FROM_HINT}http = {{ address = {port}, opened_by = \"program\", {PUBLIC} }}\n"
+        );
+    }
+    format!(
+        "\n[ports] # only for its host, whatever address the program binds\n\
+         http = {{ address = \"127.0.0.1:{port}\", opened_by = \"program\" }}\n"
+    )
 }
 
 impl BuildKeys {

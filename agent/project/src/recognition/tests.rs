@@ -32,11 +32,18 @@ fn describe(files: Files<'_>, choice: Option<&str>) -> String {
     }
     let hosts = ["a.test".parse().unwrap()];
     let named = found.definition(&name, Clients { hosts: &hosts, port: found.fixed_port });
-    assert_eq!(Definition::parse_in(&named, folder.path()).unwrap().has_host(), !found.has_no_port);
+    let named = Definition::parse_in(&named, folder.path()).unwrap();
+    assert_eq!(named.has_host(), !found.has_no_port);
+    assert!(named.ports.iter().all(|port| port.address.ip().is_loopback()));
 
     let text = found.definition(&name, Clients { hosts: &[], port: found.fixed_port.or(Some(8080)) });
     let definition = Definition::parse_in(&text, folder.path()).unwrap();
-    assert!(!definition.has_proxy() || definition.trusted_proxies.is_some());
+    assert!(
+        !definition.has_proxy() || definition.trusted_proxies.is_some() || definition.has_network_policy()
+    );
+    for port in &definition.ports {
+        assert!(port.address.ip().is_loopback() || definition.clients.contains_key(&port.name), "{text}");
+    }
     assert!(found.image.is_some() || definition.has_own_user());
     [text, found.notes.join("\n"), found.companion.map(|file| file.text).unwrap_or_default()].join("\n")
 }
@@ -277,6 +284,19 @@ fn the_server_is_taken_and_the_other_programs_can_be_chosen() {
     let both = [FLASK, ("Dockerfile", "EXPOSE 80")];
     expect(&both, &["image = ", "--use python:app.py"]);
     assert!(describe(&both, Some("python")).contains("gunicorn"));
+}
+
+#[test]
+fn only_the_image_of_a_web_application_is_public() {
+    for (dockerfile, port) in [
+        ("FROM --platform=linux/amd64 docker.io/library/redis:8 AS db", "inside = 6379, from = []"),
+        ("FROM vllm/vllm-openai\nEXPOSE 8000", "inside = 8000, from = []"),
+        ("FROM debian\nexpose 5432/tcp", "inside = 5432, from = []"),
+        ("FROM postgres AS tools\nFROM python\nEXPOSE 22 8501", "8080, from = \"everyone\""),
+        ("FROM umami:postgresql-latest", "8080, from = \"everyone\""),
+    ] {
+        expect(&[("Dockerfile", dockerfile)], &[port]);
+    }
 }
 
 #[test]

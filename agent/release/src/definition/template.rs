@@ -16,9 +16,9 @@ const OPTIONS: &str = r#"
 # [environment]
 # DATA = "${STATE_DIRECTORY}/db"
 
-# [ports]
-# http = { address = 8080, opened_by = "program" }
-# http = 8080                    # for a program that takes its socket from LISTEN_FDS: no request is lost at a switch
+# [ports]                        # `from` lists applications and address ranges, or is "everyone"
+# http = { address = 8080, opened_by = "program", from = ["web"] }
+# http = { address = 8080, from = ["web"] }   # if it takes its socket from LISTEN_FDS: no request is lost at a switch
 
 # [resources]
 # memory = "256 MiB"

@@ -86,7 +86,7 @@ impl ModelServer {
         };
         if let Some(port) = clients.port {
             text += &format!(
-                "\n[ports] # it asks for no key, so `http = {port}` would serve anybody who reaches the machine\n\
+                "\n[ports] # it asks for no key, so name clients on other machines: {{ address = {port}, from = [\"web\"] }}\n\
                  http = \"127.0.0.1:{port}\"\n"
             );
         }
@@ -155,7 +155,7 @@ command = {command}
 files = ["{VALIDATION_FILE}"]
 
 [environment]
-# On 127.0.0.1, Ollama refuses requests for a public host name. On 0.0.0.0, its own port is open to the network.
+# On 127.0.0.1, Ollama refuses requests for a public host name. On 0.0.0.0, only nftables keeps its own port private.
 OLLAMA_HOST = "{address}:${{SWELL_PORT_HTTP}}"
 OLLAMA_MODELS = "${{SWELL_SLOT}}/models"
 OLLAMA_KEEP_ALIVE = "-1" # the weights stay loaded
