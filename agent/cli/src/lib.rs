@@ -49,6 +49,7 @@
 //! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
 //! | `datasets`, `moves` | which machines own a component's data, and which moves a new policy would undo |
 //! | `following` | a rollout's progress and outcome |
+//! | `ingress` | who can connect to what the releases open |
 //! | `last_lines` | the output that `status` and the page show beside a trouble |
 //! | [`members`], `agents` | machines by name, and by the version of their agent |
 //! | `operator`, `orders` | what an operator signs besides releases |
@@ -96,6 +97,7 @@ mod following;
 mod history;
 mod identity;
 mod incident;
+mod ingress;
 mod init;
 mod last_lines;
 mod local_bundle;

@@ -7,25 +7,27 @@ use groundswell_components::admission::would_accept;
 use groundswell_config::Config;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::platforms;
+use groundswell_running::firewall;
 use groundswell_running::service::tool;
 use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Any member may ask, and each look starts three programs.
+/// Any member may ask, and each look starts four programs.
 const REMEMBERED_FOR: Duration = Duration::from_secs(2);
 
-/// Returns this machine's processor, and the versions of its C library and interpreters.
+/// Returns this machine's processor, the versions of its C library and interpreters, and whether it can close ports.
 pub(crate) async fn find() -> Platform {
     static LAST: Mutex<Option<(Instant, Platform)>> = Mutex::const_new(None);
     let mut last = LAST.lock().await;
     if let Some((_, platform)) = last.as_ref().filter(|(at, _)| at.elapsed() < REMEMBERED_FOR) {
         return platform.clone();
     }
-    let (glibc, python, node) = tokio::join!(
+    let (glibc, python, node, filtering) = tokio::join!(
         version("getconf", "GNU_LIBC_VERSION"),
         version("python3", "--version"),
-        version("node", "--version")
+        version("node", "--version"),
+        firewall::check()
     );
     let platform = Platform {
         processor: rustix::system::uname().machine().to_string_lossy().into_owned(),
@@ -34,6 +36,7 @@ pub(crate) async fn find() -> Platform {
         python_patch: python.as_deref().and_then(|version| version.split('.').nth(2)?.parse().ok()),
         python: python.map(|version| version.split('.').take(2).collect::<Vec<_>>().join(".")),
         node,
+        firewall_error: filtering.err().map(|error| error.to_string()),
     };
     *last = Some((Instant::now(), platform.clone()));
     platform

@@ -11,6 +11,7 @@ mod compose;
 mod homes;
 mod hosts;
 mod in_turn;
+mod ingress;
 mod keepers;
 mod overview;
 mod parts;

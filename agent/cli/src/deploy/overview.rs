@@ -1,5 +1,6 @@
 //! What a deployment says of itself before it is signed, in words and as JSON.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::PathBuf;
 
@@ -31,6 +32,7 @@ use crate::catalog::variables::Record;
 use crate::catalog::{application_of, definition_of, title_of};
 use crate::definition_lines;
 use crate::following::{Followed, estimate_for};
+use crate::ingress::endpoints::Endpoint;
 use crate::release::render_unwatched;
 
 #[derive(Serialize)]
@@ -52,6 +54,8 @@ pub(super) struct Report<'a> {
     pub(super) unchanged: &'a [ComponentName],
     /// Where it waits for more signatures.
     pub(super) directory: Option<PathBuf>,
+    /// Where the project takes connections, and from whom.
+    pub(super) endpoints: BTreeSet<Endpoint>,
     pub(super) warnings: Vec<String>,
     /// How the rollout has gone, if it was followed.
     pub(super) result: Option<&'a Followed>,
@@ -117,6 +121,7 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
     if has_platform_builds && !report.unchanged.is_empty() {
         let _ = writeln!(text, "keeps   {}", truncated_list(report.unchanged, 16));
     }
+    text += &super::ingress::describe(report);
 
     let mut warnings = report.warnings.clone();
     let left_out = last.left_out.indexes().count() as u64;
@@ -284,7 +289,6 @@ fn describe_container(definition: &Definition) -> String {
         let outside = if port.address.port() == 0 { "its host".to_owned() } else { port.address.to_string() };
         ports.push(format!("{outside} to {}", container.inside_of(port)));
     }
-    ports.extend(container.option_values("--publish").map(str::to_owned));
     if !ports.is_empty() {
         let _ = writeln!(text, "ports   {}", truncated_list(&ports, 8));
     }

@@ -15,7 +15,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use super::overview::{self, ReleaseReport, Report, State};
 use super::parts::{Part, Parts};
 use super::variables::deployment::{send_ahead, withdraw};
-use super::{UNDEPLOYED, hosts};
+use super::{UNDEPLOYED, hosts, ingress};
 use crate::catalog::{definition_of, file_stem};
 use crate::context::path_word;
 use crate::following::Outcome;
@@ -34,15 +34,18 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
         releases: Vec::new(),
         unchanged: &parts.unchanged,
         directory: None,
+        endpoints: BTreeSet::new(),
         warnings: parts.warnings.clone(),
         result: None,
         hosts: Vec::new(),
     };
+    ingress::review(parts, &mut report);
     if parts.built.is_empty() {
         let audience = audiences::suffix(&parts.audience);
         let mut text =
             format!("nothing has changed: {name}{audience} has these files; --force releases them again\n");
-        text += &render_warnings(&parts.warnings, screen);
+        text += &ingress::describe(&report);
+        text += &render_warnings(&report.warnings, screen);
         return follow_and_report(parts, publisher, &parts.under_way, text, report);
     }
 

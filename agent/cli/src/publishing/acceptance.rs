@@ -37,8 +37,8 @@ pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
     first_of_class.into_iter().chain(others).take(MACHINES_ASKED_MAX).collect()
 }
 
-/// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers, hosts
-/// and builds for certain platforms are asked about.
+/// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers, hosts,
+/// network policies and builds for certain platforms are asked about.
 pub(super) fn check(
     manifest: &Manifest,
     agent: Agent<'_>,
@@ -46,8 +46,10 @@ pub(super) fn check(
     what: &str,
 ) -> Result<Vec<String>, CliError> {
     let definition = definition_of(manifest).unwrap_or_default();
-    let depends_on_machine =
-        definition.image().is_some() || definition.has_host() || manifest.builds.is_some();
+    let depends_on_machine = definition.image().is_some()
+        || definition.has_host()
+        || definition.has_network_policy()
+        || manifest.builds.is_some();
     if !depends_on_machine || manifest.rolls_back {
         return Ok(Vec::new());
     }

@@ -121,6 +121,11 @@ impl Network {
         self.address.is_ipv4()
     }
 
+    /// Whether it has every address of its family, as `0.0.0.0/0` does.
+    pub fn is_everything(&self) -> bool {
+        self.prefix == 0
+    }
+
     /// An IPv4 client of an IPv6 socket counts by its IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
         let equal_bits = match (self.address, address.to_canonical()) {

@@ -1,0 +1,14 @@
+//! Who can connect to what the releases open, for `swell deploy` and `swell doctor`.
+//!
+//! It goes by the signed definitions. A machine's `agent.toml` may move a port, and its own firewall may shut one.
+
+pub(crate) mod clients;
+pub(crate) mod endpoints;
+pub(crate) mod machines;
+
+/// A warning, and what to do about it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Concern {
+    pub(crate) what: String,
+    pub(crate) remedy: String,
+}
