@@ -10,6 +10,7 @@
 //! | `components` | what the components' records say of users, packages, kernels, units and folders |
 //! | `mounts` | other file systems inside the data folder |
 //! | `users` | which users go |
+//! | `policies` | removes the network policies |
 //! | `purge` | deletes the data folder |
 //! | `plan` | all that was found, and the words for it |
 
@@ -19,6 +20,7 @@ mod agent;
 mod components;
 mod mounts;
 mod plan;
+mod policies;
 mod purge;
 mod settings;
 mod users;
@@ -50,7 +52,7 @@ const REFUSED: &str = "cannot leave";
 #[command(
     after_help = "It shows what it will do, and asks for confirmation. If it is interrupted, run it again.
 
-It removes the units, containers, users and DNS settings that the agent created. It keeps your own units, \
+It removes the units, containers, users, DNS settings and network policies that the agent created. It keeps your own units, \
 installed packages, kernels and the program itself. It also keeps all data, unless you add --purge.
 
 The fleet is not notified. On your own computer, run `swell fleet drain NAME` first if the machine has replicas, \
@@ -116,8 +118,10 @@ fn carry_out(plan: Plan, args: &LeaveArgs, settings: &Settings, runtime: &Runtim
             .map_err(|error| unfinished("restore the name servers", error))?;
     }
     done.users.remove(&settings.data)?;
-    // This comes late, so that an engine that is down holds up nothing but the purge.
+    // This comes late, so that an engine that is down holds up as little as possible.
     runtime.block_on(remove_containers(&done, settings))?;
+    // Ports stay closed for as long as a service or a container may listen on them.
+    runtime.block_on(policies::remove(&settings.data))?;
     if args.purge {
         purge::delete(settings)?;
     }

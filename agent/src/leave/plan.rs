@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use super::components::{self, Traces};
 use super::settings::{Fate, Settings};
 use super::users::Users;
-use super::{REFUSED, agent, purge};
+use super::{REFUSED, agent, policies, purge};
 
 const NAMES_SHOWN: usize = 12;
 
@@ -36,6 +36,7 @@ pub(super) struct Plan {
     pub(super) with_images: Vec<String>,
     has_secrets: bool,
     pub(super) has_dns: bool,
+    has_policies: bool,
     pub(super) users: Users,
     /// What a purge deletes, in words.
     deleted: Vec<String>,
@@ -100,6 +101,7 @@ impl Plan {
             with_images: names.iter().filter(|name| image::has_images(name, data)).cloned().collect(),
             has_secrets: leftovers::has_secrets(data),
             has_dns: has_dns(settings, runtime),
+            has_policies: runtime.block_on(policies::exist(data)),
             users: Users::find(data, &names, &traces, &units.users()),
             units,
             deleted: Vec::new(),
@@ -191,6 +193,9 @@ impl Plan {
         }
         if self.has_dns {
             lines.push("the name server for swell.internal, and its address".to_owned());
+        }
+        if self.has_policies {
+            lines.push("the network policies, also those of units and packages that stay".to_owned());
         }
         if !self.users.going.is_empty() {
             lines.push(format!(

@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 5] = ["state", "cache", "logs", "snapshots", "datasets"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 40] = [
+const OF_MEMBERSHIP: [&str; 42] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -35,6 +35,8 @@ const OF_MEMBERSHIP: [&str; 40] = [
     "egress.json",
     "engine",
     "environment.json",
+    "firewall.json",
+    "firewall.nft",
     "fleet",
     "former-members.json",
     "history.jsonl",
