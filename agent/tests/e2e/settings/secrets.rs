@@ -36,6 +36,8 @@ fn a_password_is_rotated_under_a_running_redis() {
     fleet.write(
         "web/component.toml",
         include_str!("../../../../deploy/examples/redis/component.toml")
+            // No test may change this machine's firewall.
+            .replace(r#", from = ["web"]"#, "")
             .replace("redis-settings", "site")
             .replace("REDIS_SETTINGS", "SITE"),
     );
