@@ -285,6 +285,20 @@ pub struct Traits {
     pub settings: Vec<ComponentName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub runs_as_root: bool,
+    /// The name or id of its program's user. `None` for root, a container or an existing unit, and before 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Every user of the machine can enter the directory of its versions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_open_files: bool,
+    /// Its `trusted_proxies` include loopback.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub trusts_loopback: bool,
+    /// Its proxy was started before 0.5.0, and takes any local user for the front.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_proxy: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_existing_unit: bool,
     /// The application of which it is a further process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub application: Option<ComponentName>,

@@ -705,7 +705,7 @@ impl Installation {
             status.drains_machine = self.record.drivers.drained.is_some();
             status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
-            status.traits = traits(&definition, &self.config, &self.record);
+            status.traits = traits(&definition, &self.config, &self.record, &status.traits);
             status.schedules.clone_from(&definition.schedules);
             status.history = latest_history(&self.record);
             status.needs = definition.all_needs();

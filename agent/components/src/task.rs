@@ -16,6 +16,7 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{OWN_BINARY, Supervisor, freeze};
+use groundswell_storage::visitors::is_open_to_all;
 use groundswell_units::clock::unix_ms;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -494,6 +495,8 @@ impl Task {
         if self.checks.is_idle() {
             self.component.installed().review_visitors(self.component.processes().supervisor()).await;
         }
+        let is_open = is_open_to_all(&self.component.installed().folder());
+        self.outbox.show(|status| &mut status.traits.has_open_files, is_open);
     }
 
     async fn shut_down(mut self, keep_running: bool) {

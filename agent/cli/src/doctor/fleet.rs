@@ -50,6 +50,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Cont
     check_clocks(findings, agent, &wording);
     findings.ok_unless_found("clocks", format!("they agree on {asked}"));
     check_users(findings, agent, &wording);
+    super::neighbours::check(findings, agent, &wording);
     check_rules(findings, agent);
     check_machines(findings, agent, &wording);
     super::setup::check(findings, agent, &wording, context);

@@ -4,6 +4,7 @@ mod environments;
 mod fleet;
 mod hosts;
 mod keys;
+mod neighbours;
 mod ports;
 mod setup;
 

@@ -355,8 +355,12 @@ impl Observer for Proxy {
         let elapsed = self.asked_at.map_or(POLL_INTERVAL, |at| at.elapsed());
         self.asked_at = Some(Instant::now());
 
+        let reports = self.exchange(site, routes(site)).await;
+        let is_old = reports.iter().any(|report| !report.checks_users);
+        site.installed().outbox().show(|status| &mut status.traits.has_old_proxy, is_old);
+
         let mut served = Served::default();
-        for report in self.exchange(site, routes(site)).await {
+        for report in reports {
             served.merge(&report.served);
             if let Some(address) = report.address {
                 self.hashed_files.keep(site, version, address);
