@@ -23,6 +23,14 @@ port: 7946
 # Without it only the cluster reaches the agents and their services.
 hostNetwork: true
 
+# Lets only these pods connect to each other, and whoever is listed here. It needs `hostNetwork: false`.
+networkPolicy:
+  enabled: false
+  # Who else may reach `port`, like [{ ipBlock: { cidr: 10.0.0.0/8 } }].
+  members: []
+  # Ingress rules for the services' clients, like [{ ports: [{ port: 443 }] }].
+  ingress: []
+
 # The services run in the agent's container, so they count too.
 resources:
   requests: { cpu: 50m, memory: 128Mi }
