@@ -46,6 +46,15 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: sudo install -d -o "$USER" "$XDG_CACHE_HOME"
+      - name: Make room for the builds, machines and models
+        run: sudo rm -rf /usr/local/lib/android /usr/local/.ghcup /usr/share/dotnet /usr/share/swift
+      # With this, apt and rustup, each job installs the rest by itself.
+      - name: Install micromamba
+        run: |
+          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
+      - name: Allow user namespaces, as Debian does
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # The jobs start from the cache of the checks. Caches of their own would push that one out.
       - uses: actions/cache/restore@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:

@@ -65,6 +65,8 @@ jobs:
           ADDRESS: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
       - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        # For a private repository, GitHub stores attestations only on Enterprise Cloud.
+        if: ${{ !github.event.repository.private || vars.ATTEST == 'true' }}
         with:
           subject-checksums: release/SHA256SUMS
       - name: Push the image

@@ -30,6 +30,15 @@ machine_need() {
     [ -z "$obstacle" ] || machine_skip "$obstacle"
 }
 
+# Prints the oldest Debian that runs programs which were linked with this machine's glibc.
+machine_oldest_suite() {
+    if printf '%s\n' "$(getconf GNU_LIBC_VERSION)" 'glibc 2.36' | sort --version-sort --check=quiet; then
+        echo bookworm
+    else
+        echo trixie
+    fi
+}
+
 # machine_download SUITE: only the first call needs the network.
 machine_download() {
     mkdir -p "$machine_cache"
