@@ -11,8 +11,8 @@ usage() {
     cat <<'END'
 usage: sh install.sh [--from RELEASE] [--to FOLDER]
 
-As root on Linux it installs the deb or the rpm, or else /usr/bin/swell and its systemd unit. Otherwise it installs
-only the program: into ~/.local/bin, or for root on macOS into /usr/local/bin. Run it again to upgrade.
+As root on Linux it installs the deb or the rpm, or else /usr/bin/swell and its systemd units, and nftables.
+Otherwise it installs only the program: into ~/.local/bin, or for root on macOS into /usr/local/bin. Run it again to upgrade.
 
   --from RELEASE   the https URL or the path of a folder with SHA256SUMS; default: $SWELL_INSTALL_FROM
   --to FOLDER      install only the program, into this folder
@@ -237,8 +237,24 @@ takes_deb() { has apt-get && [ "$(dpkg --print-architecture 2>/dev/null)" = "$de
 # Other systems may have the rpm command too, with an empty database.
 takes_rpm() { has rpm && rpm --query --whatprovides coreutils >/dev/null 2>&1; }
 
+# rpm fetches no dependencies, and a new machine's apt may have no package lists.
+install_nftables() {
+    if (PATH=$PATH:/usr/sbin:/sbin && has nft); then return; fi
+    echo "installing nftables, for network policies"
+    if has apt-get; then
+        TMPDIR=$work apt-get update || true
+        TMPDIR=$work DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install --yes nftables && return
+    elif has dnf; then
+        dnf install --assumeyes nftables && return
+    elif has zypper; then
+        zypper --non-interactive install nftables && return
+    fi
+    echo "warning: install the package nftables; without it, no port of a release can be closed" >&2
+}
+
 install_deb() {
     fetch_verified "deb for $debian_architecture" "groundswell_[0-9A-Za-z.+~-]+_$debian_architecture\.deb"
+    install_nftables
     # apt reads the file as a user of its own.
     chmod 755 "$work"
     TMPDIR=$work DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install --yes "$file" ||
@@ -248,6 +264,7 @@ install_deb() {
 
 install_rpm() {
     fetch_verified "rpm for $architecture" "groundswell-[0-9A-Za-z.+~-]+\.$architecture\.rpm"
+    install_nftables
     rpm --upgrade --replacepkgs "$file" ||
         fail "$name was not installed" "rpm failed, and says why above" \
             "mend that and run this again, or install only the program with --to FOLDER"
@@ -279,8 +296,16 @@ install_program() {
 
 install_program_and_unit() {
     fetch_verified "systemd unit" 'groundswell\.service'
+    # Releases up to 0.4.0 do not have this one.
+    if grep -q 'groundswell-firewall\.service$' "$work/SHA256SUMS"; then
+        fetch_verified "unit for network policies" 'groundswell-firewall\.service'
+    fi
     install_program /usr/bin
-    cp "$work/groundswell.service" /etc/systemd/system/
+    install_nftables
+    cp "$work"/groundswell*.service /etc/systemd/system/
+    if [ -e "$work/groundswell-firewall.service" ]; then
+        systemctl --quiet add-wants multi-user.target groundswell-firewall.service
+    fi
     systemctl daemon-reload
     if systemctl --quiet is-active groundswell; then
         # `systemctl restart` would stop services.
@@ -318,6 +343,7 @@ main() {
         install_program_and_unit
     else
         install_program /usr/bin
+        install_nftables
         echo "there is no systemd here, so have your supervisor run \`swell join TOKEN --run\`"
     fi
 }

@@ -16,7 +16,7 @@ Summary: Software updates for fleets, without a server
 License: MIT OR Apache-2.0
 Packager: %{swell_packager}
 Requires(pre,post): coreutils
-Recommends: nftables
+Requires: nftables
 
 %description
 %include description
@@ -35,7 +35,8 @@ cp -a %{_topdir}/root/. %{buildroot}
 %files
 %dir /etc/groundswell
 /usr/bin/*
-/usr/lib/systemd/system/groundswell.service
+/usr/lib/systemd/system/groundswell*.service
+/usr/lib/systemd/system/multi-user.target.wants/*
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
 /usr/share/zsh/site-functions/*

@@ -79,7 +79,7 @@ after_install() {
 }
 
 before_remove() {
-    if has_systemd; then systemctl stop $unit || true; fi
+    if has_systemd; then systemctl stop $unit groundswell-firewall.service || true; fi
     if command -v systemctl >/dev/null; then systemctl --quiet disable $unit || true; fi
 }
 

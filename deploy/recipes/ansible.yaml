@@ -24,6 +24,12 @@
         dest: "{{ package }}"
         mode: "0644"
 
+    - name: Refresh the package lists, to find nftables
+      ansible.builtin.command:
+        cmd: apt-get update
+        creates: /usr/sbin/nft
+      when: package.endswith('.deb')
+
     - name: Install the deb
       ansible.builtin.apt:
         deb: "{{ package }}"

@@ -1,6 +1,6 @@
 #cloud-config
 # Installs the deb and joins a fleet at the first boot. Replace the three words between @ signs, and the options of join.
-packages: [curl, ca-certificates]
+packages: [curl, ca-certificates, nftables]
 write_files:
   - path: /run/groundswell-token
     permissions: "0600"

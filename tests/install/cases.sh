@@ -219,8 +219,19 @@ before=$(agent)
 says "the agent restarts" install_sh --from $url/2
 eventually runs_installed_program
 [ "$(agent)" != "$before" ]
-quietly systemctl disable --now groundswell
-rm -r /usr/bin/swell /etc/systemd/system/groundswell.service /{etc,var/lib}/groundswell
+says groundswell-firewall systemctl show --property Wants multi-user.target
+quietly systemctl disable --now groundswell groundswell-firewall
+rm -r /usr/bin/swell /etc/systemd/system/groundswell*.service /{etc,var/lib}/groundswell
+
+step "nftables comes from the package manager, or is asked for"
+mv /usr/sbin/nft nft.aside
+bare=$(without apt-get)
+tools=$bare says "warning: install the package nftables" install_sh --from $url/1
+printf '#!/bin/sh\nmv /test/nft.aside /usr/sbin/nft\n' | install /dev/stdin "$bare/dnf"
+tools=$bare quietly install_sh --from $url/1
+[[ -x /usr/sbin/nft && $said != *warning* ]]
+quietly systemctl disable groundswell-firewall
+rm /usr/bin/swell /etc/systemd/system/groundswell*.service
 
 step "the rpm, where rpm manages the system"
 # On Debian, rpm knows of no installed package, so an empty one provides what the system has.

@@ -25,6 +25,7 @@ describe_machine() {
     # This test came in from outside, so its own processes are in no service.
     ps -e -o unit=,comm= | awk '$1 ~ /\.service$/ || /swell/ { print "process", $1, $2 }' | sort
     ss --no-header --listening --numeric --tcp --udp | awk '{ print "port", $1, $5 }' | sort
+    nft list tables
     ip -oneline address | awk '{ print "address", $2, $4 }'
     find / -regextype posix-extended -regex "$ordinary" -prune -o -printf 'file %p %y %m %U\n' | sort
     find /etc -type f -regextype posix-extended ! -regex "$ordinary" -exec sha256sum {} + | sort --key 2

@@ -14,6 +14,7 @@ describe_machine() {
     ps -e -o state=,user:20=,comm= | awk '$1 != "Z" && $3 ~ /swell|python|exe|sleep|busybox/ { print $2, $3 }' | sort
     ss --no-header --listening --numeric --tcp --udp | awk '{ print $1, $5 }' | sort
     ip -brief address
+    nft list tables
     # The tools for users keep backups, whose names end in a dash. One that this test kills leaves its lock, with its pid.
     find /etc /var/lib /var/tmp /srv /home /dev/shm /tmp -path /var/lib/systemd -prune -o ! -name '*-' -print |
         grep -Ev 'systemd-private|^/etc/(passwd|group|g?shadow|sub[ug]id)\.[0-9]+$' | sort
@@ -118,6 +119,7 @@ END
     echo "$said"
     [[ $said == *"your unit own.service"* && $(systemctl show --property MainPID own) == "$own" ]]
     is_as /test/clean "^$data|^/etc/groundswell"
+    [[ ! -e $data/firewall.json && ! -e $data/firewall.nft ]]
     grep -q started $data/state/web/index.html
     [ -z "$(find $data -nouser -o -nogroup)" ]
     says "has left its fleet" swell leave
@@ -241,6 +243,33 @@ without_root() {
         quietly "${alice[@]}" swell leave --purge --yes --config $own
         is_as /test/clean
     done
+}
+
+as_stranger() { runuser -u alice -- curl --silent --show-error --max-time 5 127.0.0.1:8090; }
+
+closing_a_unit() {
+    step "a policy for a unit that starts by itself, with the data in another folder"
+    printf '%s\n' '[Unit]' 'After=network.target' '[Service]' 'ExecStart=python3 -m http.server 8090 --directory /mnt' \
+        '[Install]' 'WantedBy=multi-user.target' >/etc/systemd/system/store.service
+    quietly systemctl enable --now store
+    mkdir -p /etc/groundswell
+    printf '%s\n' 'data = "/srv/data"' '[[component]]' 'name = "store"' 'allow = { root = true, units = ["store.service"] }' >$config
+    SWELL_SOCKET=/srv/data/agent.sock
+    found closed
+    mkdir store
+    printf '%s\n' 'name = "store"' 'unit = "store.service"' 'ports.http = { address = 8090, from = [] }' 'ready.tcp = true' \
+        >store/component.toml
+    deploy store
+    quietly systemctl disable groundswell
+}
+
+closed_without_the_agent() {
+    step "it holds from boot on, and goes with leaving"
+    eventually curl --fail 127.0.0.1:8090
+    refuses "connect" as_stranger
+    says "the network policies" swell leave --purge --yes
+    quietly as_stranger
+    [[ ! -e /srv/data && -z $(nft list tables) ]]
 }
 
 describe_engine() {

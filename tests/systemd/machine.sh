@@ -2,7 +2,8 @@
 # A machine is a folder. To reboot it, call machine_stop and machine_start.
 # shellcheck shell=bash
 
-machine_cache="${XDG_CACHE_HOME:-$HOME/.cache}/groundswell-systemd"
+machine_packages=systemd,systemd-sysv,dbus,iproute2,procps,curl,python3,nftables
+machine_cache="${XDG_CACHE_HOME:-$HOME/.cache}/groundswell-systemd/$(cksum <<<"$machine_packages" | cut -d' ' -f1)"
 
 # Prints why no container can boot here, if that is so.
 machine_obstacle() {
@@ -106,7 +107,7 @@ _machine_bootstrap() {
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 2>/dev/null | sed -n 1p)
     echo "installing Debian $1 in $root; this takes about two minutes, once" >&2
     rm -rf --one-file-system "$root.partial"
-    unshare --mount debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,procps,curl,python3 \
+    unshare --mount debootstrap --variant=minbase --include="$machine_packages" \
         "$1" "$root.partial" "${mirror:-http://deb.debian.org/debian}" &>"$root.log" ||
         { tail -n 20 "$root.log" >&2; return 1; }
     mv "$root.partial" "$root"
