@@ -6,6 +6,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
+import policies
 from database import DatabaseChecks
 from faults import HARMLESS, HARMLESS_TO_FRONTS
 from fleet import FAULTS, LOSSES, PORTS, Fleet, say
@@ -182,6 +183,8 @@ class Checks:
                 found["processes differ"] = f"jobs has {main}, and its worker {version}"
         if name == "notes" and any(words[2] not in fleet.marks[number] for number, words in serving.items()):
             found["state is not the last imported"] = f"{dict(fleet.marks)} are possible: {serving}"
+        if name in ("web", "jobs") and "jobs" in done and serving and not found:
+            found |= policies.troubles(fleet, name, is_closed=name == "jobs" or version.endswith("closed"))
         if name == "api":
             found |= self.troubles_of_fronts(version)
         if name == "web" and serving:

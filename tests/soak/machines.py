@@ -162,11 +162,14 @@ class Machine(ABC):
     def ignore(self, others: list["Machine"]) -> None:
         """Drops the packets of these machines, and of no others."""
         rules = "".join(f"ip saddr {other.address} drop; " for other in others)
-        table = f"flush ruleset\ntable ip soak {{ chain in {{ type filter hook input priority 0; {rules}}}; }}"
+        table = f"table ip soak {{ chain in {{ type filter hook input priority 0; {rules}}}; }}"
+        self.change_firewall(f"table ip soak\ndelete table ip soak\n{table}")
+
+    def change_firewall(self, script: str) -> None:
         # It may lose its power meanwhile, and its rules with it.
         if self.init is not None:
             command = ["nsenter", "-t", str(self.init), "-n", "nft", "-f", "-"]
-            subprocess.run(command, input=table, text=True, check=False)
+            subprocess.run(command, input=script, text=True, check=False)
 
     def processes(self) -> dict[int, str]:
         """Their command lines."""

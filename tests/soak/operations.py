@@ -13,16 +13,19 @@ import state
 from fleet import PORTS, Claim, Fleet
 from machines import HOST, Machine
 from model import ModelFiles
+from policies import CLIENT
 
 PYTHON = "/usr/bin/python3"
-GOOD_MODES = ("good", "both", "migrate", "noworker", "new", "tuned")
+GOOD_MODES = ("good", "both", "migrate", "noworker", "new", "tuned", "closed")
+FROM = f'from = ["jobs", "{CLIENT}"]'
 # The probes of web pass in these modes.
 MODES_SEEN_IN_REQUESTS = ("errors", "refuses", "hangs")
 BAD_INPUT, REFUSED = 4, 6
 DEFINITIONS = {
     "web": """config = ["site"]
 environment.TOKEN = "${secret:token}"
-ports.http = { address = 8080, opened_by = "proxy" }
+ports.http.address = 8080
+ports.http.opened_by = "proxy"
 retry_on_old_version = true
 """,
     "api": f"""replicas = {{ min = 2, max = 3 }}
@@ -33,7 +36,7 @@ https.authority = "own"
     "cron": """exclusive = true
 ports.http = { address = 8082, opened_by = "program" }
 """,
-    "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy" }}
+    "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy", {FROM} }}
 tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * * *" }}
 """,
     # Only a user who cannot write to the weights shares them.
@@ -78,6 +81,7 @@ def write_project(name: str, version: str, mode: str) -> None:
     release = {"name": name, "version": version, "mode": mode, "shared": str(Path("shared").absolute())}
     (folder / "release.json").write_text(json.dumps(release))
     hook = f'hooks.migrate = ["{PYTHON}", "-IS", "app.py", "migrate"]\n' if "migrate" in mode else ""
+    policy = f"ports.http.{FROM}\n" if mode == "closed" else ""
     worker = WORKER if name == "jobs" and mode != "noworker" else ""
     # What a bad version of db has acknowledged is then set aside.
     undoing = "state.restore_on_rollback = true\n" if name == "db" and mode not in GOOD_MODES else ""
@@ -85,7 +89,7 @@ def write_project(name: str, version: str, mode: str) -> None:
 run = ["{PYTHON}", "-IS", "app.py", "{name}"]
 grace = "3s"
 ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
-{DEFINITIONS[name]}{hook}{undoing}{worker}""")
+{DEFINITIONS[name]}{policy}{hook}{undoing}{worker}""")
 
 
 class Operations:
@@ -211,6 +215,11 @@ class Operations:
         code, _ = self._fleet.swell("component", "restart", name, "--machine", where, "--yes")
         if code != 0 and len(self._fleet.round.steps) == 1:
             self._fleet.report("note", "restart fails", f"{name} on {where}")
+
+    def flush(self, number: str) -> None:
+        """Reloading a firewall deletes every table."""
+        if machine := self._fleet.machines.get(int(number)):
+            machine.change_firewall("flush ruleset")
 
     def add(self) -> None:
         members = self._fleet.all()

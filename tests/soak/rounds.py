@@ -69,7 +69,7 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
     modes = ["good", "good", "good", "crash", "errors"]
     others = [f"rollback:{name}", f"rollback:{name}", f"remove:{name}", f"overtake:{name}:{dice.randrange(8)}"]
     if name == "web":
-        modes += ["both", "both", "migrate", "migrate", "badmigrate", "refuses", "hangs"]
+        modes += ["both", "both", "migrate", "migrate", "badmigrate", "refuses", "hangs", "closed", "closed", "closed"]
         where = dice.choice(["all", f"m{dice.choice(members)}"])
         others += ["setting:good", "setting:secret", "setting:bad", "rollback:site", f"restart:web:{where}"]
     if name == "jobs":
@@ -77,6 +77,7 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
         others.remove("remove:jobs")
         modes += ["noworker", "badworker"]
         others += ["variable:plain", "variable:secret", "variable:bad", "restart:jobs:all"]
+        others += [f"flush:{dice.choice(members)}"] * 2
         others += [f"console:{dice.choice(members)}"] * 3
     if name == "model":
         modes += ["new", "new", "tuned", "tuned", "garbage", "garbage"]

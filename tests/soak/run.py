@@ -33,6 +33,7 @@ from database_operations import DatabaseOperations
 from environments import EnvironmentSoak
 from fleet import FAULTS, PORTS, Fleet, Round, Step, say
 from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
+from policies import CLIENT, STRANGER, be_stranger
 
 
 class Soak:
@@ -68,7 +69,7 @@ class Soak:
             getattr(self.operations, step.verb)(*step.arguments)
 
     def watch_new_machines(self) -> None:
-        clients = [] if self.fleet.has_only_database else [be_client, be_client_of_front]
+        clients = [] if self.fleet.has_only_database else [be_client, be_client_of_front, be_stranger]
         for machine in self.fleet.all():
             if machine.number not in self.watched:
                 self.watched.add(machine.number)
@@ -133,10 +134,11 @@ def main() -> int:
     folder = Path(options.folder or tempfile.mkdtemp(prefix="soak.")).absolute()
     folder.mkdir(exist_ok=True)
     os.chdir(folder)
-    shell("""mount -t tmpfs run /run
+    shell(f"""mount -t tmpfs run /run
         ip link set lo up
         ip link add br0 address 02:00:00:00:00:fe type bridge
-        ip address add 10.88.0.254/24 dev br0
+        ip address add {CLIENT}/24 dev br0
+        ip address add {STRANGER}/24 dev br0
         ip link set br0 up""")
     soak = EnvironmentSoak(options) if options.only == "environments" else Soak(options)
     fleet = soak.fleet
