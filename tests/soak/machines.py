@@ -302,7 +302,7 @@ class SystemdMachine(Machine):
         self.folder = Path(self.name).absolute()
         self.config = self.folder / "root/etc/groundswell/agent.toml"
         self.exits_read = 0
-        self.call("machine_create", "bookworm")
+        self.call("machine_create", self.call("machine_oldest_suite").strip())
         units = self.folder / "root/etc/systemd/system"
         shutil.copy(REPOSITORY / "deploy/groundswell.service", units)
         (units / "groundswell.service.d").mkdir()

@@ -121,7 +121,7 @@ def enter_namespaces(needs_debian: bool) -> None:
         return
     if needs_debian:
         # They have no way to the mirror.
-        shell(f"source {REPOSITORY}/tests/systemd/machine.sh; machine_download bookworm")
+        shell(f"source {REPOSITORY}/tests/systemd/machine.sh; machine_download $(machine_oldest_suite)")
     # The shell is their first process, and reaps orphans.
     unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
     command = [*unshare, "sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-B", *sys.argv]
