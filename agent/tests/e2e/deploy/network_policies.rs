@@ -51,6 +51,8 @@ fn a_port_admits_only_its_clients_until_it_is_given_up() {
 
     fleet.release("db", "2", SERVER, &port("'everyone'"));
     assert!(connects(OTHER, address));
+    fleet.release("db", "3", SERVER, &port("[]"));
+    fleet.says("rollback db 2 --dry-run", 0, &["to everyone who reaches it"]);
     fleet.ok("component stop db");
     until("the table's end", || !nft("list"));
 }
