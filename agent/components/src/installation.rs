@@ -51,7 +51,7 @@ use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
 use crate::tenants::{Tenancy, Tenants};
 use crate::version::{Copies, Version, snapshot_interval};
-use crate::visitors::{Visitors, Visits, visits_of};
+use crate::visitors::{Visitors, Visits, copy_to_memory, visits_of};
 use crate::warning::Warning;
 
 /// Which old versions stay, for releases with a definition. Others keep none unless `agent.toml` says so.
@@ -362,6 +362,9 @@ impl Installation {
         let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;
         let visits = self.visits(tree, &version.definition, version.base.account.as_ref());
         self.host.visitors.add(self.data(), &self.config.name, visits);
+        for settings in &version.definition.config {
+            copy_to_memory(self.data(), settings);
+        }
         if file_access::of_version(&version) == FileAccess::Writable {
             let detached = self.on_slots(move |slots| slots.stop_sharing(&tree)).await;
             detached.map_err(|error| WorkError::Blocked(error.to_string()))?;

@@ -42,6 +42,7 @@ use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
 use crate::state_watch::StateWatch;
 use crate::version::Copies;
+use crate::visitors::copy_to_memory;
 use crate::{actions, former_environment, reload};
 
 /// How long to wait between attempts at whatever is blocked, and between looks at what runs.
@@ -495,7 +496,9 @@ impl Task {
         if self.checks.is_idle() {
             self.component.installed().review_visitors(self.component.processes().supervisor()).await;
         }
-        let is_open = is_open_to_all(&self.component.installed().folder());
+        let installed = self.component.installed();
+        copy_to_memory(installed.data(), &installed.config().name);
+        let is_open = is_open_to_all(&installed.folder());
         self.outbox.show(|status| &mut status.traits.has_open_files, is_open);
     }
 

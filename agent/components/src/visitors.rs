@@ -12,7 +12,8 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
-use groundswell_storage::visitors::{Visitor, admit, admit_only};
+use groundswell_secrets::memory;
+use groundswell_storage::visitors::{Visitor, admit, admit_only, copy};
 
 /// Directories, relative to the data directory, each with somebody who must enter it.
 pub(crate) type Visits = BTreeSet<(PathBuf, Visitor)>;
@@ -63,6 +64,14 @@ fn visitor_of(definition: &Definition, user: Option<u32>, is_encrypted: bool) ->
         return Some(Visitor::Everybody);
     }
     if has_programs { Some(Visitor::User(0)) } else { None }
+}
+
+/// Settings that contain a secret lie in memory. This lets the same users in there as on the disk.
+pub(crate) fn copy_to_memory(data: &Path, settings: &ComponentName) {
+    if let Some(in_memory) = memory::existing(data) {
+        // Most components have nothing there, and it is repeated at each look.
+        let _ = copy(&data.join(versions_of(settings)), &in_memory.join(settings.as_str()));
+    }
 }
 
 fn versions_of(component: &ComponentName) -> PathBuf {

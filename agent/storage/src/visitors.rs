@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use groundswell_release::acl;
@@ -46,6 +46,16 @@ pub fn admit_only(directory: &Path, visitors: &[Visitor]) {
     {
         tracing::warn!("The permissions of {} cannot be changed: {error}.", directory.display());
     }
+}
+
+/// Gives a directory the group and the visitors of `original`.
+pub fn copy(original: &Path, directory: &Path) -> io::Result<()> {
+    chown(directory, None, Some(original.metadata()?.gid()))?;
+    if is_open_to_all(original) {
+        return set(directory, &[Visitor::Everybody]);
+    }
+    let users: Vec<Visitor> = acl::named_users(original).into_iter().map(Visitor::User).collect();
+    set(directory, &users)
 }
 
 fn set(directory: &Path, visitors: &[Visitor]) -> io::Result<()> {

@@ -26,7 +26,7 @@ fn as_neighbour(program: &str) -> Command {
 fn paths_below(directory: &Path) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        if !entry.path().is_symlink() {
+        if !entry.path().is_symlink() || entry.file_name() == "memory" {
             paths.extend(paths_below(&entry.path()));
         }
         paths.push(entry.path());
@@ -53,7 +53,9 @@ fn open_to_neighbour(fleet: &Fleet) -> Vec<String> {
 
 fn assert_kept_apart(fleet: &Fleet) {
     until("the review of all directories", || {
-        !open_to_neighbour(fleet).iter().any(|path| path.starts_with("services/"))
+        !open_to_neighbour(fleet)
+            .iter()
+            .any(|path| path.starts_with("services/") || path.starts_with("memory/"))
     });
     assert_eq!(open_to_neighbour(fleet), OPEN_TO_ALL);
     let front = fleet.machine(0).front("https");

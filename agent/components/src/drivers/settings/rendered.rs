@@ -28,6 +28,7 @@ use crate::installation::Installation;
 use crate::links::make_folder;
 use crate::offer::{Offer, OfferedSecret, OfferedVariables};
 use crate::version::Version;
+use crate::visitors::copy_to_memory;
 
 const RENDERED: &str = "rendered";
 const WITHHELD: &str = "withheld";
@@ -184,21 +185,27 @@ impl Renderer {
     }
 
     fn write(&self, files: &Rendered) -> io::Result<Paths> {
-        let mut parent = self.parent_on_disk.clone();
+        let mut parent = None;
         let mut secrets = None;
         if !self.secrets.values.is_empty() {
-            let in_memory = make_folder(&memory::folder(&self.data)?.join(self.component.as_str()), 0o711)?;
+            let in_memory = memory::folder(&self.data)?.join(self.component.as_str());
+            fs::create_dir_all(&in_memory)?;
+            copy_to_memory(&self.data, &self.component);
             let folder = in_memory.join(format!("{}-secrets", self.id));
             write_folder(&folder, &self.secrets.to_files(), None)?;
             secrets = Some(folder);
             if first_with_secret(files).is_some() {
-                parent = in_memory;
+                parent = Some(in_memory);
             }
         }
 
         let account = self.version.base.account.as_ref();
         let owner = account.map(|account| Owner { user: account.uid(), group: account.gid() });
-        let folder = make_folder(&parent, 0o711)?.join(&self.id);
+        let parent = match parent {
+            Some(in_memory) => in_memory,
+            None => make_folder(&self.parent_on_disk, 0o711)?,
+        };
+        let folder = parent.join(&self.id);
         write_folder(&folder, files, owner)?;
         Ok(Paths { files: folder, secrets })
     }
