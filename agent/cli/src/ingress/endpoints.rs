@@ -124,9 +124,10 @@ fn how_to_close(release: &Release, port: &Port) -> String {
              `everyone` for that list"
         );
     }
+    let table = if release.definition.application.is_some() { "its process's `ports`" } else { "[ports]" };
     // The whole entry is shown, since the file has none for a port that comes from an image's EXPOSE.
     format!(
-        "add `from` to it in [ports], as in `{} = {{ address = \"{}\", from = [\"APPLICATION\", \"RANGE\"] }}`, or \
+        "add `from` to it in {table}, as in `{} = {{ address = \"{}\", from = [\"APPLICATION\", \"RANGE\"] }}`, or \
          from = \"everyone\"",
         port.name, port.address
     )
