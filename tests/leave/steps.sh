@@ -253,7 +253,8 @@ closing_a_unit() {
         '[Install]' 'WantedBy=multi-user.target' >/etc/systemd/system/store.service
     quietly systemctl enable --now store
     mkdir -p /etc/groundswell
-    printf '%s\n' 'data = "/srv/data"' '[[component]]' 'name = "store"' 'allow = { root = true, units = ["store.service"] }' >$config
+    swell default-config | sed "s|$data|/srv/data|" >$config
+    printf '%s\n' '[[component]]' 'name = "store"' 'allow = { root = true, units = ["store.service"] }' >>$config
     SWELL_SOCKET=/srv/data/agent.sock
     found closed
     mkdir store
