@@ -6,6 +6,7 @@ use std::time::Duration;
 use groundswell_protocol::certificates::{Account, Cause, Failure, Fronts, Progress, Step};
 use groundswell_protocol::time::{Span, Time};
 use groundswell_units::clock::unix_seconds;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::authority::{Authority, Directory, Setback};
@@ -72,6 +73,8 @@ struct Driver {
     checks: Checks,
     /// Why the last check has failed, if an order follows all the same.
     doubt: Option<String>,
+    /// It is held from a check that has passed to the end of its order.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 /// The checks that have failed in a row.
@@ -93,6 +96,7 @@ impl Driver {
             next_reading: Time(0),
             checks: Checks::default(),
             doubt: None,
+            permit: None,
         }
     }
 
@@ -105,6 +109,7 @@ impl Driver {
                     let _ = timeout(duration(pause), changes.changed()).await;
                 }
                 Err(setback) => {
+                    self.permit = None;
                     self.note_obstacle(setback);
                     sleep(duration(self.checks.next.since(now()))).await;
                 }
@@ -116,7 +121,11 @@ impl Driver {
     async fn step(&mut self) -> Result<Span, Setback> {
         // A machine that cannot write would order again after each restart, so it leaves that to the others.
         self.name.save().await.map_err(|why| Setback::new(Cause::Local, why))?;
-        match self.decide() {
+        let step = self.decide();
+        if matches!(step, Step::Rest(_) | Step::Check(_)) {
+            self.permit = None;
+        }
+        match step {
             Step::Rest(until) => return Ok(self.rest(until).await),
             Step::Wait(span) => sleep(duration(span)).await,
             Step::Exchange => {
@@ -210,11 +219,12 @@ impl Driver {
             }
         }
 
-        // The wait comes before the claim, whose time is limited.
+        // The waits come before the claim, whose time is limited.
         let turn = lock(&self.name.machine.pace).take_turn(&self.wanted.directory, Instant::now());
         sleep_until(turn).await;
         let directory = self.read_directory().await?;
         self.check_binding(&directory)?;
+        self.permit = Arc::clone(&self.name.machine.order_permits).acquire_owned().await.ok();
         Ok(true)
     }
 

@@ -43,7 +43,7 @@ use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::keys::placeholder;
 use self::name::{Name, Stored};
-use self::pace::Pace;
+use self::pace::{ORDERS_AT_ONCE, Pace};
 use crate::peers::Peers;
 
 /// A name of which this machine is a front, and whose certificate comes by ACME.
@@ -83,6 +83,7 @@ struct Machine {
     /// Limits the calls to each member, which drops those beyond its own limit.
     lines: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     pace: Mutex<Pace>,
+    order_permits: Arc<Semaphore>,
     /// Names that share an account must not both bind it, since a binding's key may be good for one use.
     binding_turn: tokio::sync::Mutex<()>,
 }
@@ -104,6 +105,7 @@ impl Certificates {
             accounts: Mutex::default(),
             lines: Mutex::default(),
             pace: Mutex::default(),
+            order_permits: Arc::new(Semaphore::new(ORDERS_AT_ONCE)),
             binding_turn: tokio::sync::Mutex::default(),
         });
         let names = watch::Sender::new(Name::read_all(&machine));

@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 /// Each order looks its account up, which Let's Encrypt allows five times a second.
 const BETWEEN_ORDERS: Duration = Duration::from_millis(250);
+/// On a slow machine or authority, more would hold each other up until all run out of time.
+pub(super) const ORDERS_AT_ONCE: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Pace {
