@@ -9,7 +9,7 @@ use groundswell_api::messages::{AgentStatus, BusyRequest, ReloadOutcome};
 use groundswell_api::reports::{ComponentPast, MachineReport, Period, Troubles};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::versions::{CleanReport, CleanRequest};
-use groundswell_application::Fleet;
+use groundswell_application::Clients;
 use groundswell_components::jobs::{OneOff, OneOffError};
 use groundswell_config::{ComponentConfig, Config};
 use groundswell_history::audit::Entry;
@@ -65,8 +65,8 @@ pub(crate) enum Request {
     RingsFor(ComponentName, Responder<Option<Vec<String>>>),
     /// Asks whom a component's releases are for, apart from those that have replicas.
     Audiences(ComponentName, Responder<Vec<Select>>),
-    /// Asks for the releases of the applications that network policies name.
-    Clients(BTreeSet<ComponentName>, Responder<Option<Fleet>>),
+    /// Asks which machines of an environment the names in network policies stand for.
+    Clients(BTreeSet<ComponentName>, String, Responder<Option<Clients>>),
     /// Asks whether a component's data has come along from this machine's former environment.
     CarriesState(ComponentName, String, Responder<bool>),
     /// Asks whether a rollout of a component is for this machine and others.

@@ -72,6 +72,7 @@ impl Agent {
         match event {
             LinkEvent::Up { node } => {
                 self.update_addresses();
+                self.firewall.note_link(node);
                 self.feed(Input::LinkUp(node));
                 // After a start, fetches begin before housekeeping has seen any member of the site.
                 if self.uplink.knows_few_of_site() {

@@ -18,7 +18,7 @@ use crate::datasets::is_one_of_several;
 use crate::devices::Device;
 use crate::discovery::{audiences_of, rings_for};
 use crate::environment::carries_state;
-use crate::firewall::releases_of_clients;
+use crate::firewall::clients_of;
 use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
@@ -58,9 +58,8 @@ impl Agent {
                 respond(answer, is_one_of_several(&component, &self.node, me));
             }
             Request::Audiences(component, answer) => respond(answer, audiences_of(&component, &self.node)),
-            Request::Clients(names, answer) => {
-                let census = self.links.peers.census();
-                respond(answer, census.map(|census| releases_of_clients(&names, &self.node, &census)));
+            Request::Clients(names, ring, answer) => {
+                respond(answer, clients_of(names, &ring, &self.node, &self.links.peers));
             }
             Request::Component(name, answer) => respond(answer, self.components.describe(&name)),
 

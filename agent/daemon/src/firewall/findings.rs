@@ -7,6 +7,7 @@ use groundswell_api::reports::TroubleKind;
 use groundswell_components::tenants::{Tenant, cannot_enforce};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::firewall::FirewallError;
+use groundswell_units::formatting;
 
 use super::known::{AllTenants, Known};
 use super::plan::{Client, Rejection};
@@ -59,12 +60,16 @@ pub(super) fn list(
 
     let mut by_server: BTreeMap<&ComponentName, Vec<String>> = BTreeMap::new();
     for (rejection, count) in rejections.0.iter().filter(|(_, count)| count.last_at.elapsed() < SHOWN_FOR) {
-        let entry =
-            format!("{} to port {} from {}", count.packets, rejection.port, describe(&rejection.client));
+        let entry = format!(
+            "{} to port {} ({})",
+            describe(&rejection.client),
+            rejection.port,
+            formatting::count(count.packets, "packet")
+        );
         by_server.entry(&rejection.server).or_default().push(entry);
     }
     for (component, entries) in by_server {
-        let why = format!("attempts: {}", shorten(entries));
+        let why = format!("from {}", shorten(entries));
         findings.push(Finding { kind: TroubleKind::Rejected, component: component.clone(), why });
     }
     findings
@@ -99,9 +104,10 @@ fn unfiltered_machines(tenant: &Tenant, known: &Known) -> Option<String> {
 fn describe(client: &Client) -> String {
     match client {
         Client::Application(name) => format!("the application {name}"),
-        Client::OtherUser => "a local user".to_owned(),
+        Client::OtherUser => "a user without an application".to_owned(),
         Client::Machine { name, other_environment: None } => format!("the machine {name}"),
         Client::Machine { name, other_environment: Some(ring) } => format!("the machine {name} in {ring}"),
+        Client::Unconfirmed { name } => format!("the machine {name}, until its agent answers,"),
         Client::BehindNat { name, address } => format!("{address}, which {name} shares with another machine"),
     }
 }

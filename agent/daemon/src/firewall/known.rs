@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use groundswell_api::calls::firewall::Introduction;
+use groundswell_api::calls::firewall::{AdmittingPort, Introduction};
 use groundswell_components::tenants::Tenant;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
@@ -34,7 +34,11 @@ pub(super) struct Member {
     pub(super) other_environment: Option<String>,
     /// An agent before 0.5.0 counts as having given an empty one.
     pub(super) introduction: Option<Introduction>,
-    pub(super) was_asked: bool,
+    /// The latest call to it has failed.
+    pub(super) is_silent: bool,
+    pub(super) is_linked: bool,
+    /// Its ports from which the kernel here keeps other programs.
+    pub(super) filtered: BTreeSet<u16>,
     /// Its end of the latest direct link. That may be the address of a NAT.
     pub(super) link: Option<IpAddr>,
     /// For each of its addresses, the one from which this machine would connect.
@@ -64,6 +68,26 @@ impl Member {
         self.own_addresses().chain(self.link).collect()
     }
 
+    /// Returns the ports to which it admits this machine. One of another environment has no say in what programs here do.
+    pub(super) fn ports(&self) -> &[AdmittingPort] {
+        match &self.introduction {
+            Some(introduction) if self.other_environment.is_none() => &introduction.ports,
+            _ => &[],
+        }
+    }
+
+    /// Whether it keeps its other programs from this machine's port, or has said that it cannot.
+    pub(super) fn has_confirmed(&self, port: u16) -> bool {
+        self.introduction.as_ref().is_some_and(|said| !said.can_filter || said.filtered.contains(&port))
+    }
+
+    /// Returns the address from which it is seen to connect. One of its own may have gone to another machine since.
+    pub(super) fn seen_at(&self) -> Option<IpAddr> {
+        let link = self.link?;
+        let is_own = self.own_addresses().any(|address| address == link);
+        if self.is_linked || !is_own { Some(link) } else { None }
+    }
+
     /// Whether it admits this machine to one of its ports.
     pub(super) fn is_server(&self) -> bool {
         self.introduction.as_ref().is_some_and(|introduction| !introduction.ports.is_empty())
@@ -80,10 +104,12 @@ impl Known {
         has_policy(tenants) || self.members.values().any(Member::is_server)
     }
 
-    /// Whether every machine of this client has had the chance to give its addresses.
-    pub(super) fn has_asked(&self, client: &ComponentName) -> bool {
+    /// Whether every machine of this client has had the chance to confirm the port.
+    pub(super) fn has_asked(&self, client: &ComponentName, port: u16) -> bool {
         let Some(nodes) = self.clients.get(client) else { return false };
-        nodes.iter().all(|node| self.members.get(node).is_some_and(|member| member.was_asked))
+        nodes.iter().all(|node| {
+            self.members.get(node).is_some_and(|member| member.is_silent || member.has_confirmed(port))
+        })
     }
 
     /// The ports and addresses of ended processes may be given to others at any time.
@@ -104,4 +130,14 @@ pub(super) fn has_policy(tenants: &AllTenants) -> bool {
 /// Returns all names in this machine's policies.
 pub(super) fn client_names(tenants: &AllTenants) -> BTreeSet<ComponentName> {
     tenants.values().flat_map(Tenant::policies).flat_map(|policy| &policy.applications).cloned().collect()
+}
+
+/// Returns each of those names with a port at which other machines can reach it.
+pub(super) fn remote_clients(tenants: &AllTenants) -> BTreeSet<(ComponentName, u16)> {
+    let mut clients = BTreeSet::new();
+    for port in tenants.values().flat_map(Tenant::all_ports).filter(|port| !port.address.ip().is_loopback()) {
+        let names = port.policy.iter().flat_map(|policy| &policy.applications);
+        clients.extend(names.map(|name| (name.clone(), port.address.port())));
+    }
+    clients
 }

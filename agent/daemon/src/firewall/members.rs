@@ -11,7 +11,8 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::calls::firewall::{AdmittingPort, Introduction};
 use groundswell_api::calls::{CallError, CallErrorKind, Caller as _};
 use groundswell_api::network::{Route, RouteKind};
-use groundswell_application::{Fleet, may_be_process_of};
+use groundswell_application::origins::Origins;
+use groundswell_application::{Clients, Fleet, may_be_process_of};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
@@ -29,6 +30,7 @@ const CALLS_MAX: usize = 32;
 /// So many members that are not admitted are asked too, only to name them when they are rejected.
 const OTHERS_MAX: usize = 128;
 const ADDRESSES_MAX: usize = 256;
+const NAMES_READ_MAX: usize = 1_024;
 const PORTS_MAX: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -56,16 +58,19 @@ struct EndedCall {
     reply: Result<Introduction, CallError>,
 }
 
-/// Returns the releases that may belong to these applications.
-pub(crate) fn releases_of_clients(
-    names: &BTreeSet<ComponentName>,
+/// Answers [`Request::Clients`].
+pub(crate) fn clients_of(
+    names: BTreeSet<ComponentName>,
+    ring: &str,
     node: &LocalNode,
-    census: &Census,
-) -> Fleet {
+    peers: &Peers,
+) -> Option<Clients> {
+    let census = peers.census()?;
     let mut components: BTreeSet<_> =
         node.current_status().rollouts.into_iter().map(|found| found.component).collect();
     components.retain(|component| names.iter().any(|name| may_be_process_of(component, name)));
-    Fleet::of_node(node, census, components.union(names))
+    let fleet = Fleet::of_node(node, &census, components.union(&names));
+    Some(fleet.clients(names, &peers.own_node(), ring, |component| Origins::of_node(node, component, &[])))
 }
 
 pub(super) async fn follow(
@@ -79,6 +84,8 @@ pub(super) async fn follow(
     let address_events = Events::of_addresses();
     let mut contacts: BTreeMap<NodeId, Contact> = BTreeMap::new();
     let mut calls = FuturesUnordered::new();
+    let mut relinked = firewall.relinked.subscribe();
+    let mut clients = Clients::default();
     let mut are_audiences_stale = true;
     loop {
         let names = client_names(&wanted.borrow_and_update().tenants);
@@ -86,13 +93,19 @@ pub(super) async fn follow(
         let is_concerned = is_server || !known.borrow().members.is_empty();
         let ring = environment.borrow_and_update().clone().unwrap_or_default();
         if is_concerned && let Some(census) = peers.census() {
-            if are_audiences_stale || known.borrow().clients.keys().ne(&names) {
+            let all_names = &names | &names_in_ports(&known.borrow());
+            if are_audiences_stale || clients.machines.keys().ne(&all_names) {
                 are_audiences_stale = false;
-                firewall.find_clients(names, &ring, peers, mailbox).await;
+                let Ok(found) = mailbox.ask(|answer| Request::Clients(all_names, ring, answer)).await else {
+                    return;
+                };
+                clients = found.unwrap_or_default();
             }
             firewall.learn(|known| {
+                known.clients.clone_from(&clients.machines);
+                known.clients.retain(|name, _| names.contains(name));
                 choose_members(known, &census, peers.own_node(), is_server, &contacts);
-                describe_members(known, &census, &ring, &peers.routes());
+                describe_members(known, &census, &clients.environment, &peers.routes());
             });
         }
 
@@ -120,6 +133,14 @@ pub(super) async fn follow(
             }
             () = firewall.audiences_changed.notified() => are_audiences_stale = true,
             Ok(()) = environment.changed() => are_audiences_stale = true,
+            _ = relinked.changed() => {
+                firewall.relinked.send_if_modified(|nodes| {
+                    for node in std::mem::take(nodes) {
+                        contacts.entry(node).or_default().next_call_at = Some(Instant::now());
+                    }
+                    false
+                });
+            }
             _ = wanted.changed() => {}
             _ = known.changed() => {}
             () = address_events.next(), if is_concerned => {}
@@ -174,7 +195,7 @@ impl Firewall {
     fn take_reply(&self, call: EndedCall) {
         self.learn(|known| {
             let Some(member) = known.members.get_mut(&call.node) else { return };
-            member.was_asked = true;
+            member.is_silent = call.reply.is_err();
             // The member's own call may have overtaken its answer.
             if member.introduction != call.heard_before {
                 return;
@@ -208,29 +229,21 @@ impl Firewall {
                 });
             }
         }
-        Introduction { addresses: known.addresses.clone(), ports, can_filter }
-    }
-
-    async fn find_clients(
-        &self,
-        names: BTreeSet<ComponentName>,
-        ring: &str,
-        peers: &Peers,
-        mailbox: &Mailbox,
-    ) {
-        let mut clients = BTreeMap::new();
-        if !names.is_empty() {
-            let Ok(Some(fleet)) = mailbox.ask(|answer| Request::Clients(names.clone(), answer)).await else {
-                return;
-            };
-            for name in names {
-                let mut nodes = fleet.machines_of_client(&name, ring);
-                nodes.remove(&peers.own_node());
-                clients.insert(name, nodes);
-            }
+        let mut filtered = BTreeSet::new();
+        if let Some(member) = known.members.get(node) {
+            // A port that was just given up is about to lose its rule.
+            filtered.extend(
+                member.ports().iter().map(|port| port.number).filter(|port| member.filtered.contains(port)),
+            );
         }
-        self.learn(|known| known.clients = clients);
+        Introduction { addresses: known.addresses.clone(), ports, can_filter, filtered }
     }
+}
+
+/// Returns the names in other members' policies.
+fn names_in_ports(known: &Known) -> BTreeSet<ComponentName> {
+    let ports = known.members.values().flat_map(|member| &member.introduction).flat_map(|said| &said.ports);
+    ports.flat_map(|port| &port.policy.applications).take(NAMES_READ_MAX).cloned().collect()
 }
 
 fn hear(member: &mut Member, mut heard: Introduction) {
@@ -241,6 +254,7 @@ fn hear(member: &mut Member, mut heard: Introduction) {
     if member.link.is_some_and(|link| former.contains(&link) && !heard.addresses.contains(&link)) {
         member.link = None;
     }
+    member.is_silent = false;
     member.introduction = Some(heard);
 }
 
@@ -269,31 +283,32 @@ fn choose_members(
     });
 }
 
-fn describe_members(known: &mut Known, census: &Census, ring: &str, routes: &[Route]) {
+fn describe_members(known: &mut Known, census: &Census, environment: &BTreeSet<NodeId>, routes: &[Route]) {
     known.addresses = own_addresses();
     for (node, member) in &mut known.members {
         let Some(enrolment) = census.member(node).and_then(|found| census.enrolment(found)) else { continue };
         member.name = enrolment.description.name.unwrap_or_else(|| node.short());
-        member.other_environment = Some(enrolment.ring).filter(|other| other != ring);
+        member.other_environment = if environment.contains(node) { None } else { Some(enrolment.ring) };
 
         // A WebSocket may come from a proxy.
         let mut direct = routes.iter().filter(|route| matches!(route.kind, RouteKind::Quic | RouteKind::Tcp));
-        if let Some(route) = direct.find(|route| route.node == *node) {
+        let route = direct.find(|route| route.node == *node);
+        member.is_linked = route.is_some();
+        if let Some(route) = route {
             member.link = route.ip.map(|ip| ip.to_canonical()).filter(is_routed);
         }
-        let mut ports = member.introduction.iter().flat_map(|introduction| &introduction.ports);
-        if ports.any(|port| !port.policy.networks.is_empty()) {
+        if member.ports().iter().any(|port| !port.policy.networks.is_empty()) {
             member.sources =
                 member.addresses().into_iter().filter_map(|to| Some((to, source_for(to)?))).collect();
         }
     }
 }
 
-/// Clients go first, and among them those that have not been asked yet.
+/// Clients go first, and among them those that answer.
 fn call_order(known: &Known) -> Vec<NodeId> {
     let clients: BTreeSet<&NodeId> = known.clients.values().flatten().collect();
     let mut nodes: Vec<NodeId> = known.members.keys().copied().collect();
-    nodes.sort_by_cached_key(|node| (!clients.contains(node), known.members[node].was_asked));
+    nodes.sort_by_cached_key(|node| (!clients.contains(node), known.members[node].is_silent));
     nodes
 }
 

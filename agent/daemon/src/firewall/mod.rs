@@ -1,7 +1,7 @@
 //! Enforces `from` in `[ports]`, and keeps private ports private.
 //!
-//! A packet shows only its machine. So the machine with the port admits the machines in the client's signed audience,
-//! and each of those keeps its other programs from that port.
+//! A packet shows only its machine. So each machine in the client's signed audience keeps its other programs from the
+//! port, and once it has confirmed that, the machine with the port admits it.
 //!
 //! | module | job |
 //! |---|---|
@@ -24,17 +24,19 @@ mod processes;
 mod tests;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use groundswell_components::status::Statuses;
 use groundswell_components::tenants::{Tenants, Wanted};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Event;
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::findings::Finding;
 use self::known::Known;
-pub(crate) use self::members::releases_of_clients;
+pub(crate) use self::members::clients_of;
 use crate::mailbox::Mailbox;
 use crate::peers::Peers;
 
@@ -46,6 +48,8 @@ pub(crate) struct Firewall {
     known: watch::Sender<Known>,
     findings: watch::Sender<Vec<Finding>>,
     audiences_changed: Arc<Notify>,
+    /// The members with a new link, which may have lost what they were told.
+    relinked: watch::Sender<BTreeSet<NodeId>>,
 }
 
 impl Firewall {
@@ -60,6 +64,7 @@ impl Firewall {
             known: watch::Sender::new(saved.known),
             findings: watch::Sender::default(),
             audiences_changed: Arc::default(),
+            relinked: watch::Sender::default(),
         };
         (firewall, receiver)
     }
@@ -74,6 +79,12 @@ impl Firewall {
                 | Event::Inventory { .. }
         ) {
             self.audiences_changed.notify_one();
+        }
+    }
+
+    pub(crate) fn note_link(&self, node: NodeId) {
+        if self.known.borrow().members.contains_key(&node) {
+            self.relinked.send_if_modified(|nodes| nodes.insert(node));
         }
     }
 

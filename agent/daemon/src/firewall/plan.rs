@@ -1,7 +1,7 @@
 //! Makes the firewall's rules from what is known.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use groundswell_api::calls::firewall::AdmittingPort;
 use groundswell_components::tenants::{ClosedPort, Tenant};
@@ -25,6 +25,8 @@ pub(super) struct Rejection {
     pub(super) server: ComponentName,
     pub(super) port: u16,
     pub(super) client: Client,
+    /// The ranges that were admitted. With others, the client may get in.
+    networks: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +37,10 @@ pub(super) enum Client {
     Machine {
         name: String,
         other_environment: Option<String>,
+    },
+    /// A client's machine, whose agent has not heard of the port.
+    Unconfirmed {
+        name: String,
     },
     /// An admitted machine, whose address is also that of one that is not.
     BehindNat {
@@ -58,8 +64,8 @@ pub(super) fn plan(tenants: &AllTenants, known: &Known) -> Plan {
             planner.enforce(component, tenant, port);
         }
     }
-    for member in known.members.values().filter(|member| member.other_environment.is_none()) {
-        for port in member.introduction.iter().flat_map(|introduction| &introduction.ports) {
+    for member in known.members.values() {
+        for port in member.ports() {
             planner.keep_others_from(member, port);
         }
     }
@@ -89,6 +95,10 @@ impl<'a> Planner<'a> {
     fn close_ways_around(&mut self, component: &ComponentName, port: &ClosedPort) {
         if port.is_bound_by_program && !port.address.ip().is_unspecified() {
             self.plan.ruleset.confined.push(port.address);
+            // For many clients, `localhost` is the IPv6 address.
+            if port.address.ip() == Ipv4Addr::LOCALHOST && port.policy.is_none() {
+                self.plan.ruleset.confined.push((Ipv6Addr::LOCALHOST, port.address.port()).into());
+            }
         }
         let Some(inside) = port.inside else { return };
         for container in self.containers_of(component) {
@@ -181,8 +191,17 @@ impl<'a> Planner<'a> {
         let known = self.known;
         let (clients, others): (Vec<_>, Vec<_>) =
             known.members.iter().partition(|(node, _)| known.admits(policy, node));
-        let links_of_others: BTreeSet<IpAddr> = others.iter().filter_map(|(_, member)| member.link).collect();
+        let links_of_others: BTreeSet<IpAddr> =
+            others.iter().filter_map(|(_, member)| member.seen_at()).collect();
         for (_, member) in clients {
+            if !member.has_confirmed(rule.port) {
+                // Any other is about to.
+                if member.is_silent {
+                    let client = Client::Unconfirmed { name: member.name.clone() };
+                    self.count(rule, server, Source::Addresses(member.addresses()), client);
+                }
+                continue;
+            }
             for address in member.addresses() {
                 if links_of_others.contains(&address) {
                     let client = Client::BehindNat { name: member.name.clone(), address };
@@ -203,6 +222,7 @@ impl<'a> Planner<'a> {
 
     fn count(&mut self, rule: &mut Rule, server: &ComponentName, source: Source, client: Client) {
         rule.counted.push((source, self.plan.counters.len()));
-        self.plan.counters.push(Rejection { server: server.clone(), port: rule.port, client });
+        let networks = rule.admitted.networks.iter().map(ToString::to_string).collect();
+        self.plan.counters.push(Rejection { server: server.clone(), port: rule.port, client, networks });
     }
 }

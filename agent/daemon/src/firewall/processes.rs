@@ -91,8 +91,7 @@ fn look(processes: &mut Processes, tenant: &Tenant, overview: &Overview) -> Opti
         if tenant.starts_alone {
             users.extend(proc::user_of(pid));
         }
-        let lacks_ports =
-            tenant.has_proxy && !processes.proxies.get(&number).is_some_and(InnerPorts::is_complete);
+        let lacks_ports = tenant.has_proxy && !processes.proxies.contains_key(&number);
         if lacks_ports && let Some(ports) = InnerPorts::of(number) {
             processes.proxies.insert(number, ports);
         }

@@ -26,7 +26,12 @@ fn policy() -> NetworkPolicy {
 }
 
 fn member(own: &str, link: &str) -> Member {
-    let introduction = Introduction { addresses: addresses(own), ports: Vec::new(), can_filter: true };
+    let introduction = Introduction {
+        addresses: addresses(own),
+        ports: Vec::new(),
+        can_filter: true,
+        filtered: [5432].into(),
+    };
     Member { introduction: Some(introduction), link: link.parse().ok(), ..Member::default() }
 }
 
@@ -50,6 +55,13 @@ fn a_nat_is_admitted_unless_another_member_is_seen_behind_it() {
     assert_eq!(admitted(&known), addresses("10.0.0.1 192.0.2.1"), "a mere claim shuts nobody out");
     known.members.insert(PublicKey([2; 32]), member("10.0.0.2", "192.0.2.1"));
     assert_eq!(admitted(&known), addresses("10.0.0.1"));
+    known.members.insert(PublicKey([2; 32]), member("10.0.0.1", "10.0.0.1"));
+    assert_eq!(admitted(&known), addresses("10.0.0.1 192.0.2.1"), "the former owner of an address is gone");
+
+    for said in known.members.values_mut().flat_map(|member| &mut member.introduction) {
+        said.filtered.clear();
+    }
+    assert!(admitted(&known).is_empty(), "it has not confirmed the port");
 }
 
 #[test]

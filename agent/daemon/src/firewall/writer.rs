@@ -14,14 +14,14 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::findings::{self, Rejections};
-use super::known::{AllTenants, Known, client_names};
+use super::known::{AllTenants, Known, Member, remote_clients};
 use super::plan::{Plan, plan};
 use super::{Firewall, sleep_if_any};
 
 const SAVED_FILE: &str = "firewall.json";
 /// A unit of the package loads this at boot, for servers that start without the agent.
 const BOOT_FILE: &str = "firewall.nft";
-/// A new policy waits this long for its clients' addresses, since the port may have those clients already.
+/// A new policy waits this long for its clients' machines, since the port may have those clients already.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the counters are read, and a failure is tried again.
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ struct Table<'a> {
     /// This is `None` if it is not known what the kernel has.
     plan: Option<Plan>,
     /// How the kernel listed that plan.
-    listing: String,
+    listing: Option<String>,
     events: Option<Events>,
     rejections: Rejections,
 }
@@ -65,13 +65,13 @@ async fn keep_in_kernel(
     to_save: watch::Sender<Option<Saved>>,
 ) {
     let mut known = firewall.known.subscribe();
-    let mut table = Table::open(&firewall.data);
-    let mut awaited = client_names(&wanted.borrow().tenants);
+    let mut table = Table::open(&firewall.data).await;
+    let mut awaited = remote_clients(&wanted.borrow().tenants);
     loop {
         let Wanted { revision, tenants } = wanted.borrow_and_update().clone();
-        let names = client_names(&tenants);
-        wait_for_clients(&names - &awaited, &mut known).await;
-        awaited = names;
+        let clients = remote_clients(&tenants);
+        wait_for_clients(&clients - &awaited, &mut known).await;
+        awaited = clients;
         firewall.learn(Known::forget_ended);
         let now = Saved { tenants, known: known.borrow_and_update().clone() };
 
@@ -80,6 +80,9 @@ async fn keep_in_kernel(
         let has_rules = !planned.ruleset.is_empty();
         let failure = table.write(planned).await.err();
         firewall.tenants.written.send_replace(Written { revision, failure: failure.clone() });
+        if failure.is_none() {
+            firewall.learn(|known| confirm_ports(known, &now.known));
+        }
         for proxy in now.known.processes.values().flat_map(|processes| processes.proxies.values()) {
             // Most have long gone on.
             let _ = proxy.open_gate();
@@ -108,15 +111,32 @@ async fn keep_in_kernel(
     }
 }
 
-async fn wait_for_clients(names: BTreeSet<ComponentName>, known: &mut watch::Receiver<Known>) {
-    let have_been_asked = |known: &Known| names.iter().all(|name| known.has_asked(name));
+fn confirm_ports(known: &mut Known, written: &Known) {
+    for (node, member) in &mut known.members {
+        let ports = written.members.get(node).into_iter().flat_map(Member::ports);
+        member.filtered = ports.map(|port| port.number).collect();
+    }
+}
+
+async fn wait_for_clients(clients: BTreeSet<(ComponentName, u16)>, known: &mut watch::Receiver<Known>) {
+    let have_been_asked = |known: &Known| clients.iter().all(|(name, port)| known.has_asked(name, *port));
     let _ = timeout(CLIENTS_TIMEOUT, known.wait_for(have_been_asked)).await;
 }
 
 impl<'a> Table<'a> {
-    fn open(data: &'a Path) -> Self {
-        let plan = if data.join(SAVED_FILE).exists() { None } else { Some(Plan::default()) };
-        Self { data, plan, listing: String::new(), events: None, rejections: Rejections::default() }
+    async fn open(data: &'a Path) -> Self {
+        let plan = Some(Plan::default());
+        let mut table = Self { data, plan, listing: None, events: None, rejections: Rejections::default() };
+        table.watch();
+        table.verify().await;
+        table
+    }
+
+    /// Even without rules, since a firewall may bring back a table that it has saved.
+    fn watch(&mut self) {
+        if self.events.is_none() && firewall::find_nft().is_ok() {
+            self.events = Some(Events::of_table(table_name(self.data)));
+        }
     }
 
     async fn write(&mut self, plan: Plan) -> Result<(), FirewallError> {
@@ -126,19 +146,8 @@ impl<'a> Table<'a> {
         self.read_counters().await;
         self.rejections.keep_only(&plan.counters);
         self.plan = None;
-        self.events = None;
-        firewall::write(self.data, &plan.ruleset).await?;
-        if !plan.ruleset.is_empty() {
-            self.events = Some(Events::of_table(table_name(self.data)));
-            // A firewall that is being reloaded may flush more than once.
-            self.listing = match firewall::list(self.data).await {
-                Ok(listing) => listing,
-                Err(_) => {
-                    firewall::write(self.data, &plan.ruleset).await?;
-                    firewall::list(self.data).await?
-                }
-            };
-        }
+        self.watch();
+        self.listing = firewall::write(self.data, &plan.ruleset).await?;
         self.plan = Some(plan);
         Ok(())
     }
@@ -151,10 +160,7 @@ impl<'a> Table<'a> {
     }
 
     async fn verify(&mut self) {
-        if firewall::list(self.data).await.as_ref() != Ok(&self.listing) {
-            tracing::info!(
-                "Another program has removed or changed the firewall's table, which is written again."
-            );
+        if firewall::list(self.data).await.ok() != self.listing {
             self.plan = None;
         }
     }

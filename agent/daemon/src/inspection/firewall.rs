@@ -8,7 +8,7 @@ use groundswell_config::{Config, Dns};
 
 use super::firewalld::Firewalld;
 use super::needs::{Need, Surroundings, name_server_effect};
-use super::rules::Packet;
+use super::rules::{Client, Opening, Packet, Source};
 use super::ufw::Ufw;
 use crate::discovery::shut_out_bridges;
 
@@ -59,7 +59,12 @@ async fn lost_queries(config: &Config, firewall: Option<&Firewall>) -> Option<Ma
     let bridge = shut_out_bridges().await.pop()?;
     let ip = Dns::SYSTEM_IP;
     let remedy = match firewall {
-        Some(Firewall::Ufw(_)) => format!("run `ufw allow in on {bridge} to any port 53`"),
+        Some(Firewall::Ufw(ufw)) => {
+            // The port may have been opened since that query.
+            let client = Client { source: Source::Anyone, interface: bridge.clone() };
+            let query = Packet { client: &client, protocol: "udp", port: 53 };
+            format!("run `{}`", ufw.command_for(query, Opening::ToClient)?)
+        }
         Some(Firewall::Firewalld(_)) => format!(
             "run `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 destination address={ip} service \
              name=dns accept' && firewall-cmd --reload`, with the --zone of {bridge} if it has one"

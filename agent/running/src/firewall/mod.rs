@@ -17,6 +17,7 @@ pub use self::events::Events;
 pub use self::rules::{Admitted, Destination, Rule, Ruleset, Source, is_container_bridge};
 use crate::service::tool;
 
+const WRITES_MAX: usize = 5;
 const NFT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +28,8 @@ pub enum FirewallError {
     NotInstalled,
     #[error("nftables does not work ({0}): use Linux 5.10 or later, and reboot if it was just upgraded")]
     Failed(String),
+    #[error("another program keeps changing the agent's table: `nft monitor` names it")]
+    Contested,
 }
 
 /// Returns the name of the table. It differs between the agents of one machine.
@@ -54,13 +57,26 @@ pub async fn check() -> Result<(), FirewallError> {
     nft(&["--check"], &sample.script("groundswell_check")).await.map(drop)
 }
 
-/// Replaces the table in one transaction, or removes it if there is no rule.
-pub async fn write(data: &Path, ruleset: &Ruleset) -> Result<(), FirewallError> {
-    nft(&[], &ruleset.script(&table_name(data))).await.map(drop)
+/// Replaces the table in one transaction, and returns what [`list`] gives for it. Without a rule, removes it.
+pub async fn write(data: &Path, ruleset: &Ruleset) -> Result<Option<String>, FirewallError> {
+    let script = ruleset.script(&table_name(data));
+    // A firewall that is being reloaded may flush the table, or put an older one back, before it has been listed.
+    for _ in 0..WRITES_MAX {
+        nft(&[], &script).await?;
+        if ruleset.is_empty() {
+            return Ok(None);
+        }
+        if let Ok(listing) = list(data).await
+            && rules::stamps(&listing) == rules::stamps(&script)
+        {
+            return Ok(Some(listing));
+        }
+    }
+    Err(FirewallError::Contested)
 }
 
 pub async fn remove(data: &Path) -> Result<(), FirewallError> {
-    write(data, &Ruleset::default()).await
+    write(data, &Ruleset::default()).await.map(drop)
 }
 
 /// Returns the table as the kernel has it, without the values of its counters.

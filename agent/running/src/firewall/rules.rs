@@ -12,6 +12,8 @@ use groundswell_release::definition::Network;
 
 /// How the names of Docker's and podman's bridges begin.
 const BRIDGES: [&str; 4] = ["docker", "br-", "podman", "cni-podman"];
+/// Begins the comment that tells one version of the table from another.
+const STAMP: &str = "rules-";
 const REFUSE: &str = "meta l4proto tcp reject with tcp reset";
 /// A fragment that is too short to have flags matches neither line, and is judged.
 const PASS_ALL_BUT_SYN: &str = "meta l4proto != tcp accept\ntcp flags & (syn | ack) != syn accept";
@@ -116,6 +118,8 @@ impl Ruleset {
             lines.insert(0, format!("type filter hook {hook} priority -140;\n{PASS_ALL_BUT_SYN}"));
             parts.push(chain(hook, &lines));
         }
+        let digest = blake3::hash(parts.concat().as_bytes());
+        parts.push(chain("stamp", &[format!("return comment \"{STAMP}{:.16}\"", digest.to_hex().as_str())]));
         format!("{removal}table inet {table} {{\n{}\n}}\n", parts.join("\n"))
     }
 
@@ -221,6 +225,10 @@ fn address_match(field: &str, addresses: &BTreeSet<IpAddr>, is_ipv4: bool) -> Op
 fn with_addresses(field: &str, addresses: &BTreeSet<IpAddr>, rest: &str) -> Vec<String> {
     let matches = [true, false].into_iter().filter_map(|is_ipv4| address_match(field, addresses, is_ipv4));
     matches.map(|found| format!("{found} {rest}")).collect()
+}
+
+pub(super) fn stamps(text: &str) -> Vec<&str> {
+    text.split('"').filter(|part| part.starts_with(STAMP)).collect()
 }
 
 /// Reads entries such as `counter c3 { packets 2 bytes 120 }`.

@@ -1,18 +1,22 @@
 //! The ports that a proxy picks for its program, and how the agent learns of them.
 //!
-//! For each port the proxy holds an abstract Unix socket, whose name keeps other proxies away. The agent finds those
-//! among the proxy's descriptors, closes the ports in its firewall, and then sends a datagram to one more socket, the
-//! *gate*. The proxy waits for that before it starts the program.
+//! For each port the proxy holds an abstract Unix socket, whose name keeps other proxies away. It lists the ports in the
+//! name of a file in memory, which the agent finds among its descriptors. The agent closes the ports in its firewall,
+//! and then connects to the proxy's *gate*, which lets that start the program.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{self as unix, UnixDatagram};
-use std::time::Duration;
+use std::os::unix::net::{self as unix, UnixDatagram, UnixListener};
+use std::time::{Duration, Instant};
 
-use rustix::process::Pid;
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::net::sockopt::{Timeout, set_socket_timeout, socket_peercred};
+use rustix::process::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::identity::{identity, is_alive};
 use super::port_owner::descriptor_links;
@@ -31,7 +35,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The proxy's side. The ports are reserved until this is dropped.
 pub struct Reservation {
     pub addresses: Vec<SocketAddr>,
-    sockets: Vec<UnixDatagram>,
+    _sockets: Vec<UnixDatagram>,
+    _list: OwnedFd,
 }
 
 impl Reservation {
@@ -39,20 +44,32 @@ impl Reservation {
     pub fn make(count: usize) -> io::Result<Self> {
         let random = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))?;
         let candidates = RANGE.cycle().skip(random as usize % RANGE.len()).take(RANGE.len());
-        let (addresses, sockets) = candidates.filter_map(reserve).take(count).unzip();
-        let mut reservation = Self { addresses, sockets };
-        if reservation.addresses.len() < count {
+        let (addresses, sockets): (Vec<_>, _) = candidates.filter_map(reserve).take(count).unzip();
+        if addresses.len() < count {
             return Err(io::Error::other("no port from 20000 to 29999 is free"));
         }
 
         // Nobody can guess the name, and take it first.
-        let name = unix::SocketAddr::from_abstract_name(format!("{GATE_PREFIX}{random}"))?;
-        let gate = UnixDatagram::bind_addr(&name)?;
-        gate.set_read_timeout(Some(AGENT_TIMEOUT))?;
-        let _ = gate.recv(&mut [0]);
-        reservation.sockets.push(gate);
-        Ok(reservation)
+        let mut words = vec![format!("{GATE_PREFIX}{random}")];
+        let gate = UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(&words[0])?)?;
+        words.extend(addresses.iter().map(|address| address.port().to_string()));
+        let list = memfd_create(words.join(" "), MemfdFlags::CLOEXEC)?;
+        let _ = wait_for_agent(&gate);
+        Ok(Self { addresses, _sockets: sockets, _list: list })
     }
+}
+
+fn wait_for_agent(gate: &UnixListener) -> io::Result<()> {
+    let began = Instant::now();
+    while let Some(left) = AGENT_TIMEOUT.checked_sub(began.elapsed()) {
+        set_socket_timeout(gate, Timeout::Recv, Some(left))?;
+        let (caller, _) = gate.accept()?;
+        let user = socket_peercred(&caller)?.uid;
+        if user.is_root() || user == geteuid() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn reserve(port: u16) -> Option<(SocketAddr, UnixDatagram)> {
@@ -79,35 +96,19 @@ pub struct InnerPorts {
     pub user: u32,
     /// The proxy's identity.
     owner: String,
-    /// It has none before it has all its ports, or if it is older than 0.5.0.
-    gate: Option<String>,
+    gate: String,
 }
 
 impl InnerPorts {
-    /// Returns `None` if the process has reserved nothing so far.
+    /// Returns `None` if the process has reserved nothing so far, or is a proxy before 0.5.0.
     pub fn of(pid: u32) -> Option<Self> {
         let pid = Pid::from_raw(pid.cast_signed())?;
-        let descriptors: BTreeSet<String> = descriptor_links(pid).collect();
-        let table = std::fs::read("/proc/net/unix").ok()?;
-        let mut found =
-            Self { ports: BTreeSet::new(), user: proc::user_of(pid)?, owner: identity(pid)?, gate: None };
-        for line in String::from_utf8_lossy(&table).lines() {
-            let Some((fields, name)) = line.split_once(" @") else { continue };
-            let inode = fields.rsplit(' ').next().unwrap_or_default();
-            if !descriptors.contains(&format!("socket:[{inode}]")) {
-                continue;
-            }
-            if name.starts_with(GATE_PREFIX) {
-                found.gate = Some(name.to_owned());
-            } else if let Some(number) = name.strip_prefix(PORT_PREFIX) {
-                found.ports.extend(number.parse().ok().filter(|port| RANGE.contains(port)));
-            }
-        }
-        if found.ports.is_empty() { None } else { Some(found) }
-    }
-
-    pub fn is_complete(&self) -> bool {
-        self.gate.is_some()
+        let start = format!("/memfd:{GATE_PREFIX}");
+        let list = descriptor_links(pid).find(|link| link.starts_with(&start))?;
+        let mut words = list.trim_start_matches("/memfd:").split(' ');
+        let gate = words.next()?.to_owned();
+        let ports = words.flat_map(str::parse::<u16>).filter(|port| RANGE.contains(port)).collect();
+        Some(Self { ports, user: proc::user_of(pid)?, owner: identity(pid)?, gate })
     }
 
     pub fn is_held(&self) -> bool {
@@ -116,9 +117,7 @@ impl InnerPorts {
 
     /// Lets the proxy start its program.
     pub fn open_gate(&self) -> io::Result<()> {
-        let Some(gate) = &self.gate else { return Ok(()) };
-        let socket = UnixDatagram::unbound()?;
-        socket.set_nonblocking(true)?;
-        socket.send_to_addr(&[0], &unix::SocketAddr::from_abstract_name(gate)?).map(drop)
+        let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+        socket.connect(&SockAddr::unix(format!("\0{}", self.gate))?)
     }
 }

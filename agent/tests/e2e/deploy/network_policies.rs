@@ -55,4 +55,6 @@ fn a_port_admits_only_its_clients_until_it_is_given_up() {
     fleet.says("rollback db 2 --dry-run", 0, &["to everyone who reaches it"]);
     fleet.ok("component stop db");
     until("the table's end", || !nft("list"));
+    assert!(nft("add"));
+    until("a restored table's end", || !nft("list"));
 }
