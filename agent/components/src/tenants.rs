@@ -34,7 +34,7 @@ pub struct Tenant {
     pub former_ports: Vec<ClosedPort>,
 }
 
-/// A port with a `from`, or one that is meant only for the front.
+/// A port with a `from`, or one that is meant only for this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClosedPort {
     pub name: String,
@@ -180,7 +180,7 @@ async fn closed_ports(definition: &Definition) -> Result<Vec<ClosedPort>, WorkEr
         let is_for_host = definition.has_host() && definition.host_port() == Some(port);
         let is_bound_by_program = port.opened_by == OpenedBy::Program && own_network.is_none();
         if policy.is_none() {
-            let is_private = is_for_host && address.ip().is_loopback();
+            let is_private = definition.keeps_on_loopback(port) && (is_for_host || is_bound_by_program);
             if !is_private || is_bound_by_program && blocking(move || is_ssh_port(address.port())).await? {
                 continue;
             }

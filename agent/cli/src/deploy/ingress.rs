@@ -29,6 +29,7 @@ pub(super) fn review(parts: &Parts<'_>, report: &mut Report<'_>) {
         endpoints::without_from(&releases),
         clients::unknown(&releases, &after),
         clients::shut_out(&session.model, &after),
+        &clients::sharing_a_user(&after) - &clients::sharing_a_user(&session.model),
         machines::unprotected(&releases, session.agent(), &session.context.names()),
     ];
     for Concern { what, remedy } in concerns.into_iter().flatten() {

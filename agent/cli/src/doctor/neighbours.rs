@@ -50,7 +50,7 @@ impl Exception {
                  rollouts to end, and see to what `swell status` reports there",
             ),
             Self::OldProxy => (
-                "a proxy that an earlier agent has started takes any local user for the front",
+                "a proxy that an earlier agent has started takes any local user for the front, and its program's port is not closed",
                 "`swell component restart NAME`",
             ),
             Self::NoProxy => (

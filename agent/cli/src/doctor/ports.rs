@@ -33,6 +33,7 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
     let concerns = [
         endpoints::without_from(&releases),
         clients::unknown(&releases, &fleet),
+        clients::sharing_a_user(&fleet),
         machines::unprotected(&releases, agent, &context.names()),
     ];
     for Concern { what, remedy } in concerns.into_iter().flatten() {

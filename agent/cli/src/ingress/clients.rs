@@ -87,7 +87,8 @@ pub(crate) fn unknown(releases: &[Release], fleet: &Fleet) -> BTreeSet<Concern> 
                     format!("{} lets in {name}, which is not deployed{}", server.name, place(environment));
                 let remedy = match likely_meant(name, server.name, &known) {
                     Some(near) => format!("if you meant {near}, write that in `from`"),
-                    None => "deploy it next, or correct `from`".to_owned(),
+                    None => "deploy it next, or correct `from`, which takes no names of machines or hosts"
+                        .to_owned(),
                 };
                 concerns.insert(Concern { what, remedy });
             }
@@ -106,6 +107,43 @@ fn likely_meant<'a>(
     // Processes and Compose services are called like `shop-web`.
     let longer = others.iter().copied().find(|other| other.split('-').any(|word| word == name.as_str()));
     longer.or_else(|| nearest(name.as_str(), &others))
+}
+
+/// Finds the programs that get in only because they have the user of a named client.
+pub(crate) fn sharing_a_user(fleet: &Fleet) -> BTreeSet<Concern> {
+    let mut concerns = BTreeSet::new();
+    for environment in fleet.environments(&Select::default()) {
+        let services: Vec<_> = releases_in(fleet, environment).into_iter().map(Service::of).collect();
+        for server in &services {
+            for name in server.policies().flat_map(|policy| also_admitted(*server, policy, &services)) {
+                concerns.insert(Concern {
+                    what: format!(
+                        "{name} can connect to {}{}, since it has the user of a client in `from`",
+                        server.name,
+                        place(environment)
+                    ),
+                    remedy: "give each its own `user`, or name both".to_owned(),
+                });
+            }
+        }
+    }
+    concerns
+}
+
+fn also_admitted<'a>(
+    server: Service<'_>,
+    policy: &NetworkPolicy,
+    services: &[Service<'a>],
+) -> Vec<&'a ComponentName> {
+    let programs = services
+        .iter()
+        .filter(|service| service.definition.has_process() && service.definition.container().is_none());
+    let (named, mut others): (Vec<Service<'a>>, Vec<_>) =
+        programs.copied().partition(|service| service.is_named_in(policy));
+    let users: Vec<&String> = named.iter().filter_map(|service| service.definition.user.as_ref()).collect();
+    others.retain(|other| other.application() != server.application());
+    others.retain(|other| other.definition.user.as_ref().is_some_and(|user| users.contains(&user)));
+    others.iter().map(|other| other.name).collect()
 }
 
 /// Finds the clients that a deployment leaves without a service that they are known to use.
@@ -143,6 +181,17 @@ fn refused<'a>(services: &[Service<'a>], earlier: &[Service<'a>]) -> BTreeSet<(&
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn naming_one_process_admits_those_with_its_user() {
+        let names = ["db", "web-jobs", "web", "blog"].map(|name| ComponentName::new(name).unwrap());
+        let lines =
+            ["ports.db = { address = 1, from = 'web-jobs' }", "user = 'a'", "user = 'a'", "user = 'b'"];
+        let definitions = lines.map(|line| Definition::parse(&format!("run = ['a']\n{line}")).unwrap());
+        let all: Vec<_> =
+            names.iter().zip(&definitions).map(|(name, definition)| Service { name, definition }).collect();
+        assert_eq!(also_admitted(all[0], all[0].policies().next().unwrap(), &all), [&names[2]]);
+    }
 
     #[test]
     fn a_client_is_missed_if_it_was_named_or_says_that_it_uses_the_server() {

@@ -33,16 +33,30 @@ pub(crate) struct Endpoint {
     /// [`without_from`] warns of it.
     #[serde(skip)]
     pub(crate) lacks_from: bool,
+    /// Only the program's own settings keep it on loopback.
+    #[serde(skip)]
+    is_unenforced: bool,
 }
 
 impl Endpoint {
     fn new(component: &ComponentName, kind: Kind, address: String, open_to_everyone: bool) -> Self {
-        Self { component: component.clone(), kind, address, open_to_everyone, from: None, lacks_from: false }
+        Self {
+            component: component.clone(),
+            kind,
+            address,
+            open_to_everyone,
+            from: None,
+            lacks_from: false,
+            is_unenforced: false,
+        }
     }
 
     pub(crate) fn describe(&self) -> String {
         let clients = match (&self.from, self.open_to_everyone) {
             (None, true) => "everyone".to_owned(),
+            (None, false) if self.is_unenforced => {
+                "its own machine, unless it binds other addresses too".to_owned()
+            }
             (None, false) => "its own machine".to_owned(),
             (Some(entries), true) => format!("everyone ({})", entries.join(", ")),
             (Some(entries), false) if entries.is_empty() => "no other application".to_owned(),
@@ -73,6 +87,7 @@ fn ports_of(component: &ComponentName, definition: &Definition) -> Vec<Endpoint>
         let is_open = admits_all && !port.address.ip().is_loopback();
         endpoints.push(Endpoint {
             from: policy.map(entries_of),
+            is_unenforced: !definition.keeps_on_loopback(port),
             lacks_from: lacks_from(definition, port),
             ..Endpoint::new(component, Kind::Port, port.address.to_string(), is_open)
         });
@@ -127,15 +142,33 @@ fn how_to_close(release: &Release, port: &Port) -> String {
     let table = if release.definition.application.is_some() { "its process's `ports`" } else { "[ports]" };
     // The whole entry is shown, since the file has none for a port that comes from an image's EXPOSE.
     format!(
-        "add `from` to it in {table}, as in `{} = {{ address = \"{}\", from = [\"APPLICATION\", \"RANGE\"] }}`, or \
+        "add `from` to it in {table}, as in `{} = {{ {}, from = [\"APPLICATION\", \"RANGE\"] }}`, or \
          from = \"everyone\"",
-        port.name, port.address
+        port.name,
+        written_keys(release.manifest.definition.as_deref().unwrap_or_default(), port)
     )
+}
+
+/// Returns the keys that a definition has for a port, since an entry without them would mean something else.
+fn written_keys(definition: &str, port: &Port) -> String {
+    let file: toml::Table = definition.parse().unwrap_or_default();
+    let Some(toml::Value::Table(entry)) = file.get("ports").and_then(|ports| ports.get(&port.name)) else {
+        return format!("address = \"{}\"", port.address);
+    };
+    let keys: Vec<String> = entry.iter().map(|(key, value)| format!("{key} = {value}")).collect();
+    keys.join(", ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_remedy_keeps_the_other_keys_of_a_port() {
+        let text = "run = ['a']\nports.db = { address = 11211, opened_by = 'program' }";
+        let port = Definition::parse(text).unwrap().ports.remove(0);
+        assert_eq!(written_keys(text, &port), "address = 11211, opened_by = \"program\"");
+    }
 
     #[test]
     fn every_way_to_open_a_port_to_everyone_is_listed() {

@@ -32,7 +32,7 @@ pub(crate) fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitt
         let risk = if release.definition.has_network_policy() {
             format!("the `from` of {name} is not enforced")
         } else if has_private_port(&release.definition) {
-            format!("the private port of {name} may answer on all addresses")
+            format!("the private port of {name} is open to local users, and may answer on all addresses,")
         } else {
             continue;
         };
@@ -60,14 +60,12 @@ fn ask_for_obstacles(releases: &[Release], agent: Agent<'_>) -> BTreeMap<NodeId,
     answers.filter_map(|(machine, answer)| Some((machine, literal(&answer.ok()?.firewall_error?)))).collect()
 }
 
-/// Whether the program chooses the address of a port that is only for its proxy, or for the front.
+/// Whether the program chooses the address of a port that is only for its proxy, or for its machine.
 fn has_private_port(definition: &Definition) -> bool {
     let has_own_network = definition.container().is_some_and(|container| !container.has_host_network());
     if has_own_network || matches!(definition.runs, Runs::Folder(_)) {
         return false;
     }
-    let opens_for_front = definition
-        .host_port()
-        .is_some_and(|port| port.opened_by == OpenedBy::Program && port.address.ip().is_loopback());
-    definition.has_proxy() || opens_for_front
+    let mut own_ports = definition.ports.iter().filter(|port| port.opened_by == OpenedBy::Program);
+    definition.has_proxy() || own_ports.any(|port| definition.keeps_on_loopback(port))
 }

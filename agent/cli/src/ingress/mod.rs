@@ -7,7 +7,7 @@ pub(crate) mod endpoints;
 pub(crate) mod machines;
 
 /// A warning, and what to do about it.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Concern {
     pub(crate) what: String,
     pub(crate) remedy: String,

@@ -58,7 +58,8 @@ impl NetworkPolicy {
         }
         if word == "localhost" {
             return Err(
-                "for all programs of its machine, write \"127.0.0.1\" and \"::1\" in `from`".to_owned()
+                "for all programs that connect to localhost, write \"127.0.0.1\" and \"::1\" in `from`"
+                    .to_owned(),
             );
         }
         let is_address = word.contains(['/', ':']) || !word.contains(char::is_alphabetic);
@@ -90,6 +91,14 @@ impl Definition {
             Clients::Everyone => None,
             Clients::Only(policy) => Some(policy),
         }
+    }
+
+    /// Whether machines keep a port on loopback from answering elsewhere, whatever its program binds. The definition of
+    /// a unit or a package may name that address only for its probes.
+    pub fn keeps_on_loopback(&self, port: &Port) -> bool {
+        let is_for_host = self.has_host() && self.host_port() == Some(port);
+        let has_own_program = self.has_process() && self.runs.existing_unit().is_none();
+        port.address.ip().is_loopback() && (has_own_program || is_for_host || self.policy_of(port).is_some())
     }
 
     /// Whether a machine needs nftables to run it.
