@@ -33,6 +33,12 @@ impl Survey<'_> {
                 title,
                 format!("repeat it with `swell rollback {component} {version}{options}`, or deploy a fix"),
             )
+        } else if leaves_nothing(status, rollout) && matches!(vote.state, Some(VoteState::Skip(_))) {
+            let title = format!("no machine took the first release of {component}");
+            (
+                title,
+                format!("remove that obstacle and deploy again, or run `swell component remove {component}`"),
+            )
         } else if leaves_nothing(status, rollout) {
             let title = format!("the first release of {component} has failed");
             (title, format!("deploy a fix, or remove it with `swell component remove {component}`"))

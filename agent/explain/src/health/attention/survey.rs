@@ -28,6 +28,7 @@ use crate::health::{environment_of, member};
 use crate::old_agents;
 use crate::{Wording, behind, conflicts, environments, replicas};
 
+const REJECTING_MACHINES_SHOWN: usize = 6;
 const MACHINES_NAMED: usize = 5;
 
 pub(super) struct Survey<'a> {
@@ -145,7 +146,11 @@ impl<'a> Survey<'a> {
         let why = if troubles.iter().all(|trouble| trouble.why == first.why) {
             first.why.clone()
         } else {
-            format!("on {}: {}", self.wording.machine(&first.node), first.why)
+            // Each machine rejects other clients, where other troubles mostly have one cause.
+            let shown = if key.kind == TroubleKind::Rejected { REJECTING_MACHINES_SHOWN } else { 1 };
+            let reason =
+                |trouble: &&Trouble| format!("on {}: {}", self.wording.machine(&trouble.node), trouble.why);
+            troubles.iter().take(shown).map(reason).collect::<Vec<_>>().join("; ")
         };
         let later_changes = troubles.iter().filter_map(|trouble| trouble.later_change.clone());
 
