@@ -5,11 +5,11 @@
 mod events;
 mod rules;
 
-use std::io::{self, Seek as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::pipe::fcntl_setpipe_size;
 use rustix::thread::{CapabilitySet, capabilities};
 use tokio::process::Command;
 
@@ -97,14 +97,16 @@ pub async fn take_counts(data: &Path) -> Result<Vec<(usize, u64)>, FirewallError
 async fn nft(options: &[&str], script: &str) -> Result<String, FirewallError> {
     let mut command = Command::new(find_nft()?);
     command.args(options).args(["--file", "/dev/stdin"]);
-    let input = file_with(script).map_err(|error| FirewallError::Failed(error.to_string()))?;
+    let input = filled_pipe(script).map_err(|error| FirewallError::Failed(error.to_string()))?;
     tool::output_for(&mut command, input.into(), NFT_TIMEOUT).await.map_err(FirewallError::Failed)
 }
 
-/// From a pipe, `nft` would apply half a script if the agent were killed. A file in memory also needs no free disk.
-fn file_with(script: &str) -> io::Result<std::fs::File> {
-    let mut file = std::fs::File::from(memfd_create("rules", MemfdFlags::CLOEXEC)?);
-    writeln!(file, "{script}")?;
-    file.rewind()?;
-    Ok(file)
+/// The pipe holds the whole script before `nft` starts, which would apply half of it if the agent were killed. A file
+/// in memory would not do, since SELinux gives `nft` /dev/null in its place.
+fn filled_pipe(script: &str) -> io::Result<io::PipeReader> {
+    let text = format!("{script}\n");
+    let (reader, mut writer) = io::pipe()?;
+    fcntl_setpipe_size(&writer, text.len())?;
+    writer.write_all(text.as_bytes())?;
+    Ok(reader)
 }
