@@ -26,6 +26,10 @@ fn as_neighbour(program: &str) -> Command {
 fn paths_below(directory: &Path) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        // It leads from the files in memory back to the data directory.
+        if entry.file_name() == ".data" {
+            continue;
+        }
         if !entry.path().is_symlink() || entry.file_name() == "memory" {
             paths.extend(paths_below(&entry.path()));
         }
