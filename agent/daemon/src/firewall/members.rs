@@ -110,7 +110,7 @@ pub(super) async fn follow(
         }
 
         let nodes = call_order(&known.borrow_and_update());
-        contacts.retain(|node, _| nodes.contains(node));
+        contacts.retain(|node, _| known.borrow().members.contains_key(node));
         let can_filter = is_concerned && firewall.can_filter();
         for node in nodes {
             let sent = firewall.introduction_for(&node, can_filter);
