@@ -15,7 +15,7 @@ pub(super) const WORDS: &[(&str, &[&str])] = &[
     ("share or size", &["FreeSpace"]),
     ("rate", &["Rate"]),
     ("text", &["String", "Capability", "Volume", "KeyHolder", "Dns", "Authority"]),
-    ("text or list", &["Texts", "networks"]),
+    ("text or list", &["Texts", "networks", "Clients"]),
     ("path", &["PathBuf"]),
     ("command", &["command_line", "Words"]),
     ("name or number", &["name_or_number"]),
