@@ -14,7 +14,7 @@ from machines import Failure, Json, Machine
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += ["run", "schedule", "https", "state", *NEED_SITES, "environments"]
+NAMES += ["run", "schedule", "https", "policy", "state", *NEED_SITES, "environments"]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -204,6 +204,22 @@ class Steps:
 
         self.fleet.until_each("the page through every front", lack_of_page)
         self._note_time("https: all serve, from the end of the deployment", began)
+
+    def policy(self) -> None:
+        """Every machine must confirm a port that only web may use. They share a network, so no packet is tried."""
+        port = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8081", opened_by = "program", from = ["web"] }}\n'
+        release = self._publish("closed", f"{SERVICE}{port}replicas = 1\n", "--plan short.toml")
+
+        def count_confirmed(machine: Machine) -> int:
+            file = machine.data / "firewall.json"
+            members = json.loads(file.read_text())["known"]["members"] if file.exists() else {}
+            return sum(8081 in (member["introduction"] or {}).get("filtered", []) for member in members.values())
+
+        machines = self.fleet.living()
+        self.fleet.until("all confirmations", lambda: max(map(count_confirmed, machines)) == len(machines) - 1)
+        self._note_time("policy: all clients admitted", release.began)
+        self.fleet.finish(release.command, more_seconds=release.own_waits())
+        self.fleet.rolling = None
 
     def tenth(self) -> None:
         """A tenth dies: `swell status` must show that within 30 s, and a release must complete."""
