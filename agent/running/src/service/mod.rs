@@ -15,7 +15,7 @@
 //! | containers and packages | [`image`], [`package`] |
 //! | deadlines that hold without the agent | [`lease`], [`watcher`], [`freeze`] |
 //! | an operator's command | [`attached`] |
-//! | the machine | [`proc`], `identity`, [`tool`], `own_copy`, [`execution`], [`selinux`] |
+//! | the machine | [`proc`], `identity`, [`tool`], `nft`, `own_copy`, [`execution`], [`selinux`] |
 
 mod account;
 pub mod attached;
@@ -37,6 +37,7 @@ pub mod inner_ports;
 mod keeper;
 pub mod lease;
 pub mod leftovers;
+pub(crate) mod nft;
 mod one_shot;
 mod output;
 mod own_copy;

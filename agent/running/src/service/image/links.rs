@@ -5,43 +5,22 @@
 //! table of its own, so none waits for another. While none is ready, packets are dropped, and clients send them again.
 
 use std::fmt::Write as _;
-use std::io::{self, Write};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
-
-use tokio::process::Command;
 
 use super::engine::{ContainerInfo, NetworkAddress};
 use super::network::name_in_engine;
 use super::setup::Setup;
 use crate::service::identity::is_alive;
-use crate::service::tool::{self, QUICK};
+use crate::service::nft::{find_nft, nft};
 
 /// Links get their addresses from 240.0.0.0/5, which is reserved and routed nowhere.
 const LINK_NETWORK: u32 = 0xf000_0000;
 const HOST_BITS: u32 = 27;
 
-/// Returns the path of `nft`, if it is installed and this process may use it.
-fn find_nft() -> Option<PathBuf> {
-    if !rustix::process::geteuid().is_root() {
-        return None;
-    }
-    std::env::split_paths(tool::SYSTEM_PATH).map(|folder| folder.join("nft")).find(|path| path.is_file())
-}
-
 /// Returns whether links can have fixed addresses on this machine. Otherwise a link is a name like any other in its
 /// network.
 pub fn can_steer() -> bool {
-    find_nft().is_some()
-}
-
-/// Runs a script of nftables, and returns its output.
-async fn nft(script: &str) -> Result<String, String> {
-    let program = find_nft().ok_or("nft is not installed")?;
-    let (reader, mut writer) = io::pipe().map_err(|error| error.to_string())?;
-    let script = script.to_owned();
-    tokio::task::spawn_blocking(move || writeln!(writer, "{script}"));
-    tool::output_for(Command::new(program).args(["-f", "-"]), reader.into(), QUICK).await
+    find_nft().is_ok()
 }
 
 /// Returns the fixed address of a name in a network. It is a hash, so client and server compute the same.
@@ -139,14 +118,14 @@ impl LinkTable {
 
     /// Writes the table again if it is gone, as after a reload of the machine's firewall.
     pub(super) async fn repair(&self) {
-        if self.is_in_use() && nft(&format!("list table ip {}", self.table)).await.is_err() {
+        if self.is_in_use() && nft(&[], &format!("list table ip {}", self.table)).await.is_err() {
             let _ = self.apply().await;
         }
     }
 
     pub(super) async fn remove(&mut self) {
         if self.is_in_use() {
-            let _ = nft(&format!("delete table ip {}", self.table)).await;
+            let _ = nft(&[], &format!("delete table ip {}", self.table)).await;
             *self = Self::new(&self.table);
         }
     }
@@ -158,20 +137,20 @@ impl LinkTable {
     /// Replaces the table in the kernel, in one transaction.
     async fn apply(&self) -> Result<String, String> {
         let Self { table, client_chains, server_chains } = self;
-        nft(&format!(
+        let script = format!(
             "add table ip {table}\ndelete table ip {table}\ntable ip {table} {{\n{client_chains}{server_chains}}}"
-        ))
-        .await
+        );
+        nft(&[], &script).await.map_err(|error| error.to_string())
     }
 }
 
 /// Removes the tables of killed wrappers, which would route connections to nowhere. `prefix` begins the names of one
 /// component's tables.
 pub(super) async fn remove_abandoned(prefix: &str) {
-    for line in nft("list tables ip").await.unwrap_or_default().lines() {
+    for line in nft(&[], "list tables ip").await.unwrap_or_default().lines() {
         let owner = line.strip_prefix("table ip ").and_then(|name| name.strip_prefix(prefix));
         if owner.is_some_and(|owner| !is_alive(owner)) {
-            let _ = nft(&format!("delete {line}")).await;
+            let _ = nft(&[], &format!("delete {line}")).await;
         }
     }
 }
