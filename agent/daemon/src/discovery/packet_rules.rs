@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use groundswell_config::Dns;
+use groundswell_running::firewall::is_container_bridge;
 use serde_json::Value;
 use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
@@ -32,8 +33,6 @@ const NAME_OFFSET: usize = 8 + 12;
 const PREFIX_MAX: usize = 66;
 /// Reloading a firewall often deletes all tables.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
-/// How the names of containers' bridges begin. A firewall is right to drop queries from anywhere else.
-const BRIDGE_PREFIXES: [&str; 4] = ["docker", "br-", "podman", "cni"];
 
 /// Deletes the table when it is dropped.
 pub(super) struct PacketRules(());
@@ -94,7 +93,8 @@ pub(crate) async fn shut_out_bridges() -> Vec<String> {
 fn shut_out_in(listing: &Value) -> Vec<String> {
     let delivered = seconds_left(listing, "delivered");
     let mut asked = seconds_left(listing, "asked");
-    asked.retain(|name, _| BRIDGE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+    // A firewall is right to drop queries from anywhere else.
+    asked.retain(|name, _| is_container_bridge(name));
     // The times of one query may be rounded to different seconds.
     asked.retain(|name, left| delivered.get(name).is_none_or(|other| other + 1 < *left));
     asked.into_keys().collect()
@@ -151,8 +151,9 @@ mod tests {
             let element = |(name, left): &(&str, u64)| json!({ "elem": { "val": name, "expires": left } });
             json!({ "set": { "name": name, "elem": Vec::from_iter(times.iter().map(element)) } })
         };
-        let asked = set("asked", &[("br-1", 90), ("docker0", 90), ("eth0", 90), ("podman0", 90)]);
-        let delivered = set("delivered", &[("br-1", 50), ("podman0", 89)]);
-        assert_eq!(shut_out_in(&json!({ "nftables": [asked, delivered] })), ["br-1", "docker0"]);
+        let asked =
+            set("asked", &[("br-0123456789ab", 90), ("docker0", 90), ("br-lan", 90), ("podman0", 90)]);
+        let delivered = set("delivered", &[("br-0123456789ab", 50), ("podman0", 89)]);
+        assert_eq!(shut_out_in(&json!({ "nftables": [asked, delivered] })), ["br-0123456789ab", "docker0"]);
     }
 }
