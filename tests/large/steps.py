@@ -210,16 +210,37 @@ class Steps:
         port = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8081", opened_by = "program", from = ["web"] }}\n'
         release = self._publish("closed", f"{SERVICE}{port}replicas = 1\n", "--plan short.toml")
 
+        def members_of(machine: Machine) -> list[Json]:
+            try:
+                saved = json.loads((machine.data / "firewall.json").read_text())
+            except FileNotFoundError:
+                return []
+            return list(saved["known"]["members"].values())
+
         def count_confirmed(machine: Machine) -> int:
-            file = machine.data / "firewall.json"
-            members = json.loads(file.read_text())["known"]["members"] if file.exists() else {}
-            return sum(8081 in (member["introduction"] or {}).get("filtered", []) for member in members.values())
+            return sum(8081 in (member["introduction"] or {}).get("filtered", []) for member in members_of(machine))
+
+        def is_filtering(machine: Machine) -> bool:
+            return any(8081 in member["filtered"] for member in members_of(machine))
 
         machines = self.fleet.living()
         self.fleet.until("all confirmations", lambda: max(map(count_confirmed, machines)) == len(machines) - 1)
         self._note_time("policy: all clients admitted", release.began)
         self.fleet.finish(release.command, more_seconds=release.own_waits())
         self.fleet.rolling = None
+
+        # Most of these have no link with the server, so it does not notice their start.
+        server = max(machines, key=count_confirmed)
+        clients = [machine for machine in machines if machine not in (server, self.fleet.desk)][-10:]
+        self.fleet.kill(clients)
+        for machine in clients:
+            (machine.data / "firewall.json").unlink()
+        began = self.fleet.clock.now()
+        self.fleet.start(clients)
+        self.fleet.until("the lost rules", lambda: all(map(is_filtering, clients)))
+        self._note_time("policy: lost rules are back", began)
+        if self.fleet.clock.now() - began > 60:
+            raise Failure("clients that had lost their rules stayed admitted for more than a minute")
 
     def tenth(self) -> None:
         """A tenth dies: `swell status` must show that within 30 s, and a release must complete."""

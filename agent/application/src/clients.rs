@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 
@@ -44,30 +45,51 @@ impl Fleet {
         Clients { environment: together, machines }
     }
 
+    /// Returns the components with a policy that names something which may run on the machine `own`.
+    pub fn servers_of(&self, own: &NodeId) -> Vec<ComponentName> {
+        let Some(machine) = self.machines(&Select::default()).find(|machine| machine.node == *own) else {
+            return Vec::new();
+        };
+        let own_names = self.names_on(machine);
+        let mut servers = Vec::new();
+        for component in self.components() {
+            let definitions = self.releases(component).iter().map(|release| &release.definition);
+            let policies =
+                definitions.flat_map(|found| found.ports.iter().filter_map(|port| found.policy_of(port)));
+            if policies.flat_map(|policy| &policy.applications).any(|name| own_names.contains(name)) {
+                servers.push(component.clone());
+            }
+        }
+        servers
+    }
+
     /// Returns the machines, of all environments, on which an application, or one process, may run.
+    fn machines_of_client(&self, client: &ComponentName) -> BTreeSet<NodeId> {
+        let everybody = Select::default();
+        let found = self.machines(&everybody).filter(|machine| self.names_on(machine).contains(client));
+        found.map(|machine| machine.node).collect()
+    }
+
+    /// Returns the applications and processes that may run on a machine.
     ///
     /// Only signed audiences count, not what runs: a client needs its database to become ready.
-    fn machines_of_client(&self, client: &ComponentName) -> BTreeSet<NodeId> {
-        let is_client = |release: &Release| {
-            release.component() == client || release.definition.application.as_ref() == Some(client)
-        };
-        let mut found = BTreeSet::new();
-        for machine in self.machines(&Select::default()) {
-            for component in self.components() {
-                for release in
-                    self.releases(component).iter().filter(|release| release.audience().selects(machine))
-                {
-                    if is_client(release) && !release.is_removal() {
-                        found.insert(machine.node);
-                    }
-                    // Until one is done, the machine may run the one before.
-                    if release.stage == Stage::Done {
-                        break;
-                    }
+    fn names_on(&self, machine: &Enrolment) -> BTreeSet<&ComponentName> {
+        let mut names = BTreeSet::new();
+        for component in self.components() {
+            for release in
+                self.releases(component).iter().filter(|release| release.audience().selects(machine))
+            {
+                if !release.is_removal() {
+                    names.insert(component);
+                    names.extend(&release.definition.application);
+                }
+                // Until one is done, the machine may run the one before.
+                if release.stage == Stage::Done {
+                    break;
                 }
             }
         }
-        found
+        names
     }
 
     /// Returns the machines that are in the environment `ring` of the machine `own`, but have its other name, since it
@@ -121,6 +143,22 @@ mod tests {
         assert_eq!(fleet.under_other_name(&origins, &name("web"), &second, "live"), [first].into());
         fleet.insert(release("web", 2, &environment("live"), "run = ['a']"));
         assert!(fleet.under_other_name(&origins, &name("web"), &first, "default").is_empty());
+    }
+
+    #[test]
+    fn only_a_machine_of_a_named_client_has_servers() {
+        let mut fleet = fleet(&["production", "staging"]);
+        let all = environment("production");
+        fleet.insert(release("web-jobs", 1, &all, "run = ['a']\napplication = 'web'"));
+        fleet.insert(release("db", 1, &all, "run = ['a']\nports.sql = { address = 5432, from = 'web' }"));
+        fleet.insert(release(
+            "cache",
+            1,
+            &all,
+            "run = ['a']\nports.main = { address = 6379, from = 'blog' }",
+        ));
+        assert_eq!(fleet.servers_of(&enrolment(1).node), [name("db")]);
+        assert_eq!(fleet.servers_of(&enrolment(2).node), []);
     }
 
     #[test]

@@ -67,6 +67,8 @@ pub(crate) enum Request {
     Audiences(ComponentName, Responder<Vec<Select>>),
     /// Asks which machines of an environment the names in network policies stand for.
     Clients(BTreeSet<ComponentName>, String, Responder<Option<Clients>>),
+    /// Asks for the components whose network policies name an application of this machine.
+    Servers(Responder<Vec<ComponentName>>),
     /// Asks whether a component's data has come along from this machine's former environment.
     CarriesState(ComponentName, String, Responder<bool>),
     /// Asks whether a rollout of a component is for this machine and others.

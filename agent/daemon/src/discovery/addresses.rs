@@ -19,9 +19,13 @@ pub(crate) fn direct_ips(multiaddresses: &[String]) -> Vec<IpAddr> {
     ips
 }
 
-/// Returns the address from which this machine reaches its peers. No packet is sent.
+/// Returns the address from which this machine reaches its peers.
 pub(super) fn own_address(routes: &[Route]) -> Option<IpAddr> {
-    let peer = routes.iter().find_map(|route| route.ip)?;
+    source_for(routes.iter().find_map(|route| route.ip)?)
+}
+
+/// Returns the address from which this machine would connect. No packet is sent.
+pub(crate) fn source_for(peer: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
     socket.connect((peer, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())

@@ -32,6 +32,32 @@ struct Candidates {
     nodes: Vec<NodeId>,
 }
 
+/// Returns each component with its candidates of all rings.
+pub(crate) async fn candidates_of(
+    components: &[ComponentName],
+    census: &Census,
+    peers: &Peers,
+    mailbox: &Mailbox,
+) -> Vec<(ComponentName, BTreeSet<NodeId>)> {
+    let mut placement = mailbox.ask(Request::Placement).await.unwrap_or_default();
+    placement.groups.retain(|group| components.contains(&group.component));
+    complete_placement(peers, &mut placement).await;
+
+    let mut candidates = Vec::new();
+    for component in components {
+        let groups = placement.groups.iter().filter(|group| group.component == *component);
+        let mut nodes: BTreeSet<NodeId> =
+            groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
+        let audiences = mailbox.ask(|answer| Request::Audiences(component.clone(), answer)).await;
+        for audience in audiences.unwrap_or_default() {
+            let selected = census.always_on().filter(|member| audience.includes(census, member));
+            nodes.extend(selected.map(|member| member.node));
+        }
+        candidates.push((component.clone(), nodes));
+    }
+    candidates
+}
+
 /// The choice for one list of components.
 pub(crate) struct Choice {
     candidates: Vec<Candidates>,
@@ -59,20 +85,9 @@ impl Choice {
         }
         self.renewed_at = Some(Instant::now());
 
-        let mut placement = mailbox.ask(Request::Placement).await.unwrap_or_default();
-        placement.groups.retain(|group| components.contains(&group.component));
-        complete_placement(peers, &mut placement).await;
-
+        let found = candidates_of(components, &census, peers, mailbox).await;
         self.candidates.clear();
-        for component in components {
-            let groups = placement.groups.iter().filter(|group| group.component == *component);
-            let mut nodes: BTreeSet<NodeId> =
-                groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
-            let audiences = mailbox.ask(|answer| Request::Audiences(component.clone(), answer)).await;
-            for audience in audiences.unwrap_or_default() {
-                let selected = census.always_on().filter(|member| audience.includes(&census, member));
-                nodes.extend(selected.map(|member| member.node));
-            }
+        for (component, nodes) in found {
             for nodes in by_ring(&census, peers.own_node(), nodes) {
                 self.candidates.push(Candidates { component: component.clone(), nodes });
             }

@@ -42,10 +42,10 @@ use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-pub(crate) use self::addresses::{direct_ips, link_address};
+pub(crate) use self::addresses::{direct_ips, link_address, source_for};
 use self::announcer::Announcer;
 pub(crate) use self::announcer::any_change;
-pub(crate) use self::choice::Choice;
+pub(crate) use self::choice::{Choice, candidates_of};
 use self::directory::Directory;
 use self::packet_rules::PacketRules;
 pub(crate) use self::packet_rules::shut_out_bridges;

@@ -18,7 +18,7 @@ use crate::datasets::is_one_of_several;
 use crate::devices::Device;
 use crate::discovery::{audiences_of, rings_for};
 use crate::environment::carries_state;
-use crate::firewall::clients_of;
+use crate::firewall::{clients_of, servers_of};
 use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
@@ -61,6 +61,7 @@ impl Agent {
             Request::Clients(names, ring, answer) => {
                 respond(answer, clients_of(names, &ring, &self.node, &self.links.peers));
             }
+            Request::Servers(answer) => respond(answer, servers_of(&self.node, &self.links.peers)),
             Request::Component(name, answer) => respond(answer, self.components.describe(&name)),
 
             Request::Submit(fact, answer) => self.submit(fact, answer),

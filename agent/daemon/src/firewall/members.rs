@@ -3,7 +3,7 @@
 //! A machine with a policy calls the others. From then on, each side calls again when its own part has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::known::{Known, Member, client_names, has_policy};
 use super::{Firewall, sleep_if_any};
+use crate::discovery::source_for;
 use crate::mailbox::{Mailbox, Request};
 use crate::node::LocalNode;
 use crate::peers::Peers;
@@ -37,7 +38,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// An old agent does not call when it has been upgraded.
 const OLD_AGENT_PAUSE: Duration = Duration::from_secs(60);
 /// A client may have lost what it was told.
-const REPEAT_EVERY: Duration = Duration::from_secs(600);
+pub(super) const REPEAT_EVERY: Duration = Duration::from_secs(600);
 /// Links change without notice.
 const REVIEW_EVERY: Duration = Duration::from_secs(10);
 
@@ -324,11 +325,4 @@ fn is_routed(address: &IpAddr) -> bool {
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
     !is_link_local && !address.is_loopback() && !address.is_unspecified()
-}
-
-/// Returns the address from which this machine would connect. No packet is sent.
-fn source_for(destination: IpAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(if destination.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-    socket.connect((destination, 9)).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }

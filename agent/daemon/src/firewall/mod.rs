@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `known` | all that the rules follow from, besides the components' own word |
 //! | `members` | finds the clients' machines, and exchanges addresses and ports with them |
+//! | `servers` | finds the machines that may admit this one, after a start |
 //! | `processes`, `containers` | follow the ports of proxies, and the addresses of containers |
 //! | `plan` | makes the rules, without IO |
 //! | `writer` | keeps them in the kernel and on disk |
@@ -20,6 +21,7 @@ mod known;
 mod members;
 mod plan;
 mod processes;
+mod servers;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -37,6 +39,7 @@ use tokio::sync::{Notify, watch};
 pub(crate) use self::findings::Finding;
 use self::known::Known;
 pub(crate) use self::members::clients_of;
+pub(crate) use self::servers::servers_of;
 use crate::mailbox::Mailbox;
 use crate::peers::Peers;
 
@@ -48,6 +51,7 @@ pub(crate) struct Firewall {
     known: watch::Sender<Known>,
     findings: watch::Sender<Vec<Finding>>,
     audiences_changed: Arc<Notify>,
+    releases_changed: Arc<Notify>,
     /// The members with a new link, which may have lost what they were told.
     relinked: watch::Sender<BTreeSet<NodeId>>,
 }
@@ -64,21 +68,20 @@ impl Firewall {
             known: watch::Sender::new(saved.known),
             findings: watch::Sender::default(),
             audiences_changed: Arc::default(),
+            releases_changed: Arc::default(),
             relinked: watch::Sender::default(),
         };
         (firewall, receiver)
     }
 
     pub(crate) fn observe(&self, event: &Event) {
-        if matches!(
-            event,
-            Event::Rollout { .. }
-                | Event::Done { .. }
-                | Event::Policy { .. }
-                | Event::Census { .. }
-                | Event::Inventory { .. }
-        ) {
-            self.audiences_changed.notify_one();
+        match event {
+            Event::Rollout { .. } | Event::Policy { .. } | Event::Census { .. } | Event::Inventory { .. } => {
+                self.audiences_changed.notify_one();
+                self.releases_changed.notify_one();
+            }
+            Event::Done { .. } => self.audiences_changed.notify_one(),
+            _ => {}
         }
     }
 
@@ -106,6 +109,7 @@ impl Firewall {
         tokio::join!(
             writer::run(&self, wanted),
             members::follow(&self, environment, &peers, &mailbox),
+            servers::follow(&self, &peers, &mailbox),
             processes::follow(&self, &statuses),
             containers::follow(&self),
         );

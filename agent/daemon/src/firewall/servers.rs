@@ -1,0 +1,59 @@
+//! Finds the machines whose policies name an application of this one, so that each is called once after a start.
+//!
+//! This machine may have lost its rules, as by a reinstallation, while they still admit it. One that has no link with it
+//! would not notice the start.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use groundswell_application::Fleet;
+use groundswell_protocol::trust::names::ComponentName;
+use tokio::time::sleep;
+
+use super::members::REPEAT_EVERY;
+use super::{Firewall, sleep_if_any};
+use crate::discovery::candidates_of;
+use crate::mailbox::{Mailbox, Request};
+use crate::node::LocalNode;
+use crate::peers::Peers;
+
+/// Releases often arrive together, and are then read once.
+const SETTLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Answers [`Request::Servers`].
+pub(crate) fn servers_of(node: &LocalNode, peers: &Peers) -> Vec<ComponentName> {
+    let Some(census) = peers.census() else { return Vec::new() };
+    let components: BTreeSet<_> =
+        node.current_status().rollouts.into_iter().map(|found| found.component).collect();
+    Fleet::of_node(node, &census, &components).servers_of(&peers.own_node())
+}
+
+pub(super) async fn follow(firewall: &Firewall, peers: &Peers, mailbox: &Mailbox) {
+    let mut called = BTreeSet::from([peers.own_node()]);
+    let mut servers = Vec::new();
+    let mut pause = None;
+    while let Ok(found) = mailbox.ask(Request::Servers).await {
+        if found != servers {
+            servers = found;
+            pause = Some(SETTLE_PAUSE);
+        }
+        if pause.is_some()
+            && let Some(census) = peers.census()
+        {
+            let candidates = candidates_of(&servers, &census, peers, mailbox).await;
+            firewall.learn(|known| {
+                for node in candidates.into_iter().flat_map(|(_, nodes)| nodes) {
+                    if called.insert(node) {
+                        known.members.entry(node).or_default();
+                    }
+                }
+            });
+        }
+
+        // Those who know where the replicas are may be out of reach. They are asked until each server has called anyway.
+        tokio::select! {
+            () = firewall.releases_changed.notified() => sleep(SETTLE_PAUSE).await,
+            () = sleep_if_any(pause) => pause = pause.map(|last| last * 2).filter(|next| *next < REPEAT_EVERY),
+        }
+    }
+}
