@@ -8,12 +8,14 @@ source tests/tutorial/machines.sh
 
 export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 registry=localhost:5000
+more_packages=()
 
 machine_prepare() {
     mkdir -p "$1/etc/docker" "$1/etc/containers"
     echo 'nameserver 127.0.0.1' >"$1/etc/resolv.conf"
     [ "$2" = desk ] || ln -sf /dev/null "$1/etc/systemd/system/docker-registry.service"
     [[ $2 == pod-* ]] || rm "$1/usr/bin/podman"
+    ln -sf /dev/null "$1/etc/systemd/system/firewalld.service"
     case $2 in
     desk)
         chroot "$1" htpasswd -Bbc /etc/docker/registry/passwords operator right 2>/dev/null
@@ -43,7 +45,7 @@ engines_start() {
     mkdir -p "$top/work"
     boot_options=(--capability=all '--system-call-filter=add_key keyctl bpf pidfd_getfd' "--bind=$top/work")
     machines_start "$top" "$2" docker.io docker-cli docker-compose docker-buildx containerd docker-registry apache2-utils \
-        podman netavark aardvark-dns iptables nftables ca-certificates busybox-static || return
+        podman netavark aardvark-dns iptables nftables ca-certificates busybox-static "${more_packages[@]}" || return
     # Docker forbids forwarding, which may count for the bridge too.
     machine_run "$top/desk" iptables --policy FORWARD ACCEPT
     desk=$(_machine_init "$top/desk")

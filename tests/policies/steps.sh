@@ -79,7 +79,6 @@ check_programs() {
     done
     eventually says "the application blog" swell status
     eventually says "test-1 in staging" swell status
-    echo "$said"
 
     step "no way leads past the proxy"
     says :2 ssh web-1 "ss -Hltn 'sport >= 20000 and sport < 30000'"
@@ -193,6 +192,32 @@ END
         admits as pod-1 swell-web "$address"
         rejects as pod-1 swell-blog "$address"
         rejects as desk root "$address"
+    done
+}
+
+check_firewalld() {
+    local machine action address fix
+    step "firewalld shuts the clients out, until the doctor's command has run"
+    for machine in web-1 pod-1; do
+        quietly ssh $machine 'firewall-offline-cmd --add-port=7946/tcp --add-port=7946/udp'
+        quietly ssh $machine 'systemctl unmask firewalld && systemctl start firewalld'
+    done
+    eventually rejects as pod-1 swell-web $db4
+    says firewall-cmd ssh web-1 'swell doctor --json || true'
+    fix=$(grep -oP 'firewall-cmd [^`]*7000[^`]*' <<<"$said") || fail "no command opens the port: $said"
+    quietly ssh web-1 "$fix"
+    admits as pod-1 swell-web $db4
+
+    step "a port that firewalld opens to all keeps its policy, through a reload, a restart and a stop"
+    quietly ssh web-1 firewall-cmd --permanent --add-port=7000/tcp
+    for action in 'firewall-cmd --reload' 'systemctl restart firewalld && firewall-cmd --reload' 'systemctl mask --now firewalld'; do
+        for machine in web-1 pod-1; do quietly ssh $machine "$action"; done
+        for address in $db4 "$db6"; do
+            admits as pod-1 swell-web "$address"
+            rejects as pod-1 swell-blog "$address"
+            rejects as test-1 swell-web "$address"
+            rejects as desk root "$address"
+        done
     done
 }
 
