@@ -39,6 +39,9 @@ pub(super) struct Member {
     pub(super) is_linked: bool,
     /// Its ports from which the kernel here keeps other programs.
     pub(super) filtered: BTreeSet<u16>,
+    /// This machine's ports that a call under way does not list. It stops filtering for them whenever that arrives.
+    #[serde(skip)]
+    pub(super) withdrawn: BTreeSet<u16>,
     /// Its end of the latest direct link. That may be the address of a NAT.
     pub(super) link: Option<IpAddr>,
     /// For each of its addresses, the one from which this machine would connect.
@@ -78,7 +81,27 @@ impl Member {
 
     /// Whether it keeps its other programs from this machine's port, or has said that it cannot.
     pub(super) fn has_confirmed(&self, port: u16) -> bool {
-        self.introduction.as_ref().is_some_and(|said| !said.can_filter || said.filtered.contains(&port))
+        let Some(said) = &self.introduction else { return false };
+        !said.can_filter || said.filtered.contains(&port) && !self.withdrawn.contains(&port)
+    }
+
+    /// Returns the ports that it has confirmed, or is about to hear of in `latest`, but that `sent` lacks.
+    pub(super) fn withdrawn_by(&self, sent: &Introduction, latest: &Introduction) -> BTreeSet<u16> {
+        let mut ports: BTreeSet<u16> = latest.ports.iter().map(|port| port.number).collect();
+        ports.extend(self.introduction.iter().flat_map(|said| &said.filtered));
+        for port in &sent.ports {
+            ports.remove(&port.number);
+        }
+        ports
+    }
+
+    /// An agent that is down keeps its rules, so its confirmations count again after a failed call.
+    pub(super) fn end_call(&mut self, is_answered: bool) {
+        self.is_silent = !is_answered;
+        let withdrawn = std::mem::take(&mut self.withdrawn);
+        if is_answered && let Some(said) = &mut self.introduction {
+            said.filtered.retain(|port| !withdrawn.contains(port));
+        }
     }
 
     /// Returns the address from which it is seen to connect. One of its own may have gone to another machine since.

@@ -35,6 +35,8 @@ const NAMES_READ_MAX: usize = 1_024;
 const PORTS_MAX: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// A client calls when it has written its rules, but not if they are again as in its last call.
+const UNCONFIRMED_PAUSE: Duration = Duration::from_secs(3);
 /// An old agent does not call when it has been upgraded.
 const OLD_AGENT_PAUSE: Duration = Duration::from_secs(60);
 /// A client may have lost what it was told.
@@ -46,7 +48,7 @@ const REVIEW_EVERY: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct Contact {
     told: Option<Introduction>,
-    is_being_called: bool,
+    under_way: Option<Introduction>,
     failures: u32,
     next_call_at: Option<Instant>,
 }
@@ -114,16 +116,20 @@ pub(super) async fn follow(
         contacts.retain(|node, _| known.borrow().members.contains_key(node));
         let can_filter = is_concerned && firewall.can_filter();
         for node in nodes {
-            let sent = firewall.introduction_for(&node, can_filter);
+            let latest = firewall.introduction_for(&node, can_filter);
             let contact = contacts.entry(node).or_default();
-            if calls.len() < CALLS_MAX && contact.is_due(&sent) {
-                contact.is_being_called = true;
+            if calls.len() < CALLS_MAX && contact.is_due(&latest) {
+                let sent = latest.clone();
+                contact.under_way = Some(latest.clone());
                 let heard_before =
                     known.borrow().members.get(&node).and_then(|member| member.introduction.clone());
                 calls.push(async move {
                     let reply = peers.ask(node, &sent).await;
                     EndedCall { node, sent, heard_before, reply }
                 });
+            }
+            if let Some(sent) = &contact.under_way {
+                firewall.note_withdrawal(&node, sent, &latest);
             }
         }
 
@@ -153,7 +159,7 @@ pub(super) async fn follow(
 impl Contact {
     fn is_due(&self, introduction: &Introduction) -> bool {
         let has_news = self.failures == 0 && self.told.as_ref() != Some(introduction);
-        !self.is_being_called && (has_news || self.next_call_at.is_some_and(|at| at <= Instant::now()))
+        self.under_way.is_none() && (has_news || self.next_call_at.is_some_and(|at| at <= Instant::now()))
     }
 
     fn pause(&self) -> Duration {
@@ -163,6 +169,7 @@ impl Contact {
 
     fn note(&mut self, call: &EndedCall) {
         let pause = match &call.reply {
+            Ok(heard) if !confirms(heard, &call.sent) => UNCONFIRMED_PAUSE,
             Ok(_) => REPEAT_EVERY,
             Err(error) if error.kind() == CallErrorKind::TooOld => OLD_AGENT_PAUSE,
             Err(_) => {
@@ -193,12 +200,24 @@ impl Firewall {
         self.introduction_for(&caller, self.can_filter())
     }
 
+    /// A call may wait for its link while a port closes and opens again, as when a service restarts.
+    fn note_withdrawal(&self, node: &NodeId, sent: &Introduction, latest: &Introduction) {
+        self.known.send_if_modified(|known| {
+            let Some(member) = known.members.get_mut(node) else { return false };
+            let withdrawn = member.withdrawn_by(sent, latest);
+            let has_changed = withdrawn != member.withdrawn;
+            member.withdrawn = withdrawn;
+            has_changed
+        });
+    }
+
     fn take_reply(&self, call: EndedCall) {
         self.learn(|known| {
             let Some(member) = known.members.get_mut(&call.node) else { return };
-            member.is_silent = call.reply.is_err();
             // The member's own call may have overtaken its answer.
-            if member.introduction != call.heard_before {
+            let is_overtaken = member.introduction != call.heard_before;
+            member.end_call(call.reply.is_ok());
+            if is_overtaken {
                 return;
             }
             match call.reply {
@@ -239,6 +258,10 @@ impl Firewall {
         }
         Introduction { addresses: known.addresses.clone(), ports, can_filter, filtered }
     }
+}
+
+fn confirms(heard: &Introduction, sent: &Introduction) -> bool {
+    !heard.can_filter || sent.ports.iter().all(|port| heard.filtered.contains(&port.number))
 }
 
 /// Returns the names in other members' policies.

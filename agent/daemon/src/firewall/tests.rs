@@ -79,3 +79,17 @@ fn programs_are_kept_only_from_a_server_of_their_environment_that_no_range_opens
     known.members.insert(PublicKey([1; 32]), server);
     assert!(plan(&AllTenants::new(), &known).ruleset.is_empty());
 }
+
+#[test]
+fn a_confirmation_does_not_count_while_its_withdrawal_is_under_way() {
+    let without_ports = Introduction::default();
+    for is_answered in [true, false] {
+        let said = Introduction { can_filter: true, filtered: [5432].into(), ..Introduction::default() };
+        let mut member = Member { introduction: Some(said), ..Member::default() };
+        assert!(member.has_confirmed(5432));
+        member.withdrawn = member.withdrawn_by(&without_ports, &without_ports);
+        assert!(!member.has_confirmed(5432));
+        member.end_call(is_answered);
+        assert_eq!(member.has_confirmed(5432), !is_answered);
+    }
+}
