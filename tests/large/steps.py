@@ -208,6 +208,7 @@ class Steps:
     def policy(self) -> None:
         """Every machine must confirm a port that only web may use. They share a network, so no packet is tried."""
         port = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8081", opened_by = "program", from = ["web"] }}\n'
+        self.fleet.swell("fleet rotate --needs-agent 0.5.0")
         release = self._publish("closed", f"{SERVICE}{port}replicas = 1\n", "--plan short.toml")
 
         def members_of(machine: Machine) -> list[Json]:
