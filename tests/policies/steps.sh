@@ -47,6 +47,7 @@ set_up() {
     quietly ssh pod-1 swell join "$token" --labels ring=production --allow containers
     quietly ssh test-1 swell join "$token" --labels ring=staging --allow containers
     quietly swell fleet admit --all --agent ssh://web-1
+    eventually says "3 of 3 members heard, 2 linked" swell status
     write_plan 3
 
     mkdir -p root/{bin,www}
@@ -235,6 +236,9 @@ check_unit() {
     reboot web-1
     eventually admits as pod-1 swell-web 10.9.0.2:7005
     rejects as desk root 10.9.0.2:7005
+
+    step "the agent starts once its file is back, however often it has failed"
+    for _ in {1..6}; do refuses failed ssh web-1 systemctl restart groundswell; done
     ssh web-1 'mv /root/agent.toml /etc/groundswell/; systemctl restart groundswell'
     eventually admits as pod-1 swell-web $db4
     rejects as desk root $db4
