@@ -75,7 +75,7 @@ machines_boot() {
 # machines_remove FOLDER
 machines_remove() {
     local name
-    jobs -p | xargs --no-run-if-empty kill 2>/dev/null || true
+    jobs -pr | xargs --no-run-if-empty kill 2>/dev/null || true
     for name in "${names[@]}"; do machine_remove "$1/$name"; done
     rm -rf --one-file-system "${1:?}"
 }
