@@ -39,7 +39,7 @@ pub(super) struct Member {
     pub(super) is_linked: bool,
     /// Its ports from which the kernel here keeps other programs.
     pub(super) filtered: BTreeSet<u16>,
-    /// This machine's ports that a call under way does not list. It stops filtering for them whenever that arrives.
+    /// This machine's ports that a pending call omits. The member drops its rules for them when the call arrives.
     #[serde(skip)]
     pub(super) withdrawn: BTreeSet<u16>,
     /// Its end of the latest direct link. That may be the address of a NAT.

@@ -35,7 +35,7 @@ const NAMES_READ_MAX: usize = 1_024;
 const PORTS_MAX: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
-/// A client calls when it has written its rules, but not if they are again as in its last call.
+/// A client reports only changes, so it may never report a rule that it has dropped and written again.
 const UNCONFIRMED_PAUSE: Duration = Duration::from_secs(3);
 /// An old agent does not call when it has been upgraded.
 const OLD_AGENT_PAUSE: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! Finds the machines whose policies name an application of this one, so that each is called once after a start.
 //!
-//! This machine may have lost its rules, as by a reinstallation, while they still admit it. One that has no link with it
-//! would not notice the start.
+//! This machine may have lost its rules, as by a reinstallation, while they still admit it. A server without a link to
+//! this machine would not notice the start.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(super) async fn follow(firewall: &Firewall, peers: &Peers, mailbox: &Mailbox
             });
         }
 
-        // Those who know where the replicas are may be out of reach. They are asked until each server has called anyway.
+        // The placement of replicas may be unknown yet. Retries end once every server has made its periodic call.
         tokio::select! {
             () = firewall.releases_changed.notified() => sleep(SETTLE_PAUSE).await,
             () = sleep_if_any(pause) => pause = pause.map(|last| last * 2).filter(|next| *next < REPEAT_EVERY),
