@@ -48,6 +48,14 @@ pub(super) struct Member {
     pub(super) sources: BTreeMap<IpAddr, IpAddr>,
 }
 
+/// How far a call has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    NotSent,
+    Unanswered,
+    Answered,
+}
+
 /// One component's processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -95,11 +103,13 @@ impl Member {
         ports
     }
 
-    /// An agent that is down keeps its rules, so its confirmations count again after a failed call.
-    pub(super) fn end_call(&mut self, is_answered: bool) {
-        self.is_silent = !is_answered;
+    /// An agent that is down keeps its rules, so its confirmations count again if the call was never sent.
+    pub(super) fn end_call(&mut self, delivery: Delivery) {
+        self.is_silent = delivery != Delivery::Answered;
         let withdrawn = std::mem::take(&mut self.withdrawn);
-        if is_answered && let Some(said) = &mut self.introduction {
+        if delivery != Delivery::NotSent
+            && let Some(said) = &mut self.introduction
+        {
             said.filtered.retain(|port| !withdrawn.contains(port));
         }
     }

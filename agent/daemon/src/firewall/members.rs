@@ -20,7 +20,7 @@ use groundswell_running::firewall::{Events, find_nft, is_container_bridge};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::known::{Known, Member, client_names, has_policy};
+use super::known::{Delivery, Known, Member, client_names, has_policy};
 use super::{Firewall, sleep_if_any};
 use crate::discovery::source_for;
 use crate::mailbox::{Mailbox, Request};
@@ -59,6 +59,20 @@ struct EndedCall {
     /// What the member had said when the call began.
     heard_before: Option<Introduction>,
     reply: Result<Introduction, CallError>,
+    is_tunnelled: bool,
+}
+
+impl EndedCall {
+    fn delivery(&self) -> Delivery {
+        match &self.reply {
+            Ok(_) => Delivery::Answered,
+            // A tunnel cannot tell a lost request from a lost answer.
+            Err(error) if error.kind() == CallErrorKind::Unreachable && !self.is_tunnelled => {
+                Delivery::NotSent
+            }
+            Err(_) => Delivery::Unanswered,
+        }
+    }
 }
 
 /// Answers [`Request::Clients`].
@@ -124,8 +138,9 @@ pub(super) async fn follow(
                 let heard_before =
                     known.borrow().members.get(&node).and_then(|member| member.introduction.clone());
                 calls.push(async move {
+                    let is_tunnelled = peers.has_tunnel_to(&node);
                     let reply = peers.ask(node, &sent).await;
-                    EndedCall { node, sent, heard_before, reply }
+                    EndedCall { node, sent, heard_before, reply, is_tunnelled }
                 });
             }
             if let Some(sent) = &contact.under_way {
@@ -216,7 +231,7 @@ impl Firewall {
             let Some(member) = known.members.get_mut(&call.node) else { return };
             // The member's own call may have overtaken its answer.
             let is_overtaken = member.introduction != call.heard_before;
-            member.end_call(call.reply.is_ok());
+            member.end_call(call.delivery());
             if is_overtaken {
                 return;
             }

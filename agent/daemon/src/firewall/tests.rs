@@ -10,7 +10,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::NetworkPolicy;
 use groundswell_running::firewall::Destination;
 
-use super::known::{AllTenants, Known, Member};
+use super::known::{AllTenants, Delivery, Known, Member};
 use super::plan::plan;
 
 fn name(text: &str) -> ComponentName {
@@ -83,13 +83,13 @@ fn programs_are_kept_only_from_a_server_of_their_environment_that_no_range_opens
 #[test]
 fn a_confirmation_does_not_count_while_its_withdrawal_is_under_way() {
     let without_ports = Introduction::default();
-    for is_answered in [true, false] {
+    for delivery in [Delivery::NotSent, Delivery::Unanswered, Delivery::Answered] {
         let said = Introduction { can_filter: true, filtered: [5432].into(), ..Introduction::default() };
         let mut member = Member { introduction: Some(said), ..Member::default() };
         assert!(member.has_confirmed(5432));
         member.withdrawn = member.withdrawn_by(&without_ports, &without_ports);
         assert!(!member.has_confirmed(5432));
-        member.end_call(is_answered);
-        assert_eq!(member.has_confirmed(5432), !is_answered);
+        member.end_call(delivery);
+        assert_eq!(member.has_confirmed(5432), delivery == Delivery::NotSent);
     }
 }
