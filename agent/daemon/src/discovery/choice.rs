@@ -46,8 +46,12 @@ pub(crate) async fn candidates_of(
     let mut candidates = Vec::new();
     for component in components {
         let groups = placement.groups.iter().filter(|group| group.component == *component);
-        let mut nodes: BTreeSet<NodeId> =
-            groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
+        let mut nodes = BTreeSet::new();
+        for group in groups {
+            nodes.extend(group.replicas.iter().map(|replica| replica.node));
+            // These are known even if no grantor answers.
+            nodes.extend(group.fixed.iter().flatten().copied());
+        }
         let audiences = mailbox.ask(|answer| Request::Audiences(component.clone(), answer)).await;
         for audience in audiences.unwrap_or_default() {
             let selected = census.always_on().filter(|member| audience.includes(census, member));

@@ -37,10 +37,12 @@ pub(super) async fn follow(firewall: &Firewall, peers: &Peers, mailbox: &Mailbox
             servers = found;
             pause = Some(SETTLE_PAUSE);
         }
+        let mut is_any_unplaced = false;
         if pause.is_some()
             && let Some(census) = peers.census()
         {
             let candidates = candidates_of(&servers, &census, peers, mailbox).await;
+            is_any_unplaced = candidates.iter().any(|(_, nodes)| nodes.is_empty());
             firewall.learn(|known| {
                 for node in candidates.into_iter().flat_map(|(_, nodes)| nodes) {
                     if called.insert(node) {
@@ -50,10 +52,19 @@ pub(super) async fn follow(firewall: &Firewall, peers: &Peers, mailbox: &Mailbox
             });
         }
 
-        // The placement of replicas may be unknown yet. Retries end once every server has made its periodic call.
         tokio::select! {
             () = firewall.releases_changed.notified() => sleep(SETTLE_PAUSE).await,
-            () = sleep_if_any(pause) => pause = pause.map(|last| last * 2).filter(|next| *next < REPEAT_EVERY),
+            () = sleep_if_any(pause) => pause = pause.and_then(|last| next_pause(last, is_any_unplaced)),
         }
     }
+}
+
+/// The grantors may be out of reach just after a start, and other programs can connect until they have answered.
+/// Retries end once every server has made its periodic call.
+fn next_pause(last: Duration, is_any_unplaced: bool) -> Option<Duration> {
+    let next = if is_any_unplaced { last + last / 8 } else { last * 2 };
+    if next >= REPEAT_EVERY {
+        return None;
+    }
+    Some(next)
 }
