@@ -179,6 +179,9 @@ struct StateFile {
     /// Directories within the state that snapshots leave out and a restore leaves alone, written as in `folders`. A
     /// container's volume is `"volumes/NAME"`. Needs agent 0.4.0.
     exclude: Vec<PathBuf>,
+    /// The directory within the state that has the program's log of changes, for the `replay` hook. It is written as in
+    /// `exclude`. Needs agent 0.5.0.
+    log: Option<PathBuf>,
     /// The maximum time for which the service is frozen for a snapshot, and at most a third of `watchdog`. A snapshot
     /// that needs longer is skipped. Default: 10 s. Needs agent 0.4.0.
     freeze_max: Option<Time>,
@@ -205,6 +208,9 @@ struct HooksFile {
     before_rollback: Option<Vec<String>>,
     /// Runs when the machine rolls back from this version, once the earlier one is ready.
     after_rollback: Option<Vec<String>>,
+    /// Runs in a [restore to a time](../state.md#restore-to-any-second), before the service starts. It brings the
+    /// snapshot forward to that time, and needs `state.log`. Needs agent 0.5.0.
+    replay: Option<Vec<String>>,
     /// How long each hook may take, at most a day. Default: 60 s, and 30 min for `migrate`.
     timeout: Option<Time>,
 }
@@ -366,6 +372,7 @@ impl StateFile {
             every: self.every.map(|time| time.0),
             copies: self.copies.unwrap_or(DEFAULT_COPIES),
             exclude: self.exclude,
+            log: self.log,
             freeze_max: self.freeze_max.map(|time| time.0),
             is_live: false,
         }
@@ -391,6 +398,7 @@ impl HooksFile {
             (Hook::AfterSwitch, self.after_switch),
             (Hook::BeforeRollback, self.before_rollback),
             (Hook::AfterRollback, self.after_rollback),
+            (Hook::Replay, self.replay),
         ];
         let commands = hooks.into_iter().filter_map(|(hook, command)| Some((hook, command?))).collect();
         let usual = Hooks::default();

@@ -19,12 +19,13 @@ use crate::placeholders::secret_names;
 use crate::problem::Problem;
 
 const PORTS_MAX: usize = 16;
-const RELEASE_VARIABLES: [&str; 6] = [
+const RELEASE_VARIABLES: [&str; 7] = [
     "SWELL_COMPONENT",
     "SWELL_SLOT",
     "SWELL_VERSION",
     "SWELL_FROM_VERSION",
     "SWELL_TO_VERSION",
+    "SWELL_REPLAY_UNIX_MS",
     "SWELL_MODEL_URL",
 ];
 const FOLDER_VARIABLES: [&str; 3] = ["STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY"];
@@ -76,6 +77,11 @@ impl Definition {
                 overlaps && self.state.is_some() && !self.hooks.commands.contains_key(&Hook::Backup),
                 "switch",
                 "versions with [state] overlap only with a `backup` hook",
+            ),
+            (
+                self.hooks.commands.contains_key(&Hook::Replay) != self.replayed_log().is_some(),
+                "state.log",
+                "`state.log` and the `replay` hook need each other",
             ),
             (
                 self.instances.max > 1 && is_single,

@@ -79,6 +79,11 @@ impl Definition {
         if state.copies > 0 && !stops_service { Some(HOOK_INTERVAL) } else { None }
     }
 
+    /// Returns `state.log`, which a definition has together with its `replay` hook.
+    pub fn replayed_log(&self) -> Option<&Path> {
+        self.state.as_ref()?.log.as_deref()
+    }
+
     /// Returns how long the writers of its state may stand still for a snapshot.
     pub fn freeze_max(&self) -> Duration {
         self.state.as_ref().and_then(|state| state.freeze_max).unwrap_or(FREEZE_MAX)
@@ -92,16 +97,27 @@ impl State {
 
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let mut found = mistakes_if(&[(
-            !self.exclude.iter().all(|path| self.can_exclude(path)),
+            !self.exclude.iter().all(|path| self.has_inside(path)),
             "state.exclude",
             "write a directory inside the state, without patterns, like \"photos\"; in a container \
              \"volumes/NAME/photos\"",
         )]);
+        found.extend(mistakes_if(&[(
+            self.log.as_deref().is_some_and(|log| !self.saves(log)),
+            "state.log",
+            "write a directory inside the state that is not excluded, like \"wal\"; in a container \"volumes/NAME/wal\"",
+        )]));
         found.extend(bad_times(&[("state.freeze_max", self.freeze_max)]));
         found
     }
 
-    fn can_exclude(&self, path: &Path) -> bool {
+    fn saves(&self, path: &Path) -> bool {
+        let path = without_dots(path);
+        self.has_inside(&path)
+            && !self.exclude.iter().any(|excluded| path.starts_with(without_dots(excluded)))
+    }
+
+    fn has_inside(&self, path: &Path) -> bool {
         let text = path.to_string_lossy();
         if goes_up(path) || path.file_name().is_none() || text.starts_with(['$', '~']) || text.contains('*') {
             return false;
@@ -151,6 +167,16 @@ mod tests {
         assert_eq!(released(text).switch, Some(SwitchMode::InTurn));
         assert!(text_for_new_release(text).starts_with("# first\n"));
         assert_eq!(released(&format!("switch = 'overlap'\n{text}")).switch_mode(), SwitchMode::Overlap);
+    }
+
+    #[test]
+    fn a_replay_needs_a_log_that_snapshots_have() {
+        let parse = |state: &str| Definition::parse(&format!("hooks.replay = ['r']\n[state]\n{state}"));
+        assert_eq!(parse("log = 'db/wal'").unwrap().min_agent(), AgentVersion::UNRELEASED);
+        for state in ["", "log = '.'", "log = '../wal'", "log = 'db/wal'\nexclude = ['./db']"] {
+            assert!(parse(state).is_err(), "{state}");
+        }
+        assert!(Definition::parse("state.log = 'wal'").is_err());
     }
 
     #[test]

@@ -127,7 +127,7 @@ impl Definition {
         if self.resources.gpus.is_some() || !self.clients.is_empty() {
             return AgentVersion::UNRELEASED;
         }
-        if self.https.has_load_balancer() {
+        if self.https.has_load_balancer() || self.replayed_log().is_some() {
             return AgentVersion::UNRELEASED;
         }
         if self.model().is_some_and(super::Model::has_newer_keys) {
@@ -368,6 +368,8 @@ pub struct State {
     pub copies: u8,
     /// Paths like those of `folders`, which snapshots leave out and restores leave alone.
     pub exclude: Vec<PathBuf>,
+    /// The folder that [`Hook::Replay`] also gets from a later state.
+    pub log: Option<PathBuf>,
     /// See [`Definition::freeze_max`].
     pub freeze_max: Option<Duration>,
     /// Scheduled snapshots are the default, and freeze the service. This holds for releases built since 0.4.0.
@@ -406,6 +408,8 @@ pub enum Hook {
     BeforeRollback,
     /// The leaving version runs it once the earlier one is ready.
     AfterRollback,
+    /// The current version runs it on a restored snapshot, to bring that forward to a time.
+    Replay,
 }
 
 impl Hook {
@@ -417,6 +421,7 @@ impl Hook {
             Self::AfterSwitch => "after_switch",
             Self::BeforeRollback => "before_rollback",
             Self::AfterRollback => "after_rollback",
+            Self::Replay => "replay",
         }
     }
 }
