@@ -12,6 +12,18 @@ pub struct Made {
     pub stamp: Option<(DatasetId, Position)>,
 }
 
+impl Made {
+    /// Whether its data has grown out of `earlier` by the service's own writes, with no restore or move in between.
+    pub fn continues(self, earlier: Self) -> bool {
+        let Some((dataset, position)) = self.stamp else { return false };
+        let Some((earlier_dataset, earlier_position)) = earlier.stamp else { return false };
+        dataset == earlier_dataset
+            && position.tenure == earlier_position.tenure
+            && position.generation == earlier_position.generation
+            && position.counter >= earlier_position.counter
+    }
+}
+
 impl From<&groundswell_api::snapshots::Snapshot> for Made {
     fn from(snapshot: &groundswell_api::snapshots::Snapshot) -> Self {
         Self { unix_ms: snapshot.unix_ms, stamp: snapshot.dataset.zip(snapshot.position) }

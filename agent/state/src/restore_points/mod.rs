@@ -13,7 +13,7 @@ pub(crate) mod samples;
 mod tests;
 
 pub use found::{FoundCopy, Inheritance, gather, inheritance, is_newer, newest};
-pub use points::{History, Kept, NoPoint, Point, Target};
+pub use points::{History, Kept, LogSource, NoPoint, Point, Target};
 
 /// The time to which state is to go back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

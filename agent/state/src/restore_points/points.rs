@@ -117,6 +117,14 @@ pub enum NoPoint {
     },
 }
 
+/// What has the log that leads from a point to a later time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogSource<'a> {
+    Point(&'a Point),
+    /// The data that the target has now.
+    PresentState,
+}
+
 /// What is known of one component's past.
 #[derive(Clone, Debug, Default)]
 pub struct History {
@@ -176,6 +184,25 @@ impl History {
             |point: &Point| self.is_superseded(point) || (at == At::Newest && self.is_undone(point));
         let current = points.iter().rfind(|point| !is_left(point));
         current.or(points.last()).copied().ok_or(NoPoint::ThatEarly { oldest_unix_ms })
+    }
+
+    /// Finds the log from `base` up to that time. It is the first that reaches so far, since a log drops its oldest part.
+    pub fn find_log(&self, base: &Point, target: NodeId, unix_ms: u64) -> Option<LogSource<'_>> {
+        let has_log = |point: &&Point| {
+            let is_in_history = point.is_reached_by_time() && !self.is_superseded(point);
+            is_in_history
+                && point.owner == base.owner
+                && point.made.continues(base.made)
+                && point.made.unix_ms >= unix_ms
+        };
+        if let Some(point) = self.points.iter().find(has_log) {
+            return Some(LogSource::Point(point));
+        }
+        let claim = self.claim_to(base.dataset()?)?;
+        if claim.owner != target || claim.position.generation != base.position()?.generation {
+            return None;
+        }
+        Some(LogSource::PresentState)
     }
 
     /// Whether it is of data that the target had before a purge. Copies outlast that, in case it was a mistake.

@@ -49,6 +49,28 @@ fn chosen(history: &History, target: &Target, at: At) -> Result<u64, NoPoint> {
 }
 
 #[test]
+fn a_log_comes_from_the_next_point_of_the_same_generation() {
+    let copies = [
+        held(1, 10, stamp(1, 1, 1)),
+        held(1, 20, stamp(1, 1, 2)),
+        held(1, 30, stamp(1, 1, 3)),
+        // The first machine has made this one after the second took over.
+        held(1, 40, stamp(1, 1, 4)),
+        held(2, 50, stamp(1, 2, 5)),
+    ];
+    let history =
+        History::new(&[], &copies, &[], vec![claim(2, "production", stamp(1, 2, 5), stamp(1, 1, 3))]);
+    let log_for = |machine: u8, unix_ms: u64| {
+        let base = history.choose(&target(2), At::UnixMs(unix_ms)).unwrap();
+        history.find_log(base, node(machine), unix_ms)
+    };
+    assert_eq!(log_for(2, 15), Some(LogSource::Point(&history.points[1])));
+    assert_eq!(log_for(2, 35), None);
+    assert_eq!(log_for(2, 55), Some(LogSource::PresentState));
+    assert_eq!(log_for(3, 55), None);
+}
+
+#[test]
 fn a_copy_from_a_clock_that_was_ahead_is_not_the_newest() {
     let ahead = held(1, 9_000, stamp(1, 1, 1));
     let later = held(1, 20, stamp(1, 1, 2));

@@ -87,7 +87,7 @@ pub(super) fn remove_stage(state: &Handle) -> io::Result<()> {
 
 /// Removes the entry `name` of `folder`, and all below it. `path` is what a snapshot would call it; if that is too
 /// long, the entry is moved to the folder `state` instead.
-fn remove(folder: &Handle, name: &OsStr, path: &Path, state: &Handle) -> io::Result<()> {
+pub(super) fn remove(folder: &Handle, name: &OsStr, path: &Path, state: &Handle) -> io::Result<()> {
     let entry = folder.child(name)?;
     if check_length(path).is_err() {
         return rename(&folder.at(name), &place_for_unsaved(state)?);

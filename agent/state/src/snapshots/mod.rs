@@ -33,6 +33,7 @@ pub mod mirror;
 mod packer;
 mod packing;
 mod patch;
+mod replay;
 mod restore;
 mod retention;
 mod spans;
@@ -244,9 +245,15 @@ impl Snapshots {
     /// meanwhile, the folders may be incomplete, and [`Self::interrupted_restore`] says so until a restore succeeds.
     pub fn restore(&self, id: u64) -> Result<(), SnapshotError> {
         let _lock = self.lock()?;
+        self.restore_locked(id, None)
+    }
+
+    /// Afterwards [`Self::interrupted_restore`] returns `still_due`.
+    fn restore_locked(&self, id: u64, still_due: Option<u64>) -> Result<(), SnapshotError> {
         let snapshot = self.get(id)?;
         self.thin(Some(id))?;
-        restore::restore(self, &snapshot)
+        restore::restore(self, &snapshot)?;
+        self.set_restoring(still_due)
     }
 
     pub fn interrupted_restore(&self) -> Option<u64> {
@@ -262,7 +269,7 @@ impl Snapshots {
         }
     }
 
-    /// Forgets an interrupted restore, since an operator has accepted the files as they are.
+    /// Forgets an interrupted restore, since the files are to stay as they are.
     pub fn abandon_restore(&self) -> Result<(), SnapshotError> {
         let Some(_lock) = self.lock()? else { return Ok(()) };
         self.set_restoring(None)

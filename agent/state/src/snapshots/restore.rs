@@ -30,6 +30,7 @@ const NEW: &str = "new";
 const OLD: &str = "old";
 
 /// Restores all state folders of a snapshot. If one cannot be swapped, the renames so far are undone.
+/// The caller removes the mark of an unfinished restore.
 pub(super) fn restore(snapshots: &Snapshots, snapshot: &Snapshot) -> Result<(), SnapshotError> {
     let mut stages = Vec::new();
     let mut moves = Vec::new();
@@ -45,8 +46,7 @@ pub(super) fn restore(snapshots: &Snapshots, snapshot: &Snapshot) -> Result<(), 
         }
         return Err(error);
     }
-    stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown))?;
-    snapshots.set_restoring(None)
+    stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown))
 }
 
 /// Takes back a restore that has failed, and returns the error to report.
