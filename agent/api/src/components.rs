@@ -26,9 +26,19 @@ pub enum Action {
     /// Brings a snapshot back. It stops the service meanwhile, and snapshots the state that it replaces.
     Restore {
         snapshot: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replay: Option<Replay>,
     },
     /// Starts it on whatever is in its state directories, as the next generation of its data.
     StartAsIs,
+}
+
+/// Has the `replay` hook bring a restored snapshot forward to a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+pub struct Replay {
+    pub unix_ms: u64,
+    /// The later snapshot whose log is replayed. Without one, it is the log of the present state.
+    pub log_from: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

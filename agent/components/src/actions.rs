@@ -1,7 +1,7 @@
 //! Performs an operator's commands on one component of this machine: start, stop, restart, scale, snapshot and
 //! restore. The task calls [`act`] for each `Job::Act`.
 
-use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::components::{Action, ActionError, ActionOutcome, Replay};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Instances;
@@ -25,7 +25,12 @@ pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<Act
     }
     let name = component.installed().name();
     let Some(tree) = component.installed().current() else {
-        if let Action::Restore { snapshot } = action {
+        if let Action::Restore { snapshot, replay } = action {
+            if replay.is_some() {
+                return Err(ActionError::Refused(format!(
+                    "{name} has no version here yet that could replay its log: restore with `--at now` first"
+                )));
+            }
             return restore_before_first_version(component, snapshot).await;
         }
         return Err(ActionError::Refused(format!(
@@ -48,8 +53,8 @@ pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<Act
         Action::Scale { instances: 0 } => scale_to_zero(component).await,
         Action::Scale { instances } => scale(component, tree, instances).await,
         Action::ScaleAuto => resume_autoscaling(component, tree).await,
-        Action::Snapshot => snapshot(component, tree, None).await,
-        Action::Restore { snapshot: id } => snapshot(component, tree, Some(id)).await,
+        Action::Snapshot => snapshot(component, tree, None, None).await,
+        Action::Restore { snapshot: id, replay } => snapshot(component, tree, Some(id), replay).await,
     }
 }
 
@@ -211,6 +216,7 @@ async fn snapshot(
     component: &mut Lifecycle,
     tree: Digest,
     restore: Option<u64>,
+    replay: Option<Replay>,
 ) -> Result<ActionOutcome, ActionError> {
     let version = &component.installed().load(tree).await?;
     // Making room for the snapshot of what it replaces must not remove it.
@@ -226,7 +232,11 @@ async fn snapshot(
     }
 
     component.stop_probes();
-    let saved = component.state().snapshot_for_operator(version, restore).await;
+    let saved = match (restore, replay) {
+        (None, _) => component.state().snapshot_for_operator(version).await,
+        (Some(id), None) => component.state().restore_for_operator(version, id).await,
+        (Some(id), Some(replay)) => component.state().replay_for_operator(version, id, replay).await,
+    };
     // The service must run again even if the snapshot has failed.
     let started = component.start_again().await;
     let id = saved?;
@@ -234,6 +244,9 @@ async fn snapshot(
     let name = component.installed().name();
     let what = match restore {
         None => format!("saved the state of {name} as snapshot {id}"),
+        Some(_) if replay.is_some() => {
+            format!("{name} has the state of that time; what it replaced is snapshot {id}")
+        }
         Some(restored) => {
             format!("{name} has the state of snapshot {restored}; what it replaced is snapshot {id}")
         }

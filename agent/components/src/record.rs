@@ -35,6 +35,7 @@ pub struct ComponentRecord {
     /// The latest switch, finished or not. The state belongs to its target.
     pub switch: Option<SwitchRecord>,
     /// The snapshot whose restore has begun. That is repeated after a crash, before anything starts.
+    /// During a replay it is the snapshot of what is replaced, so that a crash undoes the replay.
     pub restoring: Option<u64>,
     pub stopped: Option<StoppedBy>,
     /// The number of instances that `swell component scale` has set.

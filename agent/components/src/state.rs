@@ -1,6 +1,8 @@
 //! Saves a component's state folders in a snapshot, and brings one back: for a switch, or for an operator.
 //! `groundswell_state::snapshots` does the work on the disk.
 
+mod replay;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -212,15 +214,7 @@ impl<'a> State<'a> {
         matches!(blocking(move || snapshots.is_unchanged_since(id, COMPARISON_MAX)).await, Ok(Ok(true)))
     }
 
-    /// Makes a snapshot for an operator, and then restores `restore`, if given.
-    pub(crate) async fn snapshot_for_operator(
-        &mut self,
-        version: &Version,
-        restore: Option<u64>,
-    ) -> Result<u64, WorkError> {
-        if let Some(restore) = restore {
-            return self.restore_for_operator(version, restore).await;
-        }
+    pub(crate) async fn snapshot_for_operator(&mut self, version: &Version) -> Result<u64, WorkError> {
         let wanted = Wanted::of(self.installed, version, Reason::Manual);
         let snapshot = self.save(version, wanted, Some(version.tree)).await?;
         Ok(self.note_saved(snapshot).await)
@@ -262,17 +256,26 @@ impl<'a> State<'a> {
     }
 
     /// Returns the snapshot of what it has replaced, which has the last writes of those that share a volume too.
-    async fn restore_for_operator(&mut self, version: &Version, id: u64) -> Result<u64, WorkError> {
+    pub(crate) async fn restore_for_operator(
+        &mut self,
+        version: &Version,
+        id: u64,
+    ) -> Result<u64, WorkError> {
         let sharers = self.stop_sharers(id).await?;
         sharers.check().map_err(WorkError::Failed)?;
-        let wanted = Wanted::of(self.installed, version, Reason::BeforeRestore);
-        let snapshot = self.save_stopped(version, wanted).await?;
-        let replaced = self.note_saved(snapshot).await;
+        self.keep_end_of_log(version).await;
+        let replaced = self.save_replaced(version).await?;
 
         self.replace_folders(id).await?;
         self.installed.set_warning(None);
         self.note_consent(id, version.state_folders()).await?;
         Ok(replaced)
+    }
+
+    async fn save_replaced(&mut self, version: &Version) -> Result<u64, WorkError> {
+        let wanted = Wanted::of(self.installed, version, Reason::BeforeRestore);
+        let snapshot = self.save_stopped(version, wanted).await?;
+        Ok(self.note_saved(snapshot).await)
     }
 
     /// Records that an operator has chosen this snapshot as the data in `folders`.

@@ -29,8 +29,11 @@ fn has_own_process(definition: &Definition) -> bool {
 /// Whether a component that an operator has stopped switches to this version, without starting it.
 pub(crate) fn is_taken_while_stopped(definition: &Definition, rolls_back: bool) -> bool {
     let has_state = definition.state.is_some();
-    let has_hooks =
-        definition.hooks.commands.keys().any(|hook| !matches!(hook, Hook::Migrate | Hook::Backup));
+    let has_hooks = definition
+        .hooks
+        .commands
+        .keys()
+        .any(|hook| !matches!(hook, Hook::Migrate | Hook::Backup | Hook::Replay));
     // It may have been stopped for work on its data, which nothing must touch meanwhile.
     if !has_own_process(definition) || definition.restores_state() || has_state && has_hooks {
         return false;

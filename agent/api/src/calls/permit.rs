@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::message::refusal;
-use crate::components::Action;
+use crate::components::{Action, Replay};
 use crate::logs::LogRequest;
 use crate::takeover::{Decision, Project};
 use crate::versions::CleanRequest;
@@ -98,6 +98,10 @@ pub enum Order {
     ExpectCopy { head: Signed },
     /// Lets members fetch a snapshot as a copy, for a `Restore` on another machine. Answered with the copy's head.
     OfferCopy { component: ComponentName, snapshot: u64 },
+    /// Makes sure that the machine has the point as an intact snapshot, for a `Replay`. Answered with its id.
+    FetchPoint { component: ComponentName, point: RestorePoint },
+    /// Like `Restore`, to a time after the snapshot.
+    Replay { component: ComponentName, snapshot: u64, replay: Replay },
 }
 
 impl Order {
@@ -113,6 +117,8 @@ impl Order {
             | Self::SearchLogs { component, .. }
             | Self::TaskLines { component, .. }
             | Self::Restore { component, .. }
+            | Self::FetchPoint { component, .. }
+            | Self::Replay { component, .. }
             | Self::OfferCopy { component, .. } => Some(component),
             Self::Clean { request } => request.component.as_ref(),
             Self::Tar { order } => Some(&order.component),

@@ -264,7 +264,7 @@ fn restore_by_id(
         );
         prompt::confirm(&question, "nothing was restored")?;
     }
-    act(component, &Action::Restore { snapshot: id }, "restoring", context)
+    act(component, &Action::Restore { snapshot: id, replay: None }, "restoring", context)
 }
 
 fn remove(

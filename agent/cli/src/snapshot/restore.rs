@@ -7,7 +7,8 @@ use groundswell_api::calls::permit::{Order, Permit, RestorePoint};
 use groundswell_api::calls::request::{Challenge, Obey};
 use groundswell_api::calls::tar::{Contents, Scope};
 use groundswell_api::calls::{CallError, CallErrorKind, Request};
-use groundswell_api::components::ActionOutcome;
+use groundswell_api::components::{ActionOutcome, Replay};
+use groundswell_application::environment;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
@@ -18,7 +19,7 @@ use groundswell_release::signers::choose_signers;
 use groundswell_state::copies::member::Member;
 use groundswell_state::copies::store::{Source, TransferError, transfer};
 use groundswell_state::copies::{Cipher, StateCopy};
-use groundswell_state::restore_points::{At, Kept, NoPoint, Point, Target};
+use groundswell_state::restore_points::{At, Kept, LogSource, NoPoint, Point, Target};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use groundswell_terminal::prompt;
@@ -30,7 +31,8 @@ use super::destination::Destination;
 use super::points::{Points, describe_time};
 use super::transfer::{StateArgs, Transfer, machines_in, machines_using};
 use super::unpacking::Unpacking;
-use crate::backups::{Place, SavedCopies, copy_error, parse_at};
+use crate::backups::{Place, SavedCopies, copy_error, parse_at, timestamp};
+use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, RecoveryKey};
 use crate::daemon::Daemon;
@@ -44,6 +46,8 @@ use crate::orders::call_error_with_name;
 With --at it works through any agent, and takes the newest restore point up to that time: a snapshot, a copy on a \
 member, or one in --backup. That needs the enrol key, and for a copy the recovery key. With --to it needs only the \
 recovery key, and changes nothing on any machine.
+
+In place, a component with a `replay` hook is then brought forward to exactly that time.
 
 EXAMPLES:
   swell snapshot restore db --at '2 hours ago'
@@ -136,10 +140,21 @@ pub(super) fn to_time(args: &RestoreArgs, context: &Context) -> Result<CommandOu
              that were undone; `swell snapshot list {component} --all` shows the earlier ones"
         ));
     }
-    match &args.to {
-        Some(path) => restore.write_out(point, path),
-        None => restore.put_in_place(point),
+    if let Some(path) = &args.to {
+        return restore.write_out(point, path);
     }
+    if let At::UnixMs(unix_ms) = at
+        && unix_ms > point.made.unix_ms
+        && restore.can_replay()?
+    {
+        return restore.replay(point, unix_ms);
+    }
+    restore.put_in_place(point)
+}
+
+/// After any other failure the machine may still be at work, or would refuse again.
+fn may_be_damage(error: &CliError) -> bool {
+    matches!(error.code, Code::Local | Code::BadInput | Code::NotFound)
 }
 
 impl Restore<'_> {
@@ -187,12 +202,11 @@ impl Restore<'_> {
         parts.join(", ")
     }
 
-    fn put_in_place(&self, point: &Point) -> Result<CommandOutput, CliError> {
+    /// Asks whether `state` is to replace the present one, and returns the keys that may order that.
+    fn confirm(&self, state: &str) -> Result<Vec<AnySigner>, CliError> {
         let component = &self.args.state.component;
-        let places = point.places_for(self.machine.node);
         let keys = self.context.keys(RoleName::Enrol)?;
         choose_signers(self.bundle.newest_policy(), RoleName::Enrol, &keys, &self.what)?;
-        let state = self.describe(point);
         if !self.args.yes {
             let question = format!(
                 "Stop {component} on {}, snapshot its state, and replace that with {state}?",
@@ -200,17 +214,81 @@ impl Restore<'_> {
             );
             prompt::confirm(&question, "nothing was restored")?;
         }
+        Ok(keys)
+    }
 
-        // After any other failure the machine may still be at work, or would refuse again.
-        let may_be_damage =
-            |error: &CliError| matches!(error.code, Code::Local | Code::BadInput | Code::NotFound);
-        let (kept, outcome) = self.try_each(&places, may_be_damage, |kept| self.restore_from(kept, &keys))?;
+    fn put_in_place(&self, point: &Point) -> Result<CommandOutput, CliError> {
+        let state = self.describe(point);
+        let keys = self.confirm(&state)?;
+        let restore = |kept: &Kept| -> Result<ActionOutcome, CliError> {
+            let point = self.make_available(kept, &keys)?;
+            self.order_restore(Order::Restore { component: self.args.state.component.clone(), point }, &keys)
+        };
+        let (kept, outcome) = self.try_each(&point.places_for(self.machine.node), may_be_damage, restore)?;
         let from = self.points.describe_place(kept);
         let text = format!("took {state} ({from})\n{}\n", outcome.what);
+        Ok(CommandOutput::new(text, &self.report(&outcome, point, point.made.unix_ms)))
+    }
+
+    fn report(&self, outcome: &ActionOutcome, point: &Point, reached_unix_ms: u64) -> serde_json::Value {
         let mut report = json!(outcome);
         report["machine"] = json!(self.machine);
         report["point"] = json!(self.points.listed(point));
-        Ok(CommandOutput::new(text, &report))
+        report["reached_unix_ms"] = json!(reached_unix_ms);
+        report
+    }
+
+    /// Whether the component has a `replay` hook in the machine's environment.
+    fn can_replay(&self) -> Result<bool, CliError> {
+        let node = &self.points.status.node;
+        let mut members = node.members.iter().map(|member| &member.enrolment);
+        let Some(machine) = members.find(|member| member.node == self.machine.node) else { return Ok(false) };
+        let agent = Agent { daemon: self.daemon, node };
+        let releases =
+            model::present_releases(&self.args.state.component, &environment(&machine.ring), agent)?;
+        Ok(releases.iter().any(|release| release.definition.replayed_log().is_some()))
+    }
+
+    /// Restores `base`, and has the machine bring it forward to that time.
+    fn replay(&self, base: &Point, unix_ms: u64) -> Result<CommandOutput, CliError> {
+        let component = &self.args.state.component;
+        let way_out =
+            format!("`--at {}` restores the last point before that time", timestamp(base.made.unix_ms));
+        let Some(log) = self.points.history.find_log(base, self.machine.node, unix_ms) else {
+            let why = "no log reaches that time, since the data was lost, moved or restored before its next restore point";
+            return Err(CliError::new(Code::NotFound, &self.what, why, way_out));
+        };
+        let state = format!("{}, replayed up to {}", self.describe(base), timestamp(unix_ms));
+        let keys = self.confirm(&state)?;
+
+        let snapshot = self.fetch(base, &keys)?;
+        let log_from = match log {
+            LogSource::Point(later) => Some(self.fetch(later, &keys)?),
+            LogSource::PresentState => None,
+        };
+        let order =
+            Order::Replay { component: component.clone(), snapshot, replay: Replay { unix_ms, log_from } };
+        let outcome = self.order_restore(order, &keys).map_err(|mut error| {
+            if may_be_damage(&error) {
+                error.todo = way_out;
+            }
+            error
+        })?;
+        let text = format!("took {state}\n{}\n", outcome.what);
+        Ok(CommandOutput::new(text, &self.report(&outcome, base, unix_ms)))
+    }
+
+    /// Makes the point a snapshot on the machine, and returns its id.
+    fn fetch(&self, point: &Point, keys: &[AnySigner]) -> Result<u64, CliError> {
+        let fetch = |kept: &Kept| -> Result<u64, CliError> {
+            let point = self.make_available(kept, keys)?;
+            let order = Order::FetchPoint { component: self.args.state.component.clone(), point };
+            let permit = self.permit(&self.machine, order, keys)?;
+            let _spinner = spinner("reading a restore point", self.context.screen);
+            self.obey(&self.machine, permit)
+        };
+        let (_, id) = self.try_each(&point.places_for(self.machine.node), may_be_damage, fetch)?;
+        Ok(id)
     }
 
     /// Tries one place after another, for as long as `goes_on` allows. Returns the one that has worked.
@@ -251,7 +329,8 @@ impl Restore<'_> {
         CliError { todo, ..error }
     }
 
-    fn restore_from(&self, kept: &Kept, keys: &[AnySigner]) -> Result<ActionOutcome, CliError> {
+    /// Puts what is kept in one place within the machine's reach.
+    fn make_available(&self, kept: &Kept, keys: &[AnySigner]) -> Result<RestorePoint, CliError> {
         let point = match kept {
             Kept::Snapshot { machine, id } if *machine == self.machine.node => {
                 RestorePoint::Snapshot { id: *id }
@@ -266,7 +345,10 @@ impl Restore<'_> {
                 point
             }
         };
-        let order = Order::Restore { component: self.args.state.component.clone(), point };
+        Ok(point)
+    }
+
+    fn order_restore(&self, order: Order, keys: &[AnySigner]) -> Result<ActionOutcome, CliError> {
         let permit = self.permit(&self.machine, order, keys)?;
         let _spinner = spinner("restoring", self.context.screen);
         self.obey(&self.machine, permit).map_err(|mut error| {

@@ -165,6 +165,11 @@ impl Version {
         if named.is_empty() { vec![self.folders.state.clone()] } else { named }
     }
 
+    /// Returns the whole path of `state.log`.
+    pub(crate) fn replayed_log(&self) -> Option<PathBuf> {
+        self.definition.replayed_log().map(|log| self.folders.state.join(log))
+    }
+
     pub(crate) fn variables(&self) -> &BTreeMap<String, String> {
         &self.variables
     }
@@ -190,10 +195,15 @@ impl Version {
 
     /// Returns the program of a hook, if the definition has it. `from` and `to` name the versions of the switch.
     pub(crate) fn hook(&self, hook: Hook, from: &str, to: &str) -> Option<Program> {
+        self.hook_with(hook, &[("SWELL_FROM_VERSION", from), ("SWELL_TO_VERSION", to)])
+    }
+
+    /// Returns the program of a hook with these further variables.
+    pub(crate) fn hook_with(&self, hook: Hook, further: &[(&str, &str)]) -> Option<Program> {
         let words = self.definition.hooks.commands.get(&hook)?;
         let mut variables = self.variables.clone();
         let mut program = self.base.clone();
-        for (name, value) in [("SWELL_FROM_VERSION", from), ("SWELL_TO_VERSION", to)] {
+        for &(name, value) in further {
             variables.insert(name.to_owned(), value.to_owned());
             program.environment.insert(name.to_owned(), value.to_owned());
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use groundswell_api::calls::message::refusal;
 use groundswell_api::calls::permit::RestorePoint;
-use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::components::{Action, ActionError, ActionOutcome, Replay};
 use groundswell_components::bounds::{bounds_of, snapshots_of};
 use groundswell_components::completion::has_completed;
 use groundswell_components::custody::{Custody, Fleet};
@@ -66,18 +66,39 @@ impl Copies {
         name: &ComponentName,
         point: RestorePoint,
     ) -> io::Result<ActionOutcome> {
-        let id = match point {
-            RestorePoint::Snapshot { id } => id,
+        let id = self.fetch_point(name, point).await?;
+        self.restore_snapshot(name, id).await
+    }
+
+    /// Carries out an operator's order to restore to a time after a snapshot.
+    pub(crate) async fn replay(
+        &self,
+        name: &ComponentName,
+        snapshot: u64,
+        replay: Replay,
+    ) -> io::Result<ActionOutcome> {
+        self.act(name, Action::Restore { snapshot, replay: Some(replay) }).await
+    }
+
+    /// Returns the id of the point's snapshot, once that is verified.
+    pub(crate) async fn fetch_intact(&self, name: &ComponentName, point: RestorePoint) -> io::Result<u64> {
+        let id = self.fetch_point(name, point).await?;
+        self.with_state(name, move |snapshots| snapshots.verify(id)).await?;
+        Ok(id)
+    }
+
+    async fn fetch_point(&self, name: &ComponentName, point: RestorePoint) -> io::Result<u64> {
+        match point {
+            RestorePoint::Snapshot { id } => Ok(id),
             RestorePoint::Copy { head, holders, secret } => {
                 self.expect(None);
                 let copy = open_copy(head)?;
                 if copy.head.component != *name {
                     return Err(refusal("the copy is of another component"));
                 }
-                self.fetch_snapshot(&copy, &holders, &secret).await?
+                self.fetch_snapshot(&copy, &holders, &secret).await
             }
-        };
-        self.restore_snapshot(name, id).await
+        }
     }
 
     async fn fetch_snapshot(
@@ -106,7 +127,7 @@ impl Copies {
     /// The outcome names the snapshot of what was replaced.
     pub(super) async fn restore_snapshot(&self, name: &ComponentName, id: u64) -> io::Result<ActionOutcome> {
         if self.statuses.get(name).is_some() {
-            return self.act(name, Action::Restore { snapshot: id }).await;
+            return self.act(name, Action::Restore { snapshot: id, replay: None }).await;
         }
         let replaced = self.restore_directly(name, id).await?;
         if self.format() == Format::Packed {

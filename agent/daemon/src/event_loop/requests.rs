@@ -154,7 +154,7 @@ impl Agent {
         }
 
         let has_version = self.node.installed(&component).is_some_and(|slots| slots.active.is_some());
-        let may_lift_hold = matches!(action, Action::Restart | Action::Restore { .. });
+        let may_lift_hold = matches!(action, Action::Restart | Action::Restore { replay: None, .. });
         let asks_for_retry =
             matches!(action, Action::Start | Action::StartAsIs) || (may_lift_hold && !has_version);
         if asks_for_retry && let Some(version) = self.node.awaits_retry(&component) {

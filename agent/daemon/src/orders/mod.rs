@@ -109,7 +109,12 @@ impl Orders {
     pub(crate) async fn obey_local(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
         if matches!(
             order,
-            Order::Tar { .. } | Order::Restore { .. } | Order::ExpectCopy { .. } | Order::OfferCopy { .. }
+            Order::Tar { .. }
+                | Order::Restore { .. }
+                | Order::FetchPoint { .. }
+                | Order::Replay { .. }
+                | Order::ExpectCopy { .. }
+                | Order::OfferCopy { .. }
         ) {
             return Err(refusal("state is imported and exported only with a key"));
         }
@@ -169,6 +174,8 @@ impl Orders {
             Order::TakeOver { .. }
             | Order::KeepKeys { .. }
             | Order::Restore { .. }
+            | Order::FetchPoint { .. }
+            | Order::Replay { .. }
             | Order::ExpectCopy { .. }
             | Order::OfferCopy { .. } => {
                 if signers.satisfy(policy.role(RoleName::Enrol)) {
@@ -265,6 +272,12 @@ impl Orders {
             }
             Order::Restore { component, point } => {
                 message::answer(self.copies.restore(&component, point).await?, &[])
+            }
+            Order::FetchPoint { component, point } => {
+                message::answer(self.copies.fetch_intact(&component, point).await?, &[])
+            }
+            Order::Replay { component, snapshot, replay } => {
+                message::answer(self.copies.replay(&component, snapshot, replay).await?, &[])
             }
             Order::OfferCopy { component, snapshot } => {
                 message::answer(self.copies.offer(component, snapshot).await?, &[])

@@ -35,7 +35,9 @@ pub(super) fn describe(order: &Order, who: &str, reason: &str) -> Option<Note> {
         Order::TakeOver { project, .. } => {
             (None, format!("the takeover of {} from Compose", to_note(&project.name)))
         }
-        Order::Restore { component, .. } => (Some(component), "a restore of its state".to_owned()),
+        Order::Restore { component, .. } | Order::Replay { component, .. } => {
+            (Some(component), "a restore of its state".to_owned())
+        }
         Order::Vacate { component } => (Some(component), "its replica to move".to_owned()),
         Order::Clean { request } if !request.dry_run => {
             (request.component.as_ref(), "the removal of old versions".to_owned())
@@ -55,7 +57,7 @@ fn describe_action(action: &Action) -> String {
         Action::Scale { instances } => format!("{instances} instances"),
         Action::ScaleAuto => "scaling by its load".to_owned(),
         Action::Snapshot => "a snapshot".to_owned(),
-        Action::Restore { snapshot } => format!("the state of snapshot {snapshot}"),
+        Action::Restore { snapshot, .. } => format!("the state of snapshot {snapshot}"),
     }
 }
 

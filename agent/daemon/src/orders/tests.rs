@@ -55,7 +55,10 @@ async fn an_order_that_its_signer_may_not_give_has_no_effect() {
         (Order::Vacate { component: web() }, &members.keys.release),
         (Order::TaskLines { component: web(), name: "mail".to_owned() }, &members.keys.release),
         (Order::LastLines { component: web() }, &members.keys.release),
-        (Order::Act { component: web(), action: Action::Restore { snapshot: 1 } }, &members.keys.operator),
+        (
+            Order::Act { component: web(), action: Action::Restore { snapshot: 1, replay: None } },
+            &members.keys.operator,
+        ),
     ] {
         let error = give(&orders, &members, order, key).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);

@@ -67,6 +67,54 @@ fn a_service_without_its_data_stays_down_until_an_operator_decides() {
     assert_eq!(fleet.read("again/orders"), "one");
 }
 
+/// Its log has a file for each change, named after its time. The hook first obeys the file `trouble`.
+const REPLAY: &str = r#"
+log = 'log'
+[hooks]
+replay = ['sh', '-ec', '''
+cd $STATE_DIRECTORY
+. $CACHE_DIRECTORY/trouble
+for time in $(ls log.later); do [ $time -gt $SWELL_REPLAY_UNIX_MS ] || cp log.later/$time orders; done''']"#;
+
+#[test]
+fn a_service_starts_on_the_state_of_the_wanted_time_or_keeps_its_data() {
+    let mut fleet = Fleet::joined(&["b"]);
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", DEFINITION.replace("'1s'", "'0s'") + REPLAY);
+    fleet.ok("deploy web --yes --plan plan.toml @b");
+    fleet.ok("snapshot create web @b");
+    let [to_one, to_two, _] = ["one", "two", "three"].map(|orders| {
+        let before = jiff::Timestamp::now().as_millisecond();
+        until("the next millisecond", || jiff::Timestamp::now().as_millisecond() > before);
+        let now = jiff::Timestamp::now();
+        fleet.write(&format!("b/data/state/web/log/{}", now.as_millisecond()), orders);
+        fleet.write(ORDERS, orders);
+        format!("snapshot restore web --at {now} --yes @b")
+    });
+
+    let trouble = "b/data/cache/web/trouble";
+    fleet.write(trouble, "");
+    fleet.ok(&to_one);
+    until_started_with(&fleet, &["[]", "[one]"]);
+    assert!(!fleet.path("b/data/state/web/log.later").exists());
+
+    fleet.write(trouble, "exit 1");
+    assert!(!fleet.run(&to_two).status.success());
+    until_started_with(&fleet, &["[]", "[one]", "[one]"]);
+
+    fleet.write(trouble, "touch hangs; exec sleep 600");
+    let mut restore = fleet.command(&to_two).spawn().unwrap();
+    until("the hook", || fleet.path("b/data/state/web/hangs").exists());
+    fleet.kill("b");
+    assert!(!restore.wait().unwrap().success());
+    fleet.start("b");
+    until_started_with(&fleet, &["[]", "[one]", "[one]", "[one]"]);
+
+    fleet.write(trouble, "");
+    fleet.ok(&to_two);
+    until_started_with(&fleet, &["[]", "[one]", "[one]", "[one]", "[two]"]);
+}
+
 #[test]
 #[ignore = "long"]
 fn a_machine_from_staging_gives_production_its_data_only_if_an_operator_says_so() {
