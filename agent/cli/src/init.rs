@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
 use groundswell_project::compose;
+use groundswell_project::postgres::{self, Postgres, Programs};
 use groundswell_project::recognition::{Clients, Companion, Recognised, heading, recognise};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, FRONT_PORTS, Host, read_text, template};
@@ -12,10 +13,12 @@ use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
+use groundswell_units::formatting::shell_word;
 
 use crate::context::{Context, path_word};
 
 const FIRST_PORT: u16 = 8080;
+const NO_DATABASE: &str = "cannot describe the database";
 
 /// Writes a project's component.toml: how to build and run it
 #[derive(Args, Debug)]
@@ -24,11 +27,15 @@ const FIRST_PORT: u16 = 8080;
 Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Modelfile.
 If several match, it picks one and lists the others. A Compose file needs no component.toml.
 
+It can also write a PostgreSQL for an application: `--use postgres` runs Debian's package, and
+`--use postgres:image` the official image.
+
 EXAMPLES:
   swell init
   swell init --host shop.example
   swell init ./shop --name web --port 80
-  swell init --use node                # although there is a Dockerfile"
+  swell init --use node                # although there is a Dockerfile
+  swell init db --use postgres --for shop"
 )]
 pub struct InitArgs {
     /// The project's directory
@@ -47,6 +54,9 @@ pub struct InitArgs {
     /// The project type, such as dockerfile, node, python or go:cmd/server; `template` writes a generic file
     #[arg(long = "use", value_name = "CANDIDATE")]
     choice: Option<String>,
+    /// With --use postgres: the application that may connect to it
+    #[arg(long = "for", value_name = "APPLICATION", value_parser = ComponentName::new, conflicts_with = "hosts")]
+    client: Option<ComponentName>,
 }
 
 /// A definition that is yet to be written.
@@ -57,9 +67,15 @@ struct Draft {
     notes: Vec<String>,
     choices: Vec<String>,
     companions: Vec<Companion>,
+    /// A command of `swell` that must precede the first deployment.
+    preparation: Option<String>,
 }
 
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let database = wanted_database(args)?;
+    if database.is_some() && !args.folder.exists() {
+        std::fs::create_dir_all(&args.folder).map_err(|error| Problem::writing(&args.folder, &error))?;
+    }
     let folder = args.folder.canonicalize().map_err(|error| Problem::reading(&args.folder, &error))?;
     if folder.is_file() {
         let what = format!("cannot describe {}", args.folder.display());
@@ -85,7 +101,13 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
             "add --name",
         )
     })?;
-    let Draft { what, text, notes, choices, companions } = draft(&folder, &name, args)?;
+    let Draft { what, text, notes, choices, companions, preparation } = match database {
+        Some((programs, client)) => {
+            let port = args.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
+            draft_database(&Postgres { programs, name: &name, client, port }, &args.folder)?
+        }
+        None => draft(&folder, &name, args)?,
+    };
     let file = write_definition(&args.folder, &text)?;
 
     let mut lines =
@@ -99,6 +121,7 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         }
     }
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
+    lines.extend(preparation.map(|command| context.next(&command)));
     let report = serde_json::json!({
         "file": file.to_string_lossy(),
         "name": name,
@@ -128,6 +151,43 @@ fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput
     CommandOutput::new(lines + next, &report)
 }
 
+/// Returns the database that the arguments ask for, and its client.
+fn wanted_database(args: &InitArgs) -> Result<Option<(Programs, &ComponentName)>, CliError> {
+    match (args.choice.as_deref().and_then(Programs::named), &args.client) {
+        (Some(programs), Some(client)) => Ok(Some((programs, client))),
+        (None, None) => Ok(None),
+        _ => {
+            let why = "it needs both --for and --use, with `postgres` or `postgres:image`";
+            Err(CliError::new(
+                Code::Usage,
+                NO_DATABASE,
+                why,
+                "write `swell init db --use postgres --for APPLICATION`",
+            ))
+        }
+    }
+}
+
+fn draft_database(database: &Postgres<'_>, folder: &Path) -> Result<Draft, CliError> {
+    let Postgres { programs, name, client, port } = database;
+    if name == client {
+        let todo = format!("give it its own directory and name, such as {client}-db");
+        return Err(CliError::new(Code::Usage, NO_DATABASE, "it has the name of its application", todo));
+    }
+    let new_url = format!("sh {} new-url", path_word(&folder.join(postgres::SCRIPT)));
+    Ok(Draft {
+        what: format!("PostgreSQL, for {client} on port {port}"),
+        text: database.definition(),
+        notes: vec![programs.requirement().to_owned()],
+        choices: Vec::new(),
+        companions: database.companions(),
+        preparation: Some(format!(
+            "env set {name},{client} DATABASE_URL --from-command {}",
+            shell_word(&new_url)
+        )),
+    })
+}
+
 /// Drafts the definition of a recognised project, or else a template to fill in.
 fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, CliError> {
     if let Some(found) = recognise(folder, args.choice.as_deref())? {
@@ -139,7 +199,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
             what += &format!(", for clients at {}", urls.join(", "));
         } else if !found.has_no_port {
             port = port.or(found.backend_port);
-            let number = port.get_or_insert_with(|| free_port_beside(folder));
+            let number = port.get_or_insert_with(|| free_port_beside(folder, FIRST_PORT));
             what += &format!(", for clients on port {number}");
         }
         return Ok(Draft {
@@ -148,6 +208,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
             companions: found.companions(name),
             notes: found.notes,
             choices: found.choices,
+            preparation: None,
         });
     }
 
@@ -165,6 +226,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
         notes: vec![note],
         choices: Vec::new(),
         companions: Vec::new(),
+        preparation: None,
     })
 }
 
@@ -180,9 +242,9 @@ fn check_takes_host(found: &Recognised, port: Option<u16>) -> Result<(), CliErro
     Ok(())
 }
 
-/// Returns the first port that no project beside `folder` uses.
-fn free_port_beside(folder: &Path) -> u16 {
-    let Some(Ok(neighbours)) = folder.parent().map(Path::read_dir) else { return FIRST_PORT };
+/// Returns the lowest port from `first` on that no project beside `folder` uses.
+fn free_port_beside(folder: &Path, first: u16) -> u16 {
+    let Some(Ok(neighbours)) = folder.parent().map(Path::read_dir) else { return first };
     let mut taken = Vec::new();
     for neighbour in neighbours.filter_map(Result::ok) {
         let path = neighbour.path();
@@ -190,7 +252,7 @@ fn free_port_beside(folder: &Path) -> u16 {
         let Ok(definition) = Definition::parse_in(&text, &path) else { continue };
         taken.extend(definition.ports.iter().map(|port| port.address.port()));
     }
-    (FIRST_PORT..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(FIRST_PORT)
+    (first..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(first)
 }
 
 /// Makes a component's name of a folder's, like `my-shop` of `My Shop`.

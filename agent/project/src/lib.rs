@@ -21,6 +21,7 @@
 //! | [`image`] | pulls, builds and caches images |
 //! | [`compose`] | translates a Compose file |
 //! | [`recognition`] | guesses a first definition, for `swell init` |
+//! | [`postgres`] | the files of a database, for `swell init` |
 //! | [`git`] | a project's version |
 //! | [`tools`] | runs a build's programs, and shows their output |
 //!
@@ -41,6 +42,7 @@ mod files;
 pub mod git;
 pub mod image;
 mod node;
+pub mod postgres;
 mod processors;
 mod python;
 pub mod recognition;

@@ -1,0 +1,94 @@
+//! The project of one application's PostgreSQL. It is an ordinary definition with a script, and its owner may edit both.
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::users::own_user_of;
+
+use crate::recognition::Companion;
+
+/// Debian's package starts a cluster of its own on 5432.
+pub const FIRST_PORT: u16 = 5433;
+pub const SCRIPT: &str = "postgres.sh";
+
+const HEADING: &str = r#"# PostgreSQL for @CLIENT@. In this directory, this gives both a new password:
+#   swell env set @NAME@,@CLIENT@ DATABASE_URL --from-command 'sh postgres.sh new-url'
+name = "@NAME@"
+replicas = 1 # in each environment; it stays on the machine that the fleet chooses
+"#;
+
+/// Where PostgreSQL's programs come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Programs {
+    Package,
+    Image,
+}
+
+impl Programs {
+    /// Reads the word for `--use`.
+    pub fn named(choice: &str) -> Option<Self> {
+        match choice {
+            "postgres" => Some(Self::Package),
+            "postgres:image" => Some(Self::Image),
+            _ => None,
+        }
+    }
+
+    /// Says what a machine needs for them.
+    pub fn requirement(self) -> &'static str {
+        match self {
+            Self::Package => "each machine that you deploy it to needs `apt install postgresql`",
+            Self::Image => "its machine needs Docker or podman, and `swell join --allow containers`",
+        }
+    }
+}
+
+pub struct Postgres<'a> {
+    pub programs: Programs,
+    pub name: &'a ComponentName,
+    /// The application that may connect. Its role and its database have this name too.
+    pub client: &'a ComponentName,
+    pub port: u16,
+}
+
+impl Postgres<'_> {
+    pub fn definition(&self) -> String {
+        let keys = match self.programs {
+            Programs::Package => include_str!("package.toml"),
+            Programs::Image => include_str!("image.toml"),
+        };
+        self.fill(&format!("{HEADING}{keys}"))
+    }
+
+    pub fn companions(&self) -> Vec<Companion> {
+        vec![
+            Companion { path: SCRIPT.to_owned(), text: self.fill(include_str!("postgres.sh")) },
+            Companion {
+                path: "postgresql.conf".to_owned(),
+                text: include_str!("postgresql.conf").to_owned(),
+            },
+        ]
+    }
+
+    fn fill(&self, template: &str) -> String {
+        template
+            .replace("@NAME@", self.name.as_str())
+            .replace("@USER@", &own_user_of(self.name))
+            .replace("@CLIENT@", self.client.as_str())
+            .replace("@PORT@", &self.port.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::definition::Definition;
+
+    use super::*;
+
+    #[test]
+    fn both_definitions_are_valid_as_they_are() {
+        let [name, client] = ["db", "shop"].map(|name| ComponentName::new(name).unwrap());
+        for programs in [Programs::Package, Programs::Image] {
+            let text = Postgres { programs, name: &name, client: &client, port: FIRST_PORT }.definition();
+            assert!(Definition::parse_for(&text, None).unwrap().replayed_log().is_some());
+        }
+    }
+}

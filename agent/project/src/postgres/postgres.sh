@@ -1,0 +1,143 @@
+#!/bin/sh
+# Runs PostgreSQL for component.toml, and makes the URL for its clients.
+set -eu
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+# Prints a DATABASE_URL with a new password. This runs on your own computer.
+new_url() {
+    password=$(od -An -N24 -tx1 /dev/urandom | tr -d ' \n')
+    echo "postgresql://@CLIENT@:${password:?}@@NAME@.swell.internal:@PORT@/@CLIENT@"
+}
+
+# Debian installs major versions side by side. A cluster stays with its own, and a new one gets the newest.
+find_programs() {
+    if [ -e "$PGDATA/PG_VERSION" ]; then
+        major=$(cat "$PGDATA/PG_VERSION")
+    else
+        major=$(printf '%s\n' /usr/lib/postgresql/*/bin/initdb | cut -d / -f 5 | sort -n | tail -n 1)
+    fi
+    PATH=/usr/lib/postgresql/$major/bin:$PATH
+    command -v postgres >/dev/null || fail "/usr/lib/postgresql/$major/bin/postgres is missing: install PostgreSQL on this machine"
+}
+
+# The cluster gets its name last, so that a crash leaves no half of one.
+create_cluster() {
+    rm -rf "$PGDATA.new"
+    initdb --pgdata "$PGDATA.new" --username postgres --encoding UTF8 --locale C.UTF-8 --data-checksums \
+        --auth-local trust --auth-host scram-sha-256 --no-instructions
+    echo 'host all all all scram-sha-256' >>"$PGDATA.new/pg_hba.conf"
+    echo "include 'release.conf'" >>"$PGDATA.new/postgresql.conf"
+    sync "$PGDATA.new/pg_hba.conf" "$PGDATA.new/postgresql.conf"
+    mv "$PGDATA.new" "$PGDATA"
+    sync "$PGDATA/.."
+}
+
+prepare_cluster() {
+    cat "$(dirname "$0")/postgresql.conf" >"$PGDATA/release.conf"
+    # After a restore or a reboot, the process ids in these files may belong to other programs.
+    rm -f "$PGDATA/postmaster.pid" "$PGHOST/.s.PGSQL.$PGPORT.lock"
+}
+
+# Runs each line of its input as SQL, while no client can connect. No statement is logged, since one has the password.
+run_alone() {
+    postgres --single -c exit_on_error=on -c log_min_error_statement=panic -c log_statement=none \
+        -c log_min_duration_statement=-1 "$@" postgres
+}
+
+# Each start sets the password, so that it also holds for restored data.
+admit_client() {
+    password=$(echo "${DATABASE_URL:-}" | sed -n 's|^[a-z]*://[^:]*:\([A-Za-z0-9._~-]*\)@.*|\1|p')
+    [ -n "$password" ] || fail "DATABASE_URL has no password of letters and digits: set it as component.toml says"
+    answers=$(run_alone <<END
+do 'begin if to_regrole(''"$PGDATABASE"'') is null then create role "$PGDATABASE" login; end if; end'
+alter role "$PGDATABASE" password '$password'
+select 'has its database' from pg_database where datname = '$PGDATABASE'
+END
+    )
+    case $answers in
+    *'has its database'*) ;;
+    *) echo "create database \"$PGDATABASE\" owner \"$PGDATABASE\"" | run_alone >/dev/null ;;
+    esac
+}
+
+serve() {
+    [ -d "$PGDATA" ] || create_cluster
+    prepare_cluster
+    admit_client
+    postgres -k "$PGHOST" &
+    server=$!
+    # On SIGTERM, PostgreSQL would wait for its clients to leave. On SIGINT it disconnects them.
+    trap 'kill -INT "$server"; wait "$server"; exit $?' TERM INT
+    wait "$server"
+}
+
+# Prints a field of the cluster's last checkpoint.
+checkpoint() {
+    pg_controldata | sed -n "s/^Latest checkpoint's $1: *//p" | grep .
+}
+
+# read_log DIRECTORY [OPTION]...: prints the records since that checkpoint.
+read_log() {
+    pg_waldump --timeline "$(checkpoint TimeLineID)" --start "$(checkpoint 'REDO location')" --path "$@"
+}
+
+# last_commit DIRECTORY TIME: prints the position of the last commit up to that time, if there is one.
+last_commit() {
+    # pg_waldump reports the end of the log as an error.
+    read_log "$1" --rmgr Transaction 2>/dev/null | awk -v limit="$2" '
+        !/desc: COMMIT/ { next }
+        !match($0, /[0-9]+-[0-9]+-[0-9]+ [0-9:.]+ UTC/) { exit 1 }
+        substr($0, RSTART, RLENGTH - 4) > limit { exit }
+        { sub(/.* lsn: /, ""); sub(/,.*/, ""); position = $0 }
+        END { print position }'
+}
+
+# Whether the log in this directory leads from the checkpoint into its newest segment. A gap would pass for its end.
+is_unbroken() {
+    newest=''
+    for segment in "$1"/????????????????????????; do
+        # Segments are created ahead, and filled with zeros.
+        [ "$(od -An -N2 -tx2 "$segment" | tr -d ' ')" = 0000 ] || newest=${segment##*/}
+    done
+    if [ "$newest" = "$(checkpoint 'REDO WAL file')" ]; then
+        read_log "$1" --quiet --limit 1
+    else
+        # A segment's name consists of its timeline and the upper digits of its position.
+        read_log "$1" --quiet --end "$(echo "$newest" | sed -E 's|.{8}(.{8}).{6}(..)|\1/\2000000|')"
+    fi
+}
+
+# Brings a restored snapshot forward to $SWELL_REPLAY_UNIX_MS, with the log of a later one.
+replay() {
+    export LC_ALL=C TZ=UTC
+    later=$PGDATA/pg_wal.later
+    second=$(date -d "@$((SWELL_REPLAY_UNIX_MS / 1000))" '+%Y-%m-%d %H:%M:%S')
+    limit=$(printf '%s.%03d000' "$second" $((SWELL_REPLAY_UNIX_MS % 1000)))
+
+    for segment in "$PGDATA"/pg_wal/????????????????????????; do
+        [ -e "$later/${segment##*/}" ] || ln "$segment" "$later/"
+    done
+    is_unbroken "$later" || fail "the log has a gap: more than wal_keep_size was written between the two snapshots"
+
+    # The target is a commit. PostgreSQL refuses a time after the last one, and would go on into a DROP DATABASE.
+    target=$(last_commit "$later" "$limit")
+    reached=$(last_commit "$PGDATA/pg_wal" 9999-12-31)
+    [ "$target" != "$reached" ] || return 0
+
+    prepare_cluster
+    touch "$PGDATA/recovery.signal"
+    run_alone -c restore_command='cp pg_wal.later/%f %p 2>/dev/null' -c hot_standby=off -c recovery_target_timeline=current \
+        -c recovery_target_lsn="${target:?the snapshot has later commits}" -c recovery_target_action=promote </dev/null >/dev/null
+}
+
+case ${1:-} in
+new-url) new_url ;;
+serve) find_programs; serve ;;
+ready) find_programs; exec pg_isready --quiet ;;
+replay) find_programs; replay ;;
+*) fail "usage: $0 new-url|serve|ready|replay" ;;
+esac
