@@ -64,7 +64,7 @@ try_recipe() {
 try_sql() { try_recipe "$1" "$sql_setup" "$sql_write" "$sql_count" "${@:2}"; }
 try_postgres() { try_sql "$1" psql -U postgres --quiet --no-align --tuples-only --set ON_ERROR_STOP=1; }
 
-step_postgres() { try_postgres PostgreSQL; }
+step_postgres() { try_postgres 'PostgreSQL in Compose'; }
 step_dump() { try_postgres 'Keep a dump too'; }
 
 # Its check and SQLite's can find damage and still exit with 0.
