@@ -5,7 +5,7 @@ source tests/containers/debian.sh
 
 # What each image has of Debian, besides the libraries that those programs need.
 declare -A image_paths=(
-    [postgres]='usr/lib/postgresql/17/bin/@(postgres|initdb|psql|pgbench|pg_@(amcheck|dump|isready|restore))
+    [postgres]='usr/lib/postgresql/17/bin/@(postgres|initdb|psql|pgbench|pg_@(amcheck|controldata|dump|isready|restore|waldump))
         usr/lib/postgresql/17/lib/@(amcheck|dict_snowball|plpgsql).so usr/share/postgresql/17 usr/share/zoneinfo usr/bin/locale'
     [mariadb]='usr/sbin/mariadbd usr/bin/mariadb?(-admin|-check|-install-db) usr/bin/my_print_defaults usr/share/mariadb'
     [redis]='usr/bin/redis-@(server|cli|check-aof|check-rdb)'
@@ -40,11 +40,11 @@ END
     mv "$partial" "$image_cache"
 }
 
-# image_push NAME:TAG: builds that stage of images/Dockerfile at the desk, for its registry.
+# image_push NAME:TAG [STAGE]: builds that stage of images/Dockerfile, or else NAME, at the desk, for its registry.
 image_push() {
     local name=${1%:*}
     docker image inspect "debian-$name" &>/dev/null || docker import - "debian-$name" <"$image_cache/$name.tar" >/dev/null
     cp -a "$here/images" .
-    quietly docker build --build-arg "ROOT=debian-$name" --target "$name" --tag "$registry/$1" images
+    quietly docker build --build-arg "ROOT=debian-$name" --target "${2:-$name}" --tag "$registry/$1" images
     quietly docker push "$registry/$1"
 }

@@ -15,6 +15,17 @@ STOPSIGNAL SIGINT
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["postgres"]
 
+# It has the directories of version 18, and the programs of 17.
+FROM base AS postgres-18
+ENV PGDATA=/var/lib/postgresql/18/docker
+RUN add-user postgres 999 /var/lib/postgresql /var/run/postgresql
+COPY postgres /usr/local/bin/docker-entrypoint.sh
+VOLUME /var/lib/postgresql
+EXPOSE 5432
+STOPSIGNAL SIGINT
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["postgres"]
+
 FROM base AS mariadb
 RUN add-user mysql 999 /var/lib/mysql /run/mysqld
 RUN printf '[mariadbd]\ndatadir=/var/lib/mysql\npid-file=/run/mysqld/mysqld.pid\nskip-name-resolve\n' >/etc/my.cnf

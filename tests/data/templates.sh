@@ -1,0 +1,86 @@
+# The PostgreSQL that `swell init` writes, on web-1. Its application is `shop`, and connects from web-2.
+# shellcheck shell=bash
+
+postgres_programs=/usr/lib/postgresql/17/bin
+
+# as_shop SQL
+as_shop() {
+    swell run shop --machine web-2 --agent ssh://web-2 -- \
+        sh -c "$postgres_programs/psql \"\$DATABASE_URL\" --quiet --no-align --tuples-only --set ON_ERROR_STOP=1" <<<"$1"
+}
+
+# add_order NUMBER: prints a time just after its commit.
+add_order() { as_shop "insert into orders values ($1)" && date -u +%FT%T.%3NZ; }
+
+expect_orders() {
+    within 120 as_shop "select string_agg(n::text, ' ' order by n) from orders"
+    [ "$said" = "$1" ] || fail "the orders are '$said', and not '$1'"
+}
+
+restore_to() { swell snapshot restore db --at "$1" --yes --agent ssh://web-2; }
+set_password() { swell env set db,shop DATABASE_URL --from-command 'sh db/postgres.sh new-url' --plan plan.toml; }
+
+# deploy_template CHOICE: as it is written, but for the registry.
+deploy_template() {
+    local name
+    new_fleet
+    for name in "${members[@]}"; do
+        tar -C "$top/$name/root" --skip-old-files -xf "$image_cache/postgres.tar"
+        quietly ssh "$name" swell join --allow run
+    done
+    rm -rf db client
+    mkdir client
+    printf '%s\n' 'name = "shop"' 'user = "swell-shop"' 'run = ["sleep", "1d"]' >client/component.toml
+
+    swell init db --use "$1" --for shop
+    sed -i "s|^image = \"|&$registry/|" db/component.toml
+    set_password
+    deploy db --plan plan.toml
+    swell deploy client --yes --plan plan.toml
+}
+
+try_template() {
+    local first second third old_url began
+    deploy_template "$1"
+    within 120 as_shop 'create table orders (n int)'
+    ! ssh web-2 "setpriv --reuid nobody $postgres_programs/pg_isready -h web-1 -p 5433" || fail "its port is open"
+    ssh web-1 swell snapshot create db
+    first=$(add_order 1)
+    second=$(add_order 2)
+    as_shop 'drop table orders'
+
+    restore_to "$first"
+    expect_orders 1
+
+    old_url=$(swell run shop -- printenv DATABASE_URL </dev/null)
+    set_password
+    # The first restore has undone this time, and its data has the old password.
+    restore_to "$second"
+    expect_orders '1 2'
+    ! swell run shop -- "$postgres_programs/psql" "$old_url" </dev/null || fail "the old password works"
+
+    began=$(now_ms)
+    ssh web-1 swell snapshot create db
+    within 240 copied_since db "$began"
+    third=$(add_order 3)
+    swell run db -- "$postgres_programs/psql" postgres <<<'drop database shop'
+    began=$(now_ms)
+    ssh web-1 swell snapshot create db
+    within 240 copied_since db "$began"
+    destroy web-1
+    began=$(date -u +%FT%T.%3NZ)
+    swell fleet replace web-1 web-2 --yes --agent ssh://web-2
+    within 240 as_shop 'select 1'
+
+    ! restore_to "$began" || fail "it claims a time after the last copy"
+    restore_to "$third"
+    expect_orders '1 2 3'
+    swell run db --agent ssh://web-2 -- "$postgres_programs/pg_amcheck" --install-missing --heapallindexed </dev/null
+}
+
+step_init_package() { try_template postgres; }
+
+step_init_image() {
+    image_push postgres:18 postgres-18
+    try_template postgres:image
+}
