@@ -36,6 +36,7 @@
 //! | [`lease`] | leases: for a job that one machine of the fleet does, and for a budget of machines on trial |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
 //! | [`state`] | which machine's data of a component is current, who may start on it, and which history is kept |
+//! | [`failover`] | which standby takes a service and its data over, and when |
 //! | [`certificates`] | which of a name's fronts orders its certificate, and when |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`overlay`] | which links a member of a large fleet keeps, and how it reaches all others over them |
@@ -135,6 +136,7 @@ pub mod committee;
 pub mod device;
 pub mod digest;
 pub mod facts;
+pub mod failover;
 pub mod identity;
 pub mod lease;
 pub mod marks;

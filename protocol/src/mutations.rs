@@ -214,6 +214,18 @@ mutations! {
     GenerationKept: ["S22", "S21"];
     /// A retired machine goes on with its bound state.
     RetiredKeepsState: ["S23"];
+    /// A grantor votes for a standby while the owner may still have its lease.
+    LeaseNotAwaited: ["S25"];
+    /// A grantor renews the owner's lease after it has voted for a successor.
+    VoteForgotten: ["S25", "S26"];
+    /// An owner runs without a majority, whatever its standbys say.
+    OwnerRunsAlone: ["S25"];
+    /// An owner stops without a majority, although all its standbys consent.
+    StandbysIgnored: ["L10"];
+    /// A standby counts as ready without regard to what the owner may write until its lease ends.
+    LastWritesUncounted: ["S26"];
+    /// An owner that hears no answers keeps the grantors from electing another.
+    DeafOwnerRenews: ["L10"];
 }
 
 #[cfg(feature = "mutations")]

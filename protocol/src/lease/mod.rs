@@ -8,10 +8,11 @@
 //! | a run of a scheduled task | [`DutyGrantors`] | a majority, and once that of earlier grantors | [`scheduled`] |
 //! | a place in a budget of unavailable machines | [`BudgetGrantors`] | a quorum, since grantors may lie | [`budget`] |
 //! | a replica's seat | [`SeatGrantors`] | a majority | [`crate::placement`] |
+//! | running a service with failover | its own grantors | a majority, or all standbys | [`crate::failover`] |
 //! | sending a notification | [`Witnesses`] | the first that answers, since twice is better than never | the agent |
 //! | fetching a piece into a site | one member of that site | that one, since it only saves traffic | [`crate::transfer`] |
 //!
-//! Every grantor keeps what it has given in a [`LeaseTable`].
+//! A grantor of many leases keeps them in a [`LeaseTable`].
 //!
 //! [`DutyGrantors`]: crate::committee::Committee::DutyGrantors
 //! [`BudgetGrantors`]: crate::committee::Committee::BudgetGrantors

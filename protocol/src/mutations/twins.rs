@@ -119,6 +119,13 @@ twins! {
     next_generation(newest: u32) -> u32 { GenerationKept => newest.max(1) }
     stops_when_retired() -> bool { RetiredKeepsState => false }
 
+    // Failover
+    has_lease_ended() -> bool { LeaseNotAwaited => true }
+    has_voted_after() -> bool { VoteForgotten => false }
+    has_all_standbys() -> bool { OwnerRunsAlone => true, StandbysIgnored => false }
+    last_write(renewed_at: Time) -> Time { LastWritesUncounted => renewed_at }
+    can_get_lease() -> bool { DeafOwnerRenews => true }
+
     // Large fleets
     was_accepted() -> bool { LetterReplayed => false }
     is_recent() -> bool { LetterOfAnyAge => true }
