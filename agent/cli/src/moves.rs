@@ -7,11 +7,12 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::Role;
 use groundswell_release::bundle::FleetBundle;
 
-/// Returns the moves in force. One that a later release has taken over is not among them.
+/// Returns the moves in force. One that a later release or a failover has replaced is not among them.
 pub(crate) fn in_force(placement: &PlacementStatus) -> impl Iterator<Item = (&ComponentName, &Directive)> {
     placement.directives.iter().filter_map(|directive| {
-        let Demand::Move { group, order, component, .. } = &directive.demand else { return None };
-        let applies = placement.groups.iter().any(|placed| placed.id == *group && placed.order == *order);
+        let Demand::Move { group, order, component, machines } = &directive.demand else { return None };
+        let placed = placement.groups.iter().find(|placed| placed.id == *group && placed.order == *order)?;
+        let applies = placed.fixed.as_ref() == Some(machines);
         (applies && !directive.is_lifted).then_some((component, directive))
     })
 }

@@ -160,4 +160,6 @@ pub enum Input<'a> {
     WroteNothing { component: ComponentName, tree: Digest },
     /// This machine has moved to another environment, and cannot take what it has of this component along.
     Evict(ComponentName),
+    /// All records of failover that this machine has. It does not start the node, and must come before that too.
+    Failovers(Vec<crate::failover::Record>),
 }

@@ -257,7 +257,11 @@ impl Node {
         if let Input::Imported(rollout) = input {
             self.import(rollout, out);
         }
-        if !self.started && matches!(input, Input::Device(_) | Input::Imported(_)) {
+        if let Input::Failovers(records) = &input {
+            self.placing.failovers.clone_from(records);
+            self.placing.failover_changes += 1;
+        }
+        if !self.started && matches!(input, Input::Device(_) | Input::Imported(_) | Input::Failovers(_)) {
             return;
         }
         if let Input::AgentComponent(name) = &input
@@ -284,7 +288,7 @@ impl Node {
         }
         match input {
             Input::Wake | Input::AgentComponent(_) | Input::TakesAll | Input::Platform(_) => {}
-            Input::Device(_) | Input::Imported(_) => {}
+            Input::Device(_) | Input::Imported(_) | Input::Failovers(_) => {}
             Input::CheckInFailed => self.handle_check_in_failed(now),
             Input::CheckInNow => self.check_in_anyway(now),
             Input::Sleeping => self.check_in(now, true, out),

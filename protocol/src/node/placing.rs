@@ -14,6 +14,7 @@ use crate::bounds::{CLAIM_WITHIN, COMPONENTS_MAX, GROUPS_MAX, HEARTBEAT_EVERY, H
 use crate::committee::Committee;
 use crate::digest::{Digest, prefix_u64};
 use crate::facts::{Fact, Statement};
+use crate::failover::{self, Binding};
 use crate::identity::NodeId;
 use crate::placement::context::{Context, Group};
 use crate::placement::fit::Capacity;
@@ -37,6 +38,8 @@ pub(super) struct Placing {
     pub(super) directives: BTreeMap<u16, Arc<Fact>>,
     pub(super) histories: BTreeMap<GroupId, History>,
     pub(super) started_at: Time,
+    pub(super) failovers: Vec<failover::Record>,
+    pub(super) failover_changes: u64,
 }
 
 pub(super) struct Active {
@@ -80,7 +83,7 @@ impl Node {
         })
     }
 
-    pub(super) fn drained(&self) -> impl Iterator<Item = NodeId> {
+    pub fn drained(&self) -> impl Iterator<Item = NodeId> {
         self.directives().filter(|directive| !directive.is_lifted).filter_map(|directive| {
             match directive.demand {
                 Demand::Drain { node } => Some(node),
@@ -97,7 +100,9 @@ impl Node {
         };
         let directives = self.placing.directives.values().map(|fact| prefix_u64(&fact.id.0));
         let members = [prefix_u64(&self.trust.newest_census()?.0.0), self.trust.inventory_rank()];
-        Some(self.rollouts.iter().map(of_rollout).chain(directives).chain(members).fold(0, u64::wrapping_add))
+        let documents = self.rollouts.iter().map(of_rollout).chain(directives).chain(members);
+        let sum = documents.fold(0, u64::wrapping_add);
+        Some(sum.wrapping_add(self.placing.failover_changes))
     }
 
     fn derive_groups(&self) -> BTreeMap<GroupId, Group> {
@@ -113,14 +118,19 @@ impl Node {
                     groups.entry(*group).and_modify(|group| group.scaled_to = Some(*replicas));
                 }
                 Demand::Move { group, order, machines, .. } => {
-                    let group = groups.get_mut(group).filter(|group| group.manifest.order == *order);
-                    group
-                        .and_then(|group| group.fixed.as_mut())
-                        .into_iter()
-                        .for_each(|all| all.clone_from(machines));
+                    if let Some(group) = groups.get_mut(group)
+                        && group.manifest.order == *order
+                        && group.fixed.is_some()
+                    {
+                        group.fixed = Some(machines.clone());
+                        group.binding.moved = Some((*order, directive.rank()));
+                    }
                 }
                 Demand::Drain { .. } | Demand::Silence { .. } => {}
             }
+        }
+        for group in groups.values_mut() {
+            group.follow_failover(&self.placing.failovers);
         }
         groups.into_iter().take(GROUPS_MAX).collect()
     }
@@ -140,6 +150,9 @@ impl Node {
             yields_to: later.map(|(_, audience)| audience.clone()).collect(),
             scaled_to: None,
             fixed: placement.replicas.has_state.then(|| rollout.roster.members.clone()),
+            binding: Binding { group: id, release: manifest.order, moved: None },
+            signed_home: None,
+            failover: None,
             placement,
         };
         Some((id, group))
@@ -389,6 +402,15 @@ impl Node {
             self.schedule.mark_timers_changed();
         }
         self.send_messages(now, outgoing, out);
+    }
+
+    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.placing.active.iter().flat_map(|active| active.context.groups.values())
+    }
+
+    /// Returns a number that changes with the groups, the members and the directives.
+    pub fn placement_fingerprint(&self) -> Option<u64> {
+        self.placing.active.as_ref().map(|active| active.fingerprint)
     }
 
     /// Only a grantor knows where the replicas are.

@@ -287,7 +287,8 @@ impl Node {
             let waiting: Vec<ComponentName> = waiting.map(|(name, _)| name.clone()).collect();
             return waiting.iter().for_each(|name| self.resume_replica(name, now, out));
         };
-        let own = active.own_groups.keys().filter(|name| self.is_installed(name));
+        let own =
+            active.own_groups.keys().filter(|name| self.is_installed(name) || self.is_elected_for(name));
         let added =
             self.rollouts.unfinished().filter(|one| one.my_rank.is_some() && one.replicas().is_some());
         let names = active.replicas.keys().chain(own).chain(added.map(|one| &one.manifest.component));
@@ -300,7 +301,11 @@ impl Node {
         }
     }
 
-    /// Gives a replica to a component that runs here already, or that a rollout adds here.
+    fn is_elected_for(&self, name: &ComponentName) -> bool {
+        self.own_group(name).is_some_and(|group| group.is_owned_by(&self.me))
+    }
+
+    /// Gives a replica to a component that runs here already, or that a rollout or an election adds here.
     fn adopt(&mut self, name: &ComponentName, now: Time) {
         let Some(group) =
             self.own_group(name).filter(|group| !self.has_replica(name) && !self.has_outgrown(group))
@@ -309,7 +314,8 @@ impl Node {
         };
         let adds = self.rollouts.of_component(name).find(|rollout| self.is_added(rollout));
         let has_room = |replicas: &Replicas| self.check_room(now, name, replicas).is_ok();
-        if self.is_installed(name) || adds.and_then(Rollout::replicas).is_some_and(has_room) {
+        let is_elected = group.is_owned_by(&self.me) && has_room(group.replicas());
+        if self.is_installed(name) || is_elected || adds.and_then(Rollout::replicas).is_some_and(has_room) {
             // Members of a first release claim different seats from the start.
             let seat =
                 adds.filter(|_| !group.is_done).and_then(|rollout| u16::try_from(rollout.my_rank?).ok());
@@ -378,7 +384,9 @@ impl Node {
             must_leave: group.fixed.is_none()
                 && group.is_done
                 && (self.is_drained() || suits() != Some(true)),
-            is_added: releases().any(|rollout| self.is_added(rollout)) || self.has_outgrown(group),
+            is_added: releases().any(|rollout| self.is_added(rollout))
+                || self.has_outgrown(group)
+                || group.is_owned_by(&self.me),
         }
     }
 

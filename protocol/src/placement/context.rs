@@ -8,6 +8,7 @@ use crate::bounds::{
 };
 use crate::committee::majority;
 use crate::digest::{Digest, prefix_u64};
+use crate::failover::{Binding, Phase, Record};
 use crate::identity::NodeId;
 use crate::time::Span;
 use crate::trust::audience::Select;
@@ -50,9 +51,31 @@ pub struct Group {
     pub scaled_to: Option<u16>,
     /// The machines of replicas with state.
     pub fixed: Option<Vec<NodeId>>,
+    /// The one machine that operators have named, if they have, and the documents that say so.
+    pub signed_home: Option<NodeId>,
+    pub binding: Binding,
+    /// The record that decides on its machine: its own, or that of a service whose files it shares.
+    pub failover: Option<Record>,
 }
 
 impl Group {
+    /// Binds the group to the owner that a record names, unless operators have bound it anew since.
+    pub(crate) fn follow_failover(&mut self, records: &[Record]) {
+        let Some([home]) = self.fixed.as_deref() else { return };
+        self.signed_home = Some(*home);
+        let overriding = records.iter().filter(|record| record.overrides(&self.binding));
+        let Some(record) = overriding.min_by_key(|record| record.phase == Phase::Closed) else { return };
+        self.fixed = Some(vec![record.owner.node]);
+        if record.phase != Phase::Closed {
+            self.failover = Some(record.clone());
+        }
+    }
+
+    /// Whether an election has given the machine this replica, so that it needs no invitation.
+    pub(crate) fn is_owned_by(&self, node: &NodeId) -> bool {
+        self.failover.as_ref().is_some_and(|record| record.owner.node == *node)
+    }
+
     pub fn component(&self) -> &ComponentName {
         &self.manifest.component
     }
@@ -79,6 +102,9 @@ impl Group {
     /// Whether the machine keeps the release's files, so that it could take a seat at once. The planner asks machines
     /// in the same order.
     pub fn is_spare(&self, node: &NodeId) -> bool {
+        if let Some(record) = &self.failover {
+            return record.standbys.contains(node);
+        }
         let spares = 2 * u64::from(self.wanted(0)) + SPARES_MIN;
         let share = (u64::MAX / u64::from(self.placement.eligible.max(1))).saturating_mul(spares);
         self.fixed.is_none() && self.id.draw(node) <= share

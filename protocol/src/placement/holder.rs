@@ -41,7 +41,7 @@ pub(crate) struct Situation {
     pub(crate) is_exclusive: bool,
     /// Its machine is drained, or no longer suits it.
     pub(crate) must_leave: bool,
-    /// It was started for a rollout that has not ended.
+    /// It was started for a rollout that has not ended, or after an election, and stays without a seat.
     pub(crate) is_added: bool,
 }
 

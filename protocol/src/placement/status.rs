@@ -6,6 +6,7 @@ use super::context::Group;
 use super::fit::Obstacles;
 use super::message::{ReplicaState, Usage};
 use super::usage::Recommendation;
+use crate::failover::Record;
 use crate::identity::NodeId;
 use crate::trust::audience::Select;
 use crate::trust::directive::{Directive, GroupId};
@@ -48,6 +49,8 @@ pub struct GroupStatus {
     pub scaled_to: Option<u16>,
     /// The machines of replicas with state.
     pub fixed: Option<Vec<NodeId>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<Record>,
     pub wanted: u16,
     /// The grantor hears from enough others to place replicas.
     pub has_majority: bool,
@@ -94,6 +97,7 @@ impl GroupStatus {
             yields_to: group.yields_to.clone(),
             scaled_to: group.scaled_to,
             fixed: group.fixed.clone(),
+            failover: group.failover.clone(),
             wanted: group.wanted(0),
             has_majority: false,
             is_complete: false,

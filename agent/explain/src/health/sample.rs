@@ -90,6 +90,7 @@ pub fn bound_group(name: &str, machines: &[NodeId]) -> GroupStatus {
         is_done: true,
         yields_to: Vec::new(),
         scaled_to: None,
+        failover: None,
         fixed: Some(machines.to_vec()),
         wanted: u16::try_from(machines.len()).unwrap(),
         has_majority: true,
