@@ -16,6 +16,7 @@
 //! - `health` measures how well rules judge releases; `devices` plays a rollout to machines that come and go.
 //! - `schedules` plays a scheduled task under faults, while its grantors change.
 //! - `datasets` plays a database that is moved, replaced and restored while disks and machines fail.
+//! - `failover` plays a service whose standbys take over.
 //!
 //! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
 //! `report::page` writes a file, after the run.
@@ -28,6 +29,7 @@ pub mod determinism;
 pub mod devices;
 #[cfg(feature = "exam")]
 pub mod exam;
+pub mod failover;
 pub mod fleet;
 pub mod generator;
 pub mod health;

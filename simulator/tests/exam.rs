@@ -6,11 +6,11 @@ use groundswell_protocol::marks::Mark;
 use groundswell_protocol::mutations::{Mutation, with};
 use groundswell_simulator::exam::coverage::{SEEDS, measure_coverage, unreached};
 use groundswell_simulator::exam::{
-    ExamOptions, Finding, OF_DATASETS, OF_SCHEDULES, SEEDS_MAX, large_fleets, of_scenarios, play, run_exam,
-    scenario_for, scenarios, table,
+    ExamOptions, Finding, OF_DATASETS, OF_FAILOVER, OF_SCHEDULES, SEEDS_MAX, large_fleets, of_scenarios,
+    play, run_exam, scenario_for, scenarios, table,
 };
 use groundswell_simulator::swarm::{self, Extras, RunResult, SeedBatch};
-use groundswell_simulator::{datasets, schedules};
+use groundswell_simulator::{datasets, failover, schedules};
 
 #[test]
 fn a_mutation_applies_only_within_its_scope() {
@@ -45,7 +45,7 @@ fn every_mutation_has_a_stored_seed() {
 
 #[test]
 fn every_safety_property_has_a_mutation_that_only_it_may_catch() {
-    for property in (1..=24).map(|number| format!("S{number}")) {
+    for property in (1..=26).map(|number| format!("S{number}")) {
         assert!(Mutation::ALL.iter().any(|mutation| mutation.caught_by() == [&property]), "{property}");
     }
 }
@@ -87,6 +87,18 @@ fn every_mutation_of_datasets_is_caught_by_an_expected_property() {
         let is_expected =
             |violation: &datasets::Violation| mutation.caught_by().contains(&violation.property);
         let is_caught = |seed: &u64| with(Some(mutation), || datasets::play(*seed)).iter().any(is_expected);
+        let seed = (1..=SEEDS_MAX).find(is_caught);
+        println!("{mutation:?} is caught by seed {seed:?}");
+        assert!(seed.is_some(), "{mutation:?}");
+    }
+}
+
+#[test]
+fn every_mutation_of_failover_is_caught_by_an_expected_property() {
+    for mutation in OF_FAILOVER {
+        let is_expected =
+            |violation: &failover::Violation| mutation.caught_by().contains(&violation.property);
+        let is_caught = |seed: &u64| with(Some(mutation), || failover::play(*seed)).iter().any(is_expected);
         let seed = (1..=SEEDS_MAX).find(is_caught);
         println!("{mutation:?} is caught by seed {seed:?}");
         assert!(seed.is_some(), "{mutation:?}");

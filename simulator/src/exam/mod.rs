@@ -43,11 +43,22 @@ pub const OF_DATASETS: [Mutation; 7] = [
     Mutation::RetiredKeepsState,
 ];
 
+/// The mutations that [`crate::failover`] must catch.
+pub const OF_FAILOVER: [Mutation; 6] = [
+    Mutation::LeaseNotAwaited,
+    Mutation::VoteForgotten,
+    Mutation::OwnerRunsAlone,
+    Mutation::StandbysIgnored,
+    Mutation::LastWritesUncounted,
+    Mutation::DeafOwnerRenews,
+];
+
 /// The mutations that scenarios must catch.
 pub fn of_scenarios() -> impl Iterator<Item = &'static Mutation> {
     Mutation::ALL
         .iter()
         .filter(|mutation| !OF_SCHEDULES.contains(*mutation) && !OF_DATASETS.contains(*mutation))
+        .filter(|mutation| !OF_FAILOVER.contains(*mutation))
 }
 
 /// The result for one mutation.
