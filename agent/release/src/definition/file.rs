@@ -14,6 +14,7 @@ use super::ai_model::Model;
 use super::boot::Boot;
 use super::building::Build;
 use super::container::{Completes, Container, ImageSource};
+use super::failover::Failover;
 use super::host_values::Network;
 use super::hosts::{Hosts, Https, networks};
 use super::kinds::{KindKeys, Removed, Settings, default_opener};
@@ -190,6 +191,9 @@ struct StateFile {
     every: Option<Time>,
     /// How many other machines keep encrypted copies of the snapshots. Default: 2.
     copies: Option<u8>,
+    /// Lets [a standby take over](../failover.md) when the machine is lost, as in `{ after = "1m", lose_at_most = "2m" }`.
+    /// Needs agent 0.5.0.
+    failover: Option<FailoverFile>,
 }
 
 #[derive(Default, Deserialize)]
@@ -361,6 +365,25 @@ fn default_ready_without_proxy(container: Option<&Container>) -> DefaultReady {
     }
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table like { after = \"1m\", lose_at_most = \"2m\" }")]
+struct FailoverFile {
+    /// How long the owner must be silent before a standby takes over, and at least 30 s. Default: 1 min.
+    after: Option<Time>,
+    /// The longest time of writes that a takeover may lose. With an older copy, the service stays down. By default,
+    /// `every` is a quarter of this, and at most 5 min.
+    lose_at_most: Time,
+}
+
+impl FailoverFile {
+    fn into_failover(self) -> Failover {
+        Failover {
+            after: self.after.map_or(Failover::DEFAULT_AFTER, |time| time.0),
+            lose_at_most: self.lose_at_most.0,
+        }
+    }
+}
+
 impl StateFile {
     fn into_state(self) -> State {
         State {
@@ -374,6 +397,7 @@ impl StateFile {
             exclude: self.exclude,
             log: self.log,
             freeze_max: self.freeze_max.map(|time| time.0),
+            failover: self.failover.map(FailoverFile::into_failover),
             is_live: false,
         }
     }

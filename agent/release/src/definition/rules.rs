@@ -120,6 +120,7 @@ impl Definition {
         found.extend(self.proxy_contradictions());
         found.extend(self.host_contradictions());
         found.extend(self.replica_contradictions());
+        found.extend(self.failover_mistakes());
         found.extend(self.runs.contradictions(self));
         found.extend(self.installs.contradictions(self));
         found

@@ -70,6 +70,9 @@ impl Definition {
         if let Some(every) = state.every {
             return if every.is_zero() { None } else { Some(every) };
         }
+        if let Some(failover) = state.failover {
+            return Some(failover.snapshot_interval().min(LIVE_INTERVAL));
+        }
         if state.is_live {
             return Some(LIVE_INTERVAL);
         }

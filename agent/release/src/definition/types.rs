@@ -11,6 +11,7 @@ use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
+use super::failover::Failover;
 use super::{
     Build, Clients, Container, Hosts, Https, Installs, MetricsEndpoint, Network, Passing, PlacementRules,
     Process, Reload, ReplicaCount, Runs, Scaling,
@@ -127,7 +128,7 @@ impl Definition {
         if self.resources.gpus.is_some() || !self.clients.is_empty() {
             return AgentVersion::UNRELEASED;
         }
-        if self.https.has_load_balancer() || self.replayed_log().is_some() {
+        if self.https.has_load_balancer() || self.failover().is_some() || self.replayed_log().is_some() {
             return AgentVersion::UNRELEASED;
         }
         if self.model().is_some_and(super::Model::has_newer_keys) {
@@ -222,6 +223,7 @@ impl Definition {
             && (self.state.is_none() || self.hooks.commands.contains_key(&Hook::Backup))
             && !self.restores_state()
             && !self.is_exclusive
+            && self.failover().is_none()
             && !self.container().is_some_and(Container::shares_with_itself)
             && !self.installs.is_machine_wide();
         self.switch.unwrap_or(if can_overlap { SwitchMode::Overlap } else { SwitchMode::InTurn })
@@ -372,6 +374,7 @@ pub struct State {
     pub log: Option<PathBuf>,
     /// See [`Definition::freeze_max`].
     pub freeze_max: Option<Duration>,
+    pub failover: Option<Failover>,
     /// Scheduled snapshots are the default, and freeze the service. This holds for releases built since 0.4.0.
     pub is_live: bool,
 }
