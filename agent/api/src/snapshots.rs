@@ -59,6 +59,9 @@ pub struct Snapshot {
     pub position: Option<Position>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_aside: Option<SetAside>,
+    /// This machine keeps it as a standby, until its owner has a newer one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby_copy: bool,
 }
 
 impl Snapshot {

@@ -12,7 +12,8 @@
 //! | [`room`] | how much of a disk history may take |
 //!
 //! # Invariants
-//! - **State leaves its machine only encrypted**, for a key that no agent has. Snapshots have their own content store.
+//! - **State leaves its machine only encrypted**, for a key that no agent has. The exception is `failover`: a
+//!   standby gets each snapshot under a new random secret, which opens nothing else. Snapshots have their own content store.
 //! - **An import or export is a tar stream, encrypted with a secret that the operator seals for the machine**
 //!   (`copies/frames.rs`). The recovery key signs an export and the enrol role signs an import, even on the machine's own
 //!   socket.

@@ -100,6 +100,7 @@ fn import(
         made: head.into(),
         format: head.format(),
         is_incomplete: head.is_incomplete,
+        is_standby_copy: false,
     };
 
     let read = |name| from.decrypt(head, &name, &cipher).map_err(io::Error::from);
@@ -111,7 +112,10 @@ fn import(
 fn fetched_before(snapshots: &Snapshots, head: &Head) -> Option<u64> {
     let existing = snapshots.list().ok()?;
     let found = existing.iter().rfind(|snapshot| {
-        snapshot.copy_of == Some(head.owner) && Made::from(*snapshot) == Made::from(head)
+        // A standby's copy may be removed at any time.
+        !snapshot.is_standby_copy
+            && snapshot.copy_of == Some(head.owner)
+            && Made::from(*snapshot) == Made::from(head)
     })?;
     snapshots.verify(found.id).ok()?;
     Some(found.id)

@@ -10,6 +10,7 @@
 //! | [`store`] | the one interface of all places that keep copies, and the transfer between two of them |
 //! | `folder`, [`member`] | that interface for a directory, and for another machine |
 //! | [`sending`], [`fetching`] | from a snapshot to a copy, and back |
+//! | [`standby`] | from an owner's snapshot straight to a standby's |
 //! | [`frames`] | the encrypted stream of an import or export |
 
 mod cipher;
@@ -20,6 +21,7 @@ pub mod frames;
 mod head;
 pub mod member;
 pub mod sending;
+pub mod standby;
 pub mod store;
 #[cfg(test)]
 mod tests;

@@ -110,6 +110,21 @@ impl Outgoing {
         snapshot: &Snapshot,
         format: Format,
     ) -> Result<Self, CopyError> {
+        // The secret is the same for each snapshot of the component, so unchanged pieces keep their names.
+        let parts: [&[u8]; 3] =
+            [&owner.identity.seed(), &owner.recovery_key.0, component.as_str().as_bytes()];
+        let secret = Digest::of_parts("groundswell 2026 copy secret", &parts).0;
+        Self::with_secret(owner, component, snapshots, snapshot, format, secret)
+    }
+
+    pub fn with_secret(
+        owner: Owner,
+        component: &ComponentName,
+        snapshots: &Snapshots,
+        snapshot: &Snapshot,
+        format: Format,
+        secret: [u8; 32],
+    ) -> Result<Self, CopyError> {
         let Owner { identity, name, recovery_key } = owner;
         let stamp = match format {
             Format::Packed => snapshot.dataset.zip(snapshot.position),
@@ -120,9 +135,6 @@ impl Outgoing {
         let _ = snapshots.pack(snapshot.id, &Limits { spares_disk: true, ..Limits::default() });
         let export = snapshots.export(snapshot.id, format)?;
 
-        // The secret is the same for each snapshot of the component, so unchanged pieces keep their names.
-        let parts: [&[u8]; 3] = [&identity.seed(), &recovery_key.0, component.as_str().as_bytes()];
-        let secret = Digest::of_parts("groundswell 2026 copy secret", &parts).0;
         let cipher = Cipher::new(&secret).for_format(format);
 
         let digests: BTreeMap<Digest, Digest> =

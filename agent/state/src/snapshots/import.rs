@@ -24,6 +24,7 @@ pub(crate) struct Foreign<'a> {
     pub(crate) made: Made,
     pub(crate) format: Format,
     pub(crate) is_incomplete: bool,
+    pub(crate) is_standby_copy: bool,
 }
 
 impl Snapshots {
@@ -38,6 +39,7 @@ impl Snapshots {
     ) -> Result<Snapshot, SnapshotError> {
         self.add(foreign.version, Reason::Fetched, |_, snapshot| {
             snapshot.copy_of = Some(foreign.owner);
+            snapshot.is_standby_copy = foreign.is_standby_copy;
             snapshot.unix_ms = foreign.made.unix_ms;
             (snapshot.dataset, snapshot.position) = foreign.made.stamp.unzip();
             snapshot.left_out = foreign.is_incomplete.then(|| "what its machine could not save".to_owned());
@@ -56,8 +58,14 @@ impl Snapshots {
                     }
                     if let Some(segment) = record.segment() {
                         for piece in segment.pieces() {
-                            // What this machine has may be the damage for which the copy was fetched.
-                            if packer.content.read(piece).is_err() {
+                            // What this machine has may be the damage for which the copy was fetched. A standby
+                            // fetches too often to read all of it each time, and verifies on its own schedule.
+                            let has_piece = if foreign.is_standby_copy {
+                                packer.content.has(&piece.at(0))
+                            } else {
+                                packer.content.read(piece).is_ok()
+                            };
+                            if !has_piece {
                                 packer.add_piece(&read(&piece.digest).at(&self.root)?)?;
                             }
                         }

@@ -37,6 +37,7 @@ mod replay;
 mod restore;
 mod retention;
 mod spans;
+mod standby;
 mod tar_files;
 #[cfg(test)]
 mod tests;
