@@ -6,6 +6,7 @@ use std::time::Duration;
 use groundswell_api::components::Action;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
+use groundswell_running::service::lease::LeaseFile;
 use groundswell_state::snapshots::{Limits, Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
 use tokio::task::JoinHandle;
@@ -233,6 +234,10 @@ fn begin_live_snapshot(
 /// Returns how long this agent waits for its first snapshot. It counts from the newest one, so that restarts of the
 /// agent neither put snapshots off nor bring them forward.
 fn first_pause(installed: &Installation, interval: Duration) -> Duration {
+    // After a start, an update or a restore, no standby is ready until it has a new snapshot.
+    if LeaseFile::of_failover(installed.data(), installed.name()).exists() {
+        return Duration::ZERO;
+    }
     let snapshots = installed.snapshots().list().unwrap_or_default();
     let is_own = |snapshot: &&Snapshot| !matches!(snapshot.reason, Reason::Fetched | Reason::BeforeRestore);
     // Until a restore has a copy, the loss of the machine would undo it.

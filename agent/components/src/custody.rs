@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::hearing::{Answers, Hearing, PATIENCE};
-use groundswell_protocol::state::ownership::{Files, Obstacle, Origin, Situation, Verdict};
+use groundswell_protocol::state::ownership::{Consent, Files, Obstacle, Origin, Situation, Verdict};
 use groundswell_protocol::state::{Claim, DatasetId, Position};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::census::Census;
@@ -312,6 +312,24 @@ impl Custody {
         self.update(evidence.view.random, move |record| record.holding.consent = Some(consent)).await
     }
 
+    /// Makes a standby's restored copy the dataset's next generation. Its election takes the place of a consent.
+    pub async fn take_over(&self, snapshot: &Snapshot) -> io::Result<()> {
+        let Some((dataset, position)) = snapshot.dataset.zip(snapshot.position) else {
+            return Err(io::Error::other("its copy has no place in the history of the data"));
+        };
+        let consent = Consent {
+            dataset,
+            began_from: Some(position),
+            restored_from: Some(position),
+            replaces: position,
+        };
+        let mut evidence = self.gather(false).await?;
+        evidence.view.placed = Some(vec![evidence.view.me]);
+        let claim =
+            self.judge(&evidence, &Inquiry::new(None), false, |situation| situation.claim_under(consent));
+        self.record_claim(claim, false).await
+    }
+
     /// Makes whatever is in the directories the dataset's next generation, because an operator has said so. Returns
     /// whether it has: a retired machine can take nothing over.
     pub async fn accept(&self) -> io::Result<bool> {
@@ -406,7 +424,7 @@ impl Custody {
         .await
     }
 
-    pub(crate) async fn read(&self) -> io::Result<DatasetRecord> {
+    pub async fn read(&self) -> io::Result<DatasetRecord> {
         let Self { data, component, .. } = self.clone();
         blocking(move || DatasetRecord::read(&data, &component)).await
     }

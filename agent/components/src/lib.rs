@@ -86,6 +86,7 @@
 //! | | [`envelopes`] | which secrets and encrypted files a version may have opened |
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | [`custody`] | the record of whose data this machine has |
+//! | | `fence` | the lease of a service with failover |
 //! | | [`tenants`] | has its ports closed before it starts |
 //! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
@@ -165,6 +166,7 @@ pub mod entrance;
 pub mod envelopes;
 mod error;
 mod exits;
+mod fence;
 pub mod file_access;
 pub mod flags;
 mod former_environment;

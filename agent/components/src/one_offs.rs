@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::WorkError;
+use crate::fence::lease_of;
 use crate::installation::Installation;
 use crate::jobs::{OneOff, OneOffError, Release, ScheduledRun};
 use crate::lifecycle::Lifecycle;
@@ -159,6 +160,11 @@ impl OneOffs {
         let swell = own_copy(Path::new(OWN_BINARY), component.installed().data()).await?;
         command.program = image::on_machine(command.program);
         command.program.command.splice(..0, watch.words(&swell));
+        let installed = component.installed();
+        if let Some(lease) = lease_of(installed.data(), &installed.config().name, &command.version.definition)
+        {
+            command.program.command.splice(..0, lease.words(&swell));
+        }
         Ok((command, watch))
     }
 

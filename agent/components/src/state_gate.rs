@@ -8,10 +8,13 @@ use groundswell_state::Format;
 
 use crate::custody::{Circumstances, Refusal};
 use crate::error::WorkError;
+use crate::fence::lacks_lease;
 use crate::installation::Installation;
 use crate::version::Version;
 
 const UNHEARD: &str = "it has no data here, and too few voters answer to tell whether it should have";
+const NO_LEASE: &str = "it has failover, and this machine has no lease: it starts by itself once it reaches its \
+    standbys, unless one has taken over";
 const UNCONFIRMED: &str = "it started after a minute without hearing from enough voters, so another machine may have its data by now";
 
 /// Fails unless the version may use its state. That may take a minute if the witnesses do not answer.
@@ -20,6 +23,13 @@ pub(crate) async fn admit(
     version: &Version,
     is_running: bool,
 ) -> Result<(), WorkError> {
+    if version.definition.has_process()
+        && lacks_lease(installed.data(), &installed.config().name, &version.definition)
+    {
+        installed.clearance.is_cleared = false;
+        installed.outbox().set_held(Some(NO_LEASE.to_owned()));
+        return Err(WorkError::Blocked(NO_LEASE.to_owned()));
+    }
     if let Some(why) = find_foreign_data(installed, version).await? {
         installed.outbox().set_held(Some(why.clone()));
         return Err(WorkError::Blocked(why));

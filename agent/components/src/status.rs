@@ -64,6 +64,8 @@ pub struct ComponentStatus {
     /// The size of its state at the latest snapshot.
     pub state_bytes: u64,
     pub has_process: bool,
+    /// It has processes that no failover's lease would end.
+    pub runs_unfenced: bool,
     /// It is in a job, each of whose steps has a time limit.
     pub is_switching: bool,
     /// It has taken the machine out of service for a reboot, and has not put it back yet.
@@ -152,6 +154,13 @@ pub(crate) struct Remarks {
 impl ComponentStatus {
     pub fn is_meant_to_run(&self) -> bool {
         self.has_process && self.stopped.is_none()
+    }
+
+    /// Returns whether it has no process, and none is about to start.
+    pub fn is_down(&self) -> bool {
+        let has_instances =
+            self.overview.as_ref().is_some_and(|overview| !overview.borrow().instances.is_empty());
+        self.is_open && !self.is_switching && !has_instances
     }
 
     /// Returns whether its task has yet to say which version it has, or why it cannot.

@@ -217,6 +217,7 @@ impl Task {
                 },
                 Ok(()) = self.limits.changed() => self.apply_configuration().await,
                 Ok(()) = service.changed() => {
+                    self.component.follow_lease().await;
                     self.component.stop_if_forbidden_and_ended().await;
                     self.healer.heal(&mut self.component).await;
                 }
@@ -487,6 +488,7 @@ impl Task {
     /// Checks on what runs, and retries what is blocked.
     async fn look(&mut self) {
         self.follow_environment_or_warn().await;
+        self.component.follow_lease().await;
         if self.component.installed().current().is_some() {
             self.healer.heal(&mut self.component).await;
         }

@@ -16,7 +16,7 @@ use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Resources;
 use groundswell_running::gpu;
-use groundswell_running::service::lease;
+use groundswell_running::service::lease::LeaseFile;
 use groundswell_running::service::watcher::Deadline;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -100,7 +100,7 @@ pub(crate) fn extend_lease(node: &LocalNode, data: &Path, component: &ComponentN
     let now = Deadline::after(Duration::ZERO);
     let left = until.since(node.now());
     let deadline = Deadline::at(now.milliseconds().saturating_add(left.0));
-    if let Err(error) = lease::extend(data, component.as_str(), deadline) {
+    if let Err(error) = LeaseFile::of_seat(data, component.as_str()).write(deadline) {
         tracing::error!(%component, "Its lease cannot be written, so it will be stopped: {error}.");
     }
 }

@@ -14,12 +14,15 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_release::definition::{Definition, Installs, Removed};
 use groundswell_running::service::image::ENGINE_WAIT;
+use groundswell_running::service::lease::is_fenced;
 use groundswell_running::service::runner::RunnerKind;
+use groundswell_running::service::watcher::Deadline;
 use groundswell_running::service::{ServiceState, ServiceStatus, sandbox};
 use tokio::time::Instant;
 
 use crate::drivers::{Drivers, Flow, Request, Site};
 use crate::error::WorkError;
+use crate::fence::{lacks_lease, lease_of};
 use crate::installation::Installation;
 use crate::jobs::Release;
 use crate::offer::{Change, Offer};
@@ -433,6 +436,28 @@ impl Lifecycle {
         }
     }
 
+    /// Stops a service whose lease is ending, before healing takes its end for a crash. Has one restarted that lacks its
+    /// guard, or needs it no more.
+    pub(crate) async fn follow_lease(&mut self) {
+        let Some(version) = self.processes.running() else { return };
+        let Some(service) = self.processes.supervisor().current() else { return };
+        let data = self.installed.data();
+        let name = &self.installed.config().name;
+        if lacks_lease(data, name, &version.definition) {
+            self.processes.set_must_start(false);
+            self.stop_if_held().await;
+            return;
+        }
+        let has_guard = is_fenced(&service.program.command);
+        let is_outdated = match lease_of(data, name, &version.definition) {
+            Some(lease) => !has_guard && lease.deadline() != Some(Deadline::NEVER),
+            None => has_guard,
+        };
+        if is_outdated {
+            self.mark_outdated();
+        }
+    }
+
     /// Stops a forbidden version whose process has ended, since its runner would restart it.
     pub(crate) async fn stop_if_forbidden_and_ended(&mut self) {
         let is_forbidden = self.processes.running().is_some_and(|version| version.base.forbidden.is_some());
@@ -585,6 +610,9 @@ impl Lifecycle {
             remarks.hint = runner_hint(&site);
         }
         site.installed().outbox().show(|status| &mut status.remarks, remarks);
+        let runs_unfenced =
+            site.supervisor().current().is_some_and(|service| !is_fenced(&service.program.command));
+        site.installed().outbox().show(|status| &mut status.runs_unfenced, runs_unfenced);
     }
 }
 

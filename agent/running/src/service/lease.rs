@@ -1,4 +1,4 @@
-//! Ends an exclusive service when its lease does, with or without the agent.
+//! Ends an exclusive service, or one with failover, when its lease does, with or without the agent.
 //!
 //! The agent keeps the lease's end in a file. `swell exec-service --leased` starts a guard that watches the file, and then
 //! becomes the service under the same pid, so sockets and notifications work as they do without it.
@@ -22,38 +22,103 @@ use super::proc;
 use super::shim::{GUARD_FLAG, LEASED_FLAG, SHIM_COMMAND, print_error};
 use super::watcher::Deadline;
 
-pub(super) const FILE: &str = "lease";
+const SEAT_FILE: &str = "lease";
+const FAILOVER_FILE: &str = "failover-lease";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READ_ATTEMPTS: u32 = 3;
 const ENDED: &str = "its lease has expired, and it is exclusive";
 
-fn path(data: &Path, component: &str) -> PathBuf {
-    data.join("services").join(component).join(FILE)
+/// The file that has the end of one component's lease.
+pub struct LeaseFile(PathBuf);
+
+impl LeaseFile {
+    pub fn of_seat(data: &Path, component: &str) -> Self {
+        Self::named(data, component, SEAT_FILE)
+    }
+
+    pub fn of_failover(data: &Path, component: &str) -> Self {
+        Self::named(data, component, FAILOVER_FILE)
+    }
+
+    fn named(data: &Path, component: &str, name: &str) -> Self {
+        let path = data.join("services").join(component).join(name);
+        // Fails only for an empty path.
+        Self(std::path::absolute(&path).unwrap_or(path))
+    }
+
+    pub fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
+    /// Moves the lease's end to `until`. Overwrites the file in place, so a full disk does not matter. It need not survive
+    /// a reboot.
+    pub fn write(&self, until: Deadline) -> io::Result<()> {
+        if let Some(folder) = self.0.parent() {
+            std::fs::create_dir_all(folder)?;
+        }
+        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&self.0)?;
+        file.set_permissions(Permissions::from_mode(0o644))?;
+        file.write_all_at(format!("{} {:020}\n", proc::boot_id()?, until.milliseconds()).as_bytes(), 0)
+    }
+
+    /// Like [`Self::write`], but the file still exists after a power cut, and shows that a lease is needed.
+    pub fn write_durably(&self, until: Deadline) -> io::Result<()> {
+        let is_new = !self.exists();
+        self.write(until)?;
+        if is_new {
+            for path in self.0.ancestors().take(3) {
+                File::open(path)?.sync_all()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a guard that has the file open go on for ever.
+    pub fn remove(&self) -> io::Result<()> {
+        if !self.exists() {
+            return Ok(());
+        }
+        self.write(Deadline::NEVER)?;
+        std::fs::remove_file(&self.0)
+    }
+
+    /// Returns `None` unless it was written since the boot.
+    pub fn deadline(&self) -> Option<Deadline> {
+        settled_deadline(&File::open(&self.0).ok()?, &proc::boot_id().ok()?)
+    }
+
+    /// Returns the words to put before a command so that it ends with its lease. `swell` must be a copy that its user may
+    /// run.
+    pub fn words(&self, swell: &Path) -> [String; 4] {
+        [&swell.display().to_string(), SHIM_COMMAND, LEASED_FLAG, &self.0.display().to_string()]
+            .map(str::to_owned)
+    }
 }
 
-/// Moves the lease's end to `until`. Overwrites the file in place, so a full disk does not matter. It need not survive
-/// a reboot.
-pub fn extend(data: &Path, component: &str, until: Deadline) -> io::Result<()> {
-    let path = path(data, component);
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
-    }
-    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
-    file.set_permissions(Permissions::from_mode(0o644))?;
-    file.write_all_at(format!("{} {:020}\n", proc::boot_id()?, until.milliseconds()).as_bytes(), 0)
+pub(super) fn is_lease_file(path: &Path) -> bool {
+    path.ends_with(SEAT_FILE) || path.ends_with(FAILOVER_FILE)
+}
+
+/// Whether the command runs under the guard of a failover's lease.
+pub fn is_fenced(command: &[String]) -> bool {
+    matches!(command, [_, _, flag, file, ..] if flag == LEASED_FLAG && Path::new(file).ends_with(FAILOVER_FILE))
 }
 
 /// Returns whether the file holds a deadline of this boot that has not passed.
 fn is_in_force(file: &File, boot: &str) -> bool {
+    settled_deadline(file, boot).is_some_and(|deadline| !deadline.has_passed())
+}
+
+fn settled_deadline(file: &File, boot: &str) -> Option<Deadline> {
     for _ in 0..READ_ATTEMPTS {
         // A read may fall into a write, so two must agree.
         if let Some(deadline) = read_deadline(file, boot)
             && read_deadline(file, boot) == Some(deadline)
         {
-            return !deadline.has_passed();
+            return Some(deadline);
         }
     }
-    false
+    None
 }
 
 fn read_deadline(file: &File, boot: &str) -> Option<Deadline> {
@@ -62,14 +127,6 @@ fn read_deadline(file: &File, boot: &str) -> Option<Deadline> {
     let line = str::from_utf8(&bytes[..length]).ok()?;
     let milliseconds = line.strip_prefix(boot)?.trim().parse().ok()?;
     Some(Deadline::at(milliseconds))
-}
-
-/// Returns the words to put before a command so that it ends with its lease. `swell` must be a copy that its user may
-/// run.
-pub fn words(swell: &Path, data: &Path, component: &str) -> io::Result<[String; 4]> {
-    let file = std::path::absolute(path(data, component))?;
-    Ok([&swell.display().to_string(), SHIM_COMMAND, LEASED_FLAG, &file.display().to_string()]
-        .map(str::to_owned))
 }
 
 /// Starts the guard, and execs the service. `words` are the file and the command. Returns only on failure.
@@ -138,11 +195,12 @@ mod tests {
     #[test]
     fn a_lease_holds_until_its_end_and_only_in_this_boot() {
         let data = tempfile::tempdir().unwrap();
+        let lease = LeaseFile::of_seat(data.path(), "db");
         let boot = proc::boot_id().unwrap();
-        extend(data.path(), "db", Deadline::after(Duration::from_secs(600))).unwrap();
-        let file = File::open(path(data.path(), "db")).unwrap();
+        lease.write(Deadline::after(Duration::from_secs(600))).unwrap();
+        let file = File::open(&lease.0).unwrap();
         assert!(is_in_force(&file, &boot) && !is_in_force(&file, "another"));
-        extend(data.path(), "db", Deadline::at(1)).unwrap();
+        lease.write(Deadline::at(1)).unwrap();
         assert!(!is_in_force(&file, &boot));
     }
 }

@@ -165,11 +165,14 @@ fn agent_files(program: &Path, arguments: &[OsString]) -> Vec<PathBuf> {
         return Vec::new();
     }
     let mut files = vec![program.to_owned()];
-    if let [_, flag, file, ..] = arguments
+    let mut rest = arguments;
+    // An exclusive replica that shares files with a failover has two guards.
+    while let [_, flag, file, _, inner @ ..] = rest
         && flag == LEASED_FLAG
-        && Path::new(file).ends_with(lease::FILE)
+        && lease::is_lease_file(Path::new(file))
     {
         files.push(file.into());
+        rest = inner;
     }
     files
 }

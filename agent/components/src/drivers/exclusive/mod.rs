@@ -1,16 +1,18 @@
-//! The driver for an exclusive replica, which may run only while it holds a lease. It puts the lease's guard, a
-//! command of `swell`, in front of the replica's command.
+//! The driver for what may run only while it holds a lease: an exclusive replica, or a service with failover. It puts
+//! the lease's guard, a command of `swell`, in front of its command.
 
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
+use groundswell_running::service::lease::LeaseFile;
 use groundswell_running::service::runner::Program;
-use groundswell_running::service::{OWN_BINARY, lease, own_copy};
+use groundswell_running::service::{OWN_BINARY, own_copy};
 
 use super::{Driver, Observer};
 use crate::error::WorkError;
+use crate::fence::lease_of;
 use crate::version::Version;
 
 pub(super) struct Exclusive {
@@ -21,14 +23,17 @@ pub(super) struct Exclusive {
 #[async_trait]
 impl Driver for Exclusive {
     fn handles(&self, definition: &Definition) -> bool {
-        definition.is_exclusive
+        definition.is_exclusive || lease_of(&self.data, &self.name, definition).is_some()
     }
 
-    async fn program(&self, _: &Version, mut program: Program) -> Result<Program, WorkError> {
+    async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
         let swell = own_copy(Path::new(OWN_BINARY), &self.data).await?;
-        let guard = lease::words(&swell, &self.data, self.name.as_str())
-            .map_err(|error| WorkError::Failed(error.to_string()))?;
-        program.command.splice(..0, guard);
+        if version.definition.is_exclusive {
+            program.command.splice(..0, LeaseFile::of_seat(&self.data, self.name.as_str()).words(&swell));
+        }
+        if let Some(lease) = lease_of(&self.data, &self.name, &version.definition) {
+            program.command.splice(..0, lease.words(&swell));
+        }
         Ok(program)
     }
 }

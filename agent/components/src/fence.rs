@@ -1,0 +1,30 @@
+//! Finds the lease under which a component may write, if its data or data that it shares has failover.
+//!
+//! The daemon keeps the lease files. A component without one is not fenced.
+
+use std::path::Path;
+use std::time::Duration;
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Definition, Source};
+use groundswell_running::service::lease::LeaseFile;
+use groundswell_running::service::watcher::Deadline;
+
+/// The service is asked to stop this long before its guard kills it.
+const STOP_AHEAD: Duration = Duration::from_secs(4);
+
+pub(crate) fn lease_of(data: &Path, name: &ComponentName, definition: &Definition) -> Option<LeaseFile> {
+    let mut owners = vec![name];
+    owners.extend(definition.state_owner());
+    for volume in definition.container().into_iter().flat_map(|container| &container.volumes) {
+        if let Source::Shared(owner, _) = &volume.source {
+            owners.push(owner);
+        }
+    }
+    owners.into_iter().map(|owner| LeaseFile::of_failover(data, owner.as_str())).find(LeaseFile::exists)
+}
+
+/// Whether the component needs a lease, and has none that lasts.
+pub(crate) fn lacks_lease(data: &Path, name: &ComponentName, definition: &Definition) -> bool {
+    lease_of(data, name, definition).is_some_and(|lease| lease.deadline() < Some(Deadline::after(STOP_AHEAD)))
+}
