@@ -119,6 +119,8 @@ pub enum TroubleKind {
     Unenforced,
     /// A port's `from` has rejected the fleet's own machines or programs.
     Rejected,
+    /// A standby has just taken it over, or none could.
+    Failover,
     /// Its state has no recent copy on another machine.
     Uncopied,
     /// It keeps data that a rollback or another machine has replaced, until an operator removes that.
@@ -144,6 +146,7 @@ impl TroubleKind {
                 | Self::Disk
                 | Self::Backup
                 | Self::Unenforced
+                | Self::Failover
                 | Self::Uncopied
                 | Self::SetAside
                 | Self::Behind

@@ -67,13 +67,14 @@ pub enum EventKind {
     CertificateExpires,
     BackupOverdue,
     DataSetAside,
+    Failover,
     /// Somebody ran `swell notifications test`.
     Test,
 }
 
 impl EventKind {
     /// The events that a receiver can choose from.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Started,
         Self::Finished,
         Self::RolledBack,
@@ -90,6 +91,7 @@ impl EventKind {
         Self::CertificateExpires,
         Self::BackupOverdue,
         Self::DataSetAside,
+        Self::Failover,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -107,6 +109,7 @@ impl EventKind {
             Self::DiskLow => "disk_low",
             Self::BackupOverdue => "backup_overdue",
             Self::DataSetAside => "data_set_aside",
+            Self::Failover => "failover",
             Self::TaskFailed => "task_failed",
             Self::HostDown => "host_down",
             Self::CertificateExpires => "certificate_expires",
@@ -124,6 +127,7 @@ impl EventKind {
                 | Self::DiskLow
                 | Self::BackupOverdue
                 | Self::DataSetAside
+                | Self::Failover
                 | Self::TaskFailed
                 | Self::HostDown
                 | Self::CertificateExpires
@@ -236,6 +240,7 @@ impl Receiver {
             | EventKind::DiskLow
             | EventKind::BackupOverdue
             | EventKind::DataSetAside
+            | EventKind::Failover
             | EventKind::CertificateExpires
             | EventKind::TaskFailed => self.severity > Severity::Warning,
             _ => false,
@@ -318,7 +323,7 @@ pub(super) struct ReceiverFile {
     /// for PagerDuty without `events`.
     severity: Option<String>,
     /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `task_failed`, `machine_lost`, `started`,
-    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `backup_overdue`, `data_set_aside`, `host_down` or `certificate_expires`. Default: all.
+    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `backup_overdue`, `data_set_aside`, `failover`, `host_down` or `certificate_expires`. Default: all.
     events: Option<Texts>,
     /// It gets only the events of these components, and those that concern no component. Default: all.
     components: Option<Texts>,

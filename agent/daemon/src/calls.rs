@@ -33,6 +33,7 @@ use crate::copies::Copies;
 use crate::datagrams::Inbox;
 use crate::datasets::Datasets;
 use crate::discovery::Discovery;
+use crate::failover::Failovers;
 use crate::firewall::Firewall;
 use crate::fronts;
 use crate::health::Exchange;
@@ -73,6 +74,7 @@ pub(crate) struct CallServer {
     pub(crate) copies: Arc<Copies>,
     pub(crate) datasets: Arc<Datasets>,
     pub(crate) discovery: Discovery,
+    pub(crate) failovers: Arc<Failovers>,
     pub(crate) firewall: Firewall,
     pub(crate) fronts: fronts::Exchange,
     pub(crate) health: Exchange,
@@ -282,6 +284,12 @@ impl CallServer {
             Call::Datasets { component, claims } => request::Datasets::answer(
                 &self.datasets.answer(caller, request::Datasets { component, claims }).await,
             ),
+            Call::Failover { group, question } => {
+                request::Failover::answer(&self.failovers.answer(caller, group, *question).await?)
+            }
+            Call::StandbyCopies { group } => {
+                request::StandbyCopies::answer(&self.failovers.offer(caller, group).await?)
+            }
             Call::Snapshots { component } => {
                 request::Snapshots::answer(&self.copies.snapshots(&component).await?)
             }

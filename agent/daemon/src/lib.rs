@@ -92,6 +92,7 @@
 //! | `copies` | encrypted copies of state on other members |
 //! | `datasets` | which machine owns each component's data, as its witnesses remember |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
+//! | `failover` | standbys, and the lease of a service that has them |
 //! | `firewall` | who may connect to the ports of releases |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
@@ -177,6 +178,8 @@ mod discovery;
 mod duties;
 mod environment;
 pub mod event_loop;
+mod failover;
+mod finding;
 mod firewall;
 mod fronts;
 mod health;

@@ -146,6 +146,34 @@ pub fn describe_reported_machines(group: &GroupStatus, health: &FleetHealth, wor
     truncated_list(&machines, REPLICAS_SHOWN)
 }
 
+/// Describes a service with failover, as in `db on m1: m2 (ready), m3 (not ready)`.
+pub fn describe_standbys(group: &GroupStatus, wording: &Wording) -> Option<String> {
+    let record = group.failover.as_ref().filter(|record| record.group == group.id)?;
+    let mut standbys = Vec::new();
+    for node in &record.standbys {
+        let state = if record.ready.contains(node) { "ready" } else { "not ready" };
+        standbys.push(format!("{} ({state})", wording.names.name_or_id(node)));
+    }
+    standbys.sort();
+    if standbys.is_empty() {
+        standbys.push("none".to_owned());
+    }
+    let mut text = format!(
+        "{} on {}: {}",
+        name(group),
+        wording.names.name_or_id(&record.owner.node),
+        standbys.join(", ")
+    );
+    if let Some(takeover) = record.takeover {
+        let from = wording.names.name_or_id(&takeover.from);
+        text += &format!(
+            "; taken over from {from} with the data of {}",
+            wording.date(takeover.copy_unix_ms / 1000)
+        );
+    }
+    Some(text)
+}
+
 pub fn is_scaled_to_zero(group: &GroupStatus) -> bool {
     group.wanted == 0 && group.scaled_to == Some(0)
 }
@@ -223,6 +251,9 @@ fn describe_unplaced(group: &GroupStatus, wording: &Wording) -> Option<String> {
 
     let mut absent = group.fixed.clone().unwrap_or_default();
     absent.retain(|node| group.replicas.iter().all(|replica| replica.node != *node));
+    if !absent.is_empty() && group.failover.is_some() {
+        return Some(format!("{name} is missing on {}", wording.machines(&absent)));
+    }
     if !absent.is_empty() && group.is_done {
         return Some(format!(
             "{name} is missing on {}, and has state, so it moves only with `swell component move`",

@@ -102,6 +102,8 @@ pub enum Order {
     FetchPoint { component: ComponentName, point: RestorePoint },
     /// Like `Restore`, to a time after the snapshot.
     Replay { component: ComponentName, snapshot: u64, replay: Replay },
+    /// Has a standby restore its copy for a move, if that is the snapshot of this time. Answered with whether it has.
+    UseStandbyCopy { component: ComponentName, unix_ms: u64 },
 }
 
 impl Order {
@@ -119,6 +121,7 @@ impl Order {
             | Self::Restore { component, .. }
             | Self::FetchPoint { component, .. }
             | Self::Replay { component, .. }
+            | Self::UseStandbyCopy { component, .. }
             | Self::OfferCopy { component, .. } => Some(component),
             Self::Clean { request } => request.component.as_ref(),
             Self::Tar { order } => Some(&order.component),

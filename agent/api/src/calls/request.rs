@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::failover;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::lease::{duty, scheduled};
 use groundswell_protocol::placement::fit;
 use groundswell_protocol::placement::status::PlacementStatus;
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
 use serde::Serialize;
@@ -257,6 +259,43 @@ impl Request for Scheduled {
 }
 
 // State and its copies
+
+/// Renews the lease of a service with failover, or asks for a vote. The answer is `None` if the service is unknown there.
+pub struct Failover {
+    pub group: GroupId,
+    pub question: failover::Question,
+}
+
+impl Request for Failover {
+    type Answer = Option<failover::Answer>;
+    const TIME_LIMIT: Duration = Duration::from_millis(failover::ANSWER_TIMEOUT.0);
+
+    fn to_call(&self) -> Call {
+        Call::Failover { group: self.group, question: Box::new(self.question.clone()) }
+    }
+}
+
+/// Asks the owner of a service for its newest snapshots. Only its standbys get them.
+pub struct StandbyCopies {
+    pub group: GroupId,
+}
+
+#[derive(Serialize, serde::Deserialize)]
+pub struct SealedCopy {
+    pub head: Signed,
+    /// It opens only this copy, and is sealed for the standby.
+    pub secret: Vec<u8>,
+}
+
+impl Request for StandbyCopies {
+    type Answer = Vec<SealedCopy>;
+    /// The owner may have to pack a large snapshot first.
+    const TIME_LIMIT: Duration = Duration::from_secs(600);
+
+    fn to_call(&self) -> Call {
+        Call::StandbyCopies { group: self.group }
+    }
+}
 
 /// Asks for the heads of the copies that the member keeps for others.
 pub struct Copies;

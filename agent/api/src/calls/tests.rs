@@ -8,6 +8,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::lease::duty;
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::sample::node;
 use groundswell_release::signed::Signed;
@@ -70,6 +71,7 @@ fn requests_have_the_json_that_released_agents_read() {
         r#"{"call":"datasets","component":"web","claims":[SIGNED]}"#,
     );
     assert_json(&request::Snapshots { component: web() }, r#"{"call":"snapshots","component":"web"}"#);
+    assert_json(&request::StandbyCopies { group: GroupId(7) }, r#"{"call":"standby_copies","group":7}"#);
     assert_json(&request::Receivers, r#"{"call":"receivers"}"#);
     assert_json(
         &request::Witness { step: Step::Claim, items: vec![(Item { matter: DIGEST, revision: DIGEST }, 2)] },

@@ -2,8 +2,10 @@
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::failover;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::lease::{duty, scheduled};
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
@@ -59,6 +61,8 @@ pub enum Call {
     HasState { component: ComponentName },
     Datasets { component: Option<ComponentName>, claims: Vec<Signed> },
     Snapshots { component: ComponentName },
+    Failover { group: GroupId, question: Box<failover::Question> },
+    StandbyCopies { group: GroupId },
     Placement,
     Served { components: Vec<ComponentName> },
     Backend { key: PublicKey },

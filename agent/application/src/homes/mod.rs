@@ -82,6 +82,14 @@ pub fn volume_owners(definition: &Definition) -> Vec<&ComponentName> {
     borrowed(definition).into_iter().map(|(owner, _)| owner).collect()
 }
 
+/// Whether it mounts a volume of `owner`, or is a process of that application and so sees its directories.
+pub fn uses_files_of(definition: &Definition, owner: &ComponentName) -> bool {
+    let is_process = definition.application.as_ref() == Some(owner);
+    let stays_beside =
+        definition.container().is_none() && (definition.shares_state || !definition.has_replicas());
+    (is_process && stays_beside) || volume_owners(definition).contains(&owner)
+}
+
 /// Returns the component beside whose data one without state stays: its application, or the owner of its volumes.
 pub fn leader_of(definition: &Definition) -> Option<&ComponentName> {
     definition.application.as_ref().or_else(|| volume_owners(definition).first().copied())

@@ -8,6 +8,7 @@ mod holder;
 mod offers;
 mod restoring;
 mod sender;
+mod standby;
 mod tar_orders;
 #[cfg(test)]
 mod tests;
@@ -131,7 +132,8 @@ impl Copies {
         let snapshots = Snapshots::new(&self.data, component.as_str());
         blocking(move || {
             let has_files = fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
-            Ok(has_files || snapshots.list().is_ok_and(|list| !list.is_empty()))
+            Ok(has_files
+                || snapshots.list().is_ok_and(|list| list.iter().any(|snapshot| !snapshot.is_standby_copy)))
         })
         .await
     }

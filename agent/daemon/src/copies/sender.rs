@@ -199,6 +199,8 @@ fn newest(oldest_first: Vec<Snapshot>) -> Option<Snapshot> {
         match snapshot.reason {
             // What a restore has set aside is not the component's state.
             Reason::BeforeRestore => was_restored = snapshot.set_aside != Some(SetAside::Superseded),
+            // Its former owner has sent it already, and the new one makes a snapshot at once.
+            Reason::Fetched if snapshot.is_standby_copy => return None,
             // That of an import or export may hold only one of its folders.
             Reason::Fetched if snapshot.copy_of.is_none() => was_restored = false,
             // A fetched snapshot counts only if a restore has followed it.

@@ -31,6 +31,10 @@ impl Agent {
         }
         self.feed(Input::Platform(platforms::own()));
         self.update_device();
+        let records = self.shared.failovers.records().borrow().clone();
+        if !records.is_empty() {
+            self.feed(Input::Failovers(records));
+        }
         for rollout in self.shared.imports.saved() {
             self.feed(Input::Imported(rollout));
         }

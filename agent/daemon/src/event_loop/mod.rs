@@ -47,6 +47,7 @@ use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::environment::Environment;
+use crate::failover::Failovers;
 use crate::firewall::Firewall;
 use crate::fronts::Fronts;
 use crate::health::{self, Health};
@@ -136,6 +137,7 @@ struct SharedParts {
     copies: Arc<Copies>,
     datasets: Arc<Datasets>,
     discovery: Discovery,
+    failovers: Arc<Failovers>,
     imports: Imports,
     migrations: Migrations,
     schedules: Schedules,
@@ -169,6 +171,7 @@ impl Agent {
     ) -> Shutdown {
         let mut housekeeping = interval(HOUSEKEEPING_INTERVAL);
         let mut heartbeat = interval(HEARTBEAT_INTERVAL);
+        let mut failover_records = self.shared.failovers.records();
         self.feed_first_inputs();
         let mut poll = interval(POLL_INTERVAL);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -178,6 +181,10 @@ impl Agent {
 
         loop {
             self.follow_move();
+            // A device can call no grantor, and a drill must not be taken for the real machine.
+            if self.device.is_none() && !self.process.is_drill {
+                self.shared.failovers.follow(&self.node);
+            }
             let wake_at = self.node.wake_at().unwrap_or_else(|| Instant::now() + IDLE_SLEEP);
             let snapshot_at = self.reporting.deferred_snapshot_at().map(Instant::from_std);
             let is_device_fetching = self.device.is_some() && !self.staging.fetcher.is_idle();
@@ -207,6 +214,11 @@ impl Agent {
                 Some(check_in) = inboxes.check_ins.recv() => self.answer_check_in(check_in),
                 Some(event) = OptionFuture::from(self.device.as_mut().map(Device::next)) => {
                     self.handle_device_event(event);
+                }
+                Ok(()) = failover_records.changed() => {
+                    let records = failover_records.borrow_and_update().clone();
+                    self.feed(Input::Failovers(records));
+                    self.firewall.note_placement();
                 }
                 Some(request) = inboxes.requests.recv() => self.handle_request(request),
                 Some(request) = inboxes.maintenance.recv() => self.handle_maintenance(request),
@@ -244,6 +256,7 @@ impl Agent {
         }
         tracing::info!(leave = shutdown == Shutdown::KeepServices, "The agent is shutting down.");
         self.process.report_stopping();
+        self.shared.failovers.announce_leaving().await;
         self.announce_leaving().await;
         self.links.link.close().await;
         tasks.stop.cancel();

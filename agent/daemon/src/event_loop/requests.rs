@@ -257,7 +257,7 @@ impl Agent {
         };
         Observation {
             copies,
-            firewall: self.firewall.findings(),
+            findings: [self.firewall.findings(), self.shared.failovers.findings()].concat(),
             backup_trouble: self.shared.backups.trouble(),
             ..observation
         }

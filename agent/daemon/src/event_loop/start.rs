@@ -39,6 +39,7 @@ use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::environment::Environment;
+use crate::failover::Failovers;
 use crate::firewall::Firewall;
 use crate::fronts::{self, Fronts};
 use crate::health::{Health, Watcher, notify_of_troubles};
@@ -163,17 +164,26 @@ pub(super) async fn start(
         Migrations::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone());
     let datasets = Datasets::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone());
     components.set_fleet(Arc::clone(&datasets) as _);
+    let copies = Copies::new(
+        &config,
+        &process,
+        statuses.clone(),
+        Arc::clone(&membership),
+        Arc::clone(&datasets),
+        peers.clone(),
+        mailbox.clone(),
+    );
     let shared = SharedParts {
         backups: Backups::open(&config, Arc::clone(&membership), peers.clone()),
-        copies: Copies::new(
-            &config,
-            &process,
+        failovers: Failovers::open(
+            data,
+            membership.identity.clone(),
+            Arc::clone(&copies),
             statuses.clone(),
-            Arc::clone(&membership),
-            Arc::clone(&datasets),
             peers.clone(),
             mailbox.clone(),
         ),
+        copies,
         datasets,
         schedules: Schedules::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone()),
         discovery: Discovery::new(statuses.clone(), environment.settled(), peers, mailbox.clone()),
@@ -308,6 +318,7 @@ impl Spawner<'_> {
             copies: Arc::clone(&shared.copies),
             datasets: Arc::clone(&shared.datasets),
             discovery: shared.discovery.clone(),
+            failovers: Arc::clone(&shared.failovers),
             firewall: self.agent.firewall.clone(),
             fronts: self.agent.fronts.exchange.clone(),
             health: health.exchange.clone(),
@@ -356,6 +367,7 @@ impl Spawner<'_> {
             let retirement = Retirement::open(&config.data, Arc::clone(&shared.membership));
             self.keep("retirement", retirement.run(links.link.clone(), self.backend.mailbox.clone()));
         }
+        self.keep("failover", Arc::clone(&shared.failovers).run());
         self.keep("room for copies", Arc::clone(&shared.copies).keep_room());
         self.keep("scrubbing", Arc::clone(&shared.copies).keep_scrubbing());
         self.keep("claims", Arc::clone(&shared.datasets).keep_announcing());

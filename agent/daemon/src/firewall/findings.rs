@@ -11,18 +11,11 @@ use groundswell_units::formatting;
 
 use super::known::{AllTenants, Known};
 use super::plan::{Client, Rejection};
+use crate::finding::Finding;
 
 /// A rejection is shown for so long after the last of its kind.
 const SHOWN_FOR: Duration = Duration::from_secs(600);
 const NAMED_MAX: usize = 4;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
-    pub(crate) kind: TroubleKind,
-    /// The port's component, which may run on another machine.
-    pub(crate) component: ComponentName,
-    pub(crate) why: String,
-}
 
 struct Count {
     packets: u64,

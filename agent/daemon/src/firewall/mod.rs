@@ -36,10 +36,10 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Event;
 use tokio::sync::{Notify, watch};
 
-pub(crate) use self::findings::Finding;
 use self::known::Known;
 pub(crate) use self::members::clients_of;
 pub(crate) use self::servers::servers_of;
+use crate::finding::Finding;
 use crate::mailbox::Mailbox;
 use crate::peers::Peers;
 
@@ -83,6 +83,11 @@ impl Firewall {
             Event::Done { .. } => self.audiences_changed.notify_one(),
             _ => {}
         }
+    }
+
+    /// A client may have moved with a failover.
+    pub(crate) fn note_placement(&self) {
+        self.audiences_changed.notify_one();
     }
 
     pub(crate) fn note_link(&self, node: NodeId) {

@@ -18,7 +18,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::clock::unix_ms;
 
 use super::OwnCopies;
-use crate::firewall::Finding;
+use crate::finding::Finding;
 use crate::node::LocalNode;
 use crate::stopped_processes::stopped_release;
 
@@ -32,7 +32,7 @@ pub(crate) struct Observation {
     pub(crate) schedules: Vec<ScheduleReport>,
     pub(crate) hosts: Vec<HostReport>,
     pub(crate) failing_receivers: Vec<String>,
-    pub(crate) firewall: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
     pub(crate) backup_trouble: Option<String>,
     pub(crate) unix_ms: u64,
     /// The seconds since the agent's start.
@@ -63,7 +63,7 @@ impl Observation {
             schedules,
             hosts,
             failing_receivers: failing.map(|receiver| receiver.name).collect(),
-            firewall: Vec::new(),
+            findings: Vec::new(),
             backup_trouble: None,
             unix_ms: unix_ms(),
             running_s: now.0 / 1000,

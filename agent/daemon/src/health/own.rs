@@ -168,7 +168,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
     found.extend(uncopied::find(observation));
     found.extend(observation.behind.iter().filter_map(symptoms::lag));
     found.extend(symptoms::of_hosts(&observation.hosts, observation.unix_ms));
-    for finding in &observation.firewall {
+    for finding in &observation.findings {
         found.push(Symptom::of_component(finding.kind, &finding.component, &finding.why));
     }
     found.extend(symptoms::full_disks(&observation.maintenance));
@@ -291,7 +291,7 @@ mod tests {
             schedules: Vec::new(),
             hosts: Vec::new(),
             failing_receivers: Vec::new(),
-            firewall: Vec::new(),
+            findings: Vec::new(),
             backup_trouble: None,
             unix_ms: 100_000,
             running_s: 0,

@@ -115,6 +115,7 @@ impl Orders {
                 | Order::Replay { .. }
                 | Order::ExpectCopy { .. }
                 | Order::OfferCopy { .. }
+                | Order::UseStandbyCopy { .. }
         ) {
             return Err(refusal("state is imported and exported only with a key"));
         }
@@ -165,7 +166,11 @@ impl Orders {
             Order::Act { action: Action::Restore { .. }, .. } => {
                 Err(refusal("state is restored only on its own machine"))
             }
-            Order::Act { .. } | Order::Task { .. } | Order::Vacate { .. } | Order::Clean { .. } => {
+            Order::Act { .. }
+            | Order::Task { .. }
+            | Order::Vacate { .. }
+            | Order::UseStandbyCopy { .. }
+            | Order::Clean { .. } => {
                 if standing.are_operators(policy) {
                     return Ok(());
                 }
@@ -278,6 +283,9 @@ impl Orders {
             }
             Order::Replay { component, snapshot, replay } => {
                 message::answer(self.copies.replay(&component, snapshot, replay).await?, &[])
+            }
+            Order::UseStandbyCopy { component, unix_ms } => {
+                message::answer(self.copies.use_standby_copy(&component, unix_ms).await?, &[])
             }
             Order::OfferCopy { component, snapshot } => {
                 message::answer(self.copies.offer(component, snapshot).await?, &[])

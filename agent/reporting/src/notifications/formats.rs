@@ -81,6 +81,7 @@ fn text(message: &Message) -> &str {
         EventKind::TaskFailed => "It runs again, or is no longer scheduled.",
         EventKind::HostDown => "It is served again, or the name was given up.",
         EventKind::CertificateExpires => "It was renewed, or the name is no longer served.",
+        EventKind::Failover => "Its failover needs no more attention.",
         EventKind::DataSetAside => "The snapshot was removed, or its machine has left.",
         EventKind::BackupOverdue => "It is up to date again, or no longer wanted.",
         EventKind::DiskLow => "There is room again.",

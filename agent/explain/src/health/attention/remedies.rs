@@ -34,6 +34,9 @@ impl Survey<'_> {
             let advice =
                 "if they are wanted, add the application or its address to `from` in [ports], and deploy";
             item.advice = Some(advice.to_owned());
+        } else if item.kind == TroubleKind::Failover {
+            item.advice =
+                Some("the line `standby` in `swell status` shows which machines are ready".to_owned());
         } else if item.kind == TroubleKind::SetAside {
             item.advice = Some("it stays until you remove it".to_owned());
         } else if item.kind == TroubleKind::Uncopied {

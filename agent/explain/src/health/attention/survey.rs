@@ -396,6 +396,9 @@ impl<'a> Survey<'a> {
                 self.wording.names.argument(node)
             );
         }
+        if group.failover.as_ref().is_some_and(|record| !record.ready.is_empty()) {
+            return "a standby takes over if its machine stays silent".to_owned();
+        }
         match fixed.iter().find(|node| self.lost_since(node).is_some()) {
             Some(node) => format!(
                 "if its machine is gone for good, `swell fleet replace {} MACHINE` starts it from the newest copy",
@@ -475,6 +478,7 @@ impl<'a> Survey<'a> {
         match kind {
             TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
             TroubleKind::Stopped => format!("{component} is stopped on {names}"),
+            TroubleKind::Failover => format!("failover of {component} on {names}"),
             TroubleKind::Uncopied => format!("the state of {component} on {names} has no recent copy"),
             TroubleKind::SetAside => format!("data of {component} was set aside on {names}"),
             TroubleKind::Unenforced => {

@@ -186,7 +186,9 @@ impl Assembly<'_> {
             for item in self.items_of(process) {
                 match item.kind {
                     TroubleKind::Task => problems.push("schedule"),
-                    TroubleKind::Uncopied | TroubleKind::SetAside => problems.push("state"),
+                    TroubleKind::Failover | TroubleKind::Uncopied | TroubleKind::SetAside => {
+                        problems.push("state");
+                    }
                     TroubleKind::Certificate => problems.push("certificate"),
                     TroubleKind::Unenforced | TroubleKind::Rejected => problems.push("network"),
                     TroubleKind::Host => problems.push("host"),

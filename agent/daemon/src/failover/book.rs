@@ -1,0 +1,254 @@
+//! This machine's participant for each service with failover, and all that those are told. Its methods block.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use groundswell_protocol::failover::{CopyId, Participant, Record, Request, Situation, Stored};
+use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::time::Time;
+use groundswell_protocol::trust::directive::GroupId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::disk::{read_json, sync_directory, write_json};
+use groundswell_state::snapshots::Snapshot;
+use groundswell_storage::access::create_private;
+use groundswell_storage::listing::paths_in;
+use groundswell_units::clock::unix_ms;
+
+use super::fences::{Fence, Fences};
+use super::plan::{Plan, Service};
+use crate::duties::now;
+
+const FOLDER: &str = "failover";
+
+pub(super) struct Book {
+    data: PathBuf,
+    key: KeyPair,
+    is_leaving: bool,
+    fences: Fences,
+    pub(super) plan: Arc<Plan>,
+    pub(super) entries: BTreeMap<GroupId, Entry>,
+}
+
+pub(super) struct Entry {
+    pub(super) component: ComponentName,
+    pub(super) participant: Participant,
+    pub(super) service: Arc<Service>,
+    pub(super) facts: Facts,
+}
+
+/// What the slow work has found. Most fields are those of [`Situation`].
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) copies: Vec<(CopyId, Time)>,
+    /// The snapshots of the newest of those.
+    pub(super) newest: Vec<(ComponentName, u64)>,
+    pub(super) has_data: bool,
+    pub(super) held: Option<CopyId>,
+    pub(super) is_verified: bool,
+    /// Why the owner has no new copy for its standbys.
+    pub(super) owner_problem: Option<String>,
+    /// Why this standby could not take over.
+    pub(super) standby_problem: Option<String>,
+    pub(super) troubled_since: Option<Time>,
+    pub(super) took_over_at: Option<Time>,
+}
+
+/// This machine's part in a service, as the slow work sees it.
+#[derive(Clone)]
+pub(super) struct Role {
+    pub(super) service: Arc<Service>,
+    pub(super) record: Record,
+    pub(super) duty: Duty,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duty {
+    Own,
+    Fetch(Option<CopyId>),
+    /// The owner is silent, or this machine's election is not committed yet.
+    Prepare,
+    Restore,
+    None,
+}
+
+/// Names a set of snapshots, in the same way on the owner and on its standbys.
+pub(super) fn id_of(snapshots: &[Snapshot]) -> Option<CopyId> {
+    let mut counters = 0_u64;
+    for snapshot in snapshots {
+        counters = counters.saturating_add(snapshot.position?.counter);
+    }
+    Some(CopyId { counters, unix_ms: snapshots.iter().map(|snapshot| snapshot.unix_ms).min()? })
+}
+
+impl Book {
+    pub(super) fn open(data: &Path, key: KeyPair, fences: Fences) -> Self {
+        let mut book = Self {
+            data: data.to_owned(),
+            key,
+            is_leaving: false,
+            fences,
+            plan: Arc::default(),
+            entries: BTreeMap::new(),
+        };
+        for path in paths_in(&data.join(FOLDER)) {
+            if path.extension().is_none_or(|kind| kind != "json") {
+                continue;
+            }
+            match read_json::<Stored>(&path) {
+                Ok(Some(stored)) => book.add(stored),
+                Ok(None) => {}
+                Err(problem) => {
+                    tracing::warn!("For a failover, this machine counts as reinstalled: {}.", problem.why);
+                }
+            }
+        }
+        book
+    }
+
+    fn add(&mut self, stored: Stored) {
+        let group = stored.group;
+        let component = stored.component.clone();
+        let participant = Participant::new(now(), self.key.clone(), stored);
+        self.entries.insert(
+            group,
+            Entry { component, participant, service: Arc::default(), facts: Facts::default() },
+        );
+    }
+
+    pub(super) fn follow(&mut self, plan: Arc<Plan>) {
+        if Arc::ptr_eq(&plan, &self.plan) {
+            return;
+        }
+        for (group, service) in &plan.services {
+            if !self.entries.contains_key(group) {
+                let random = getrandom::u32().expect("BUG: the agent has had random numbers before");
+                self.add(Stored::new(*group, service.parts[0].component.clone(), random));
+            }
+        }
+        for (group, entry) in &mut self.entries {
+            entry.service = plan.services.get(group).cloned().unwrap_or_default();
+        }
+        self.plan = plan;
+    }
+
+    pub(super) fn groups(&self) -> Vec<GroupId> {
+        self.entries.keys().copied().collect()
+    }
+
+    /// A successor's own core hears of it last, since it would start the service at once.
+    pub(super) fn records(&self) -> Vec<Record> {
+        let settled = self.entries.values().filter(|entry| !entry.participant.is_taking_over());
+        settled.filter_map(|entry| entry.participant.record().cloned()).collect()
+    }
+
+    pub(super) fn note(&mut self, group: GroupId, change: impl FnOnce(&mut Facts)) {
+        if let Some(entry) = self.entries.get_mut(&group) {
+            change(&mut entry.facts);
+        }
+    }
+
+    pub(super) fn role(&self, group: GroupId) -> Option<Role> {
+        self.plan.census.as_ref()?;
+        let Entry { participant, service, .. } = self.entries.get(&group)?;
+        let duty = if participant.may_restore() {
+            Duty::Restore
+        } else if participant.is_taking_over() {
+            Duty::Prepare
+        } else if participant.is_owner() {
+            Duty::Own
+        } else if !participant.is_standby() || !service.possible_owners.contains(&self.key.public()) {
+            Duty::None
+        } else if participant.is_owner_silent(now()) {
+            Duty::Prepare
+        } else {
+            Duty::Fetch(participant.offered())
+        };
+        Some(Role { service: Arc::clone(service), record: participant.record()?.clone(), duty })
+    }
+
+    /// Gives a participant an input. Returns `None` if this machine does not know the service yet.
+    pub(super) fn drive<T>(
+        &mut self,
+        group: GroupId,
+        input: impl FnOnce(&mut Participant, &Situation<'_>) -> T,
+    ) -> Option<T> {
+        let census = self.plan.census.as_ref()?;
+        let Entry { participant, service, facts, .. } = self.entries.get_mut(&group)?;
+        let components = || service.parts.iter().map(|part| &part.component);
+        // No standby may be ready while something could write beyond the lease.
+        let is_fenced = components().all(|component| self.fences.holds(component));
+        let situation = Situation {
+            now: now(),
+            unix_ms: unix_ms(),
+            store: &|stored| store(&self.data, stored),
+            terms: service.terms,
+            signed: service.signed,
+            bindings: &service.bindings,
+            is_member: &|node| census.member(node).is_some(),
+            may_own: &|node| service.possible_owners.contains(node),
+            candidates: &service.candidates,
+            voters: &self.plan.voters,
+            look_every: self.plan.look_every,
+            copies: if is_fenced { &facts.copies } else { &[] },
+            held: facts.held,
+            is_verified: facts.is_verified,
+            has_data: facts.has_data,
+            is_stopped: components().all(|component| self.fences.is_stopped(component)),
+            is_leaving: self.is_leaving,
+        };
+        Some(input(participant, &situation))
+    }
+
+    pub(super) fn leave(&mut self) -> Vec<(GroupId, Request)> {
+        self.is_leaving = true;
+        let mut requests = Vec::new();
+        for group in self.groups() {
+            if self.entries[&group].participant.is_owner() {
+                let due = self.drive(group, Participant::tick).unwrap_or_default();
+                requests.extend(due.into_iter().map(|request| (group, request)));
+            }
+        }
+        requests
+    }
+
+    pub(super) fn write_leases(&mut self) {
+        if self.plan.census.is_none() {
+            return;
+        }
+        let mut wanted =
+            BTreeMap::from_iter(self.plan.coming.iter().map(|name| (name.clone(), Fence::Unlimited)));
+        for entry in self.entries.values() {
+            let Some(fence) = entry.fence() else { continue };
+            for component in entry.service.parts.iter().map(|part| &part.component).chain([&entry.component])
+            {
+                let strictest = wanted.entry(component.clone()).or_insert(fence);
+                *strictest = fence.min(*strictest);
+            }
+        }
+        self.fences.apply(&wanted);
+    }
+}
+
+impl Entry {
+    fn fence(&self) -> Option<Fence> {
+        let Self { participant, service, .. } = self;
+        let is_open = participant.record().is_some() && !participant.is_closed();
+        let is_concerned = service.is_for_this_machine || participant.is_owner();
+        if !is_concerned || (service.terms.is_none() && !is_open) {
+            return None;
+        }
+        if participant.is_barred() {
+            return Some(Fence::Barred);
+        }
+        Some(participant.lease_until().map_or(Fence::Unrenewed, Fence::Until))
+    }
+}
+
+fn store(data: &Path, stored: &Stored) -> bool {
+    let folder = data.join(FOLDER);
+    if !folder.exists() && create_private(&folder).and_then(|()| sync_directory(data)).is_err() {
+        return false;
+    }
+    write_json(&folder.join(format!("{}.json", stored.group.0)), stored, 0o600).is_ok()
+}

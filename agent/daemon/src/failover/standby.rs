@@ -1,0 +1,213 @@
+//! A standby's work: it keeps the newest copy as a snapshot, and restores that once it has been elected.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::calls::{Caller as _, request};
+use groundswell_explain::replicas::describe_obstacle_on;
+use groundswell_protocol::failover::{CopyId, Participant};
+use groundswell_protocol::trust::directive::GroupId;
+use groundswell_state::snapshots::{Snapshot, Snapshots};
+use groundswell_storage::blocking;
+use tokio::time::{Instant, sleep};
+
+use super::book::{Duty, Role, id_of};
+use super::findings::describe_takeover;
+use super::plan::Service;
+use super::{Failovers, TICK};
+use crate::copies::open_copy;
+use crate::duties::now;
+use crate::mailbox::Request;
+
+/// A copy shares most of its content with earlier ones, and would inherit what the disk has damaged there.
+const VERIFY_EVERY: Duration = Duration::from_secs(3_600);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+pub(super) struct Standby {
+    failovers: Arc<Failovers>,
+    group: GroupId,
+    verified: Option<CopyId>,
+    verify_at: Instant,
+    may_have_copy: bool,
+}
+
+impl Standby {
+    pub(super) fn new(failovers: Arc<Failovers>, group: GroupId) -> Self {
+        Self {
+            failovers,
+            group,
+            verified: None,
+            verify_at: Instant::now() + VERIFY_EVERY,
+            may_have_copy: true,
+        }
+    }
+
+    pub(super) async fn work(&mut self, role: &Role) -> io::Result<()> {
+        let is_standing_by = matches!(role.duty, Duty::Fetch(_) | Duty::Prepare);
+        self.may_have_copy |= is_standing_by;
+        let outcome = match role.duty {
+            Duty::Fetch(offered) => self.fetch(role, offered).await,
+            Duty::Prepare => self.verify(&role.service).await,
+            Duty::Restore => self.take_over(role).await,
+            Duty::Own | Duty::None if self.may_have_copy => self.discard(role).await,
+            Duty::Own | Duty::None => return Ok(()),
+        };
+
+        let found = if is_standing_by { self.usable_copy(&role.service).await } else { Ok(None) };
+        let held = found.as_ref().ok().copied().flatten();
+        let is_verified = held == self.verified;
+        let has_failed = outcome.is_err();
+        let problem = outcome.and(found).err().map(|error| error.to_string());
+        let group = self.group;
+        let noted = self.failovers.with_book(move |book| {
+            book.note(group, |facts| {
+                facts.held = held;
+                facts.is_verified = is_verified;
+                facts.standby_problem = problem;
+            });
+        });
+        noted.await?;
+        if has_failed {
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the snapshot of each component, or nothing if one is missing or of another version.
+    async fn snapshots(&self, service: &Service) -> io::Result<Vec<Snapshot>> {
+        let mut found = Vec::new();
+        for part in service.parts_with_state() {
+            let snapshots = Snapshots::new(&self.failovers.data, part.component.as_str());
+            match blocking(move || snapshots.standby_copy().map_err(io::Error::other)).await? {
+                Some(snapshot) if snapshot.version == part.version => found.push(snapshot),
+                _ => return Ok(Vec::new()),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Fails if this machine could not run the service.
+    async fn usable_copy(&self, service: &Service) -> io::Result<Option<CopyId>> {
+        let Some(mut offer) = self.failovers.mailbox.ask(Request::Offer).await? else { return Ok(None) };
+        for part in &service.parts {
+            if let Err(obstacle) = offer.check(&part.component, &part.rules) {
+                let why = describe_obstacle_on("this machine", obstacle, &part.rules);
+                return Err(io::Error::other(format!("for {}, {why}", part.component)));
+            }
+            if !offer.staged.contains(&part.component) {
+                return Err(io::Error::other(format!("the files of {} have not arrived", part.component)));
+            }
+            offer.add(&part.component, &part.rules);
+        }
+
+        let snapshots = self.snapshots(service).await?;
+        let needed: u64 = snapshots.iter().map(|snapshot| snapshot.bytes).sum();
+        let disk = rustix::fs::statvfs(&self.failovers.data)?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < needed {
+            return Err(io::Error::other("its disk has no room to restore the copy"));
+        }
+        Ok(id_of(&snapshots))
+    }
+
+    async fn fetch(&mut self, role: &Role, offered: Option<CopyId>) -> io::Result<()> {
+        if offered.is_none() || offered == id_of(&self.snapshots(&role.service).await?) {
+            if Instant::now() >= self.verify_at {
+                self.verified = None;
+                self.verify(&role.service).await?;
+            }
+            return Ok(());
+        }
+        tokio::select! {
+            fetched = self.fetch_newest(role) => fetched,
+            // A call to a lost machine can hang for minutes, with the snapshots locked.
+            lost = self.until_owner_is_lost(role) => lost,
+        }
+    }
+
+    async fn fetch_newest(&self, role: &Role) -> io::Result<()> {
+        let Failovers { peers, copies, .. } = &*self.failovers;
+        let owner = role.record.owner.node;
+        for sealed in peers.ask(owner, &request::StandbyCopies { group: self.group }).await? {
+            let copy = open_copy(sealed.head)?;
+            let is_part = role.service.parts_with_state().any(|part| part.component == copy.head.component);
+            if is_part && copy.head.owner == owner {
+                copies.fetch_as_standby(copy, &sealed.secret).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn until_owner_is_lost(&self, began: &Role) -> io::Result<()> {
+        let group = self.group;
+        loop {
+            sleep(TICK).await;
+            let Some(role) = self.failovers.with_book(move |book| book.role(group)).await? else {
+                return Ok(());
+            };
+            if !matches!(role.duty, Duty::Fetch(_)) || role.record.owner != began.record.owner {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn verify(&mut self, service: &Service) -> io::Result<()> {
+        let found = self.snapshots(service).await?;
+        let id = id_of(&found);
+        if id == self.verified {
+            return Ok(());
+        }
+        self.verify_at = Instant::now() + VERIFY_EVERY;
+        for (part, snapshot) in service.parts_with_state().zip(found) {
+            let snapshots = Snapshots::new(&self.failovers.data, part.component.as_str());
+            blocking(move || snapshots.verify_standby_copy(snapshot.id).map_err(io::Error::other)).await?;
+        }
+        self.verified = id;
+        Ok(())
+    }
+
+    async fn take_over(&self, role: &Role) -> io::Result<()> {
+        let Failovers { copies, mailbox, plan, .. } = &*self.failovers;
+        let found = self.snapshots(&role.service).await?;
+        if found.is_empty() && role.service.terms.is_some() {
+            return Err(io::Error::other("it has no copy that the present release has written"));
+        }
+        for (part, snapshot) in role.service.parts_with_state().zip(found) {
+            let custody = copies.restore_standby_copy(&part.component, snapshot.id).await?;
+            custody.take_over(&snapshot).await?;
+        }
+
+        let group = self.group;
+        let noted = self.failovers.with_book(move |book| {
+            book.note(group, |facts| facts.took_over_at = Some(now()));
+            book.drive(group, Participant::note_restored)
+        });
+        noted.await?;
+        let Some(takeover) = role.record.takeover else { return Ok(()) };
+        let what = describe_takeover(&takeover, &plan.borrow());
+        mailbox.ask(|done| Request::Note(Some(role.record.component.clone()), what, done)).await
+    }
+
+    /// An owner keeps the copy until its first own snapshot, which then shares that content with the other standbys.
+    async fn discard(&mut self, role: &Role) -> io::Result<()> {
+        let mut components = Vec::from_iter(role.service.parts.iter().map(|part| part.component.clone()));
+        components.push(role.record.component.clone());
+        let keeps_last = role.duty == Duty::Own;
+        let data = self.failovers.data.clone();
+        let is_left = blocking(move || {
+            let mut is_left = false;
+            for component in components {
+                let snapshots = Snapshots::new(&data, component.as_str());
+                let all = snapshots.list().map_err(io::Error::other)?;
+                if keeps_last && all.last().is_some_and(|last| last.is_standby_copy) {
+                    is_left = true;
+                } else if all.iter().any(|snapshot| snapshot.is_standby_copy) {
+                    snapshots.remove_standby_copies(None).map_err(io::Error::other)?;
+                }
+            }
+            Ok(is_left)
+        });
+        self.may_have_copy = is_left.await?;
+        Ok(())
+    }
+}
