@@ -174,7 +174,7 @@ fn draft_database(database: &Postgres<'_>, folder: &Path) -> Result<Draft, CliEr
         let todo = format!("give it its own directory and name, such as {client}-db");
         return Err(CliError::new(Code::Usage, NO_DATABASE, "it has the name of its application", todo));
     }
-    let new_url = format!("sh {} new-url", path_word(&folder.join(postgres::SCRIPT)));
+    let new_url = format!("sh {} new-url", path_word(folder.join(postgres::SCRIPT)));
     Ok(Draft {
         what: format!("PostgreSQL, for {client} on port {port}"),
         text: database.definition(),

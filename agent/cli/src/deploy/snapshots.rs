@@ -30,6 +30,15 @@ pub(super) fn describe(definition: &Definition, members: usize) -> String {
     for path in &state.exclude {
         text += &format!("        without {}\n", path.display());
     }
+    if let Some(terms) = definition.failover() {
+        text += &format!(
+            "standby on up to {}; one takes over after {} of silence, and loses at most {} of writes\n",
+            count(terms.standbys as u64, "other machine"),
+            span(terms.after.0),
+            span(terms.lose_at_most.0)
+        );
+        text += "        standbys can read the data, and a partition can stop the service\n";
+    }
     text
 }
 

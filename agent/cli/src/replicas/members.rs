@@ -24,6 +24,7 @@ use groundswell_units::formatting::count;
 
 use super::homes::{self, Home};
 use super::location::{Search, unfit_owner};
+use super::standbys;
 use super::{informed_status, offers_of};
 use crate::agents::describe_members;
 use crate::catalog::predecessors::Predecessors;
@@ -62,7 +63,34 @@ pub(crate) fn choose(
     warnings: &mut Vec<String>,
     context: &Context,
 ) -> Result<Option<Placement>, CliError> {
-    let (Some(definition), Some(census)) = (wanted.definition, wanted.census) else { return Ok(None) };
+    let Some(definition) = wanted.definition else { return Ok(None) };
+    let Some(census) = wanted.census else { return Ok(None) };
+    let placement = find_placement(wanted, definition, census, fleet, warnings, context)?;
+    if definition.failover().is_none() {
+        return Ok(placement);
+    }
+    if let Err(refusal) =
+        standbys::check(placement.as_ref(), wanted.audience, wanted.left_out, census, context)
+    {
+        // A fleet that has lost machines must still be able to fix the service.
+        let id = GroupId::of(wanted.component, wanted.audience);
+        let mut groups = fleet.status.iter().flat_map(|status| &status.placement.groups);
+        if placement.is_none() || !groups.any(|group| group.id == id && group.failover.is_some()) {
+            return Err(refusal);
+        }
+        warnings.push(format!("its failover may not work: {}", refusal.why));
+    }
+    Ok(placement)
+}
+
+fn find_placement(
+    wanted: &Wanted<'_>,
+    definition: &Definition,
+    census: &Census,
+    fleet: FleetAccess<'_>,
+    warnings: &mut Vec<String>,
+    context: &Context,
+) -> Result<Option<Placement>, CliError> {
     let Some(rules) = definition.replica_rules() else {
         if let Some(placement) = keep_at_home(wanted, definition, census, fleet, warnings)? {
             return Ok(Some(placement));

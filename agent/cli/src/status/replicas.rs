@@ -3,8 +3,8 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
 use groundswell_explain::replicas::{
-    current_placement, describe_number, describe_reported_machines, drained_members, lacks_replicas, name,
-    problems,
+    current_placement, describe_number, describe_reported_machines, describe_standbys, drained_members,
+    lacks_replicas, name, problems,
 };
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_terminal::screen::{Screen, literal, table};
@@ -29,6 +29,9 @@ pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosit
     }
     for problem in problems(status, shown.iter().copied(), wording).into_iter().take(most) {
         text += &format!("replica {}\n", screen.warn(&problem));
+    }
+    for standbys in status.groups.iter().filter_map(|group| describe_standbys(group, wording)).take(most) {
+        text += &format!("standby for {standbys}\n");
     }
     for (node, directive) in drained_members(node).take(most) {
         let reason = if directive.reason.is_empty() {

@@ -6,6 +6,7 @@ mod approvals_and_pins;
 mod at_a_glance;
 mod devices;
 mod exports;
+mod failover;
 mod few_links;
 mod homes;
 mod importing_state;

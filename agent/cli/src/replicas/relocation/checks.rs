@@ -202,6 +202,15 @@ impl Relocation<'_> {
             Whereabouts::Elsewhere(owner) => return Err(request.not_the_owner(one.group, from.node, owner)),
         }
 
+        if is_source_on && self.is_to_standby() {
+            return Ok(Cargo::Live);
+        }
+        // A rehearsal must never lose writes, even with --yes.
+        if request.args.to.is_none() {
+            return Err(
+                request.refusal(&format!("{from} does not answer"), "wait for its standby to take over")
+            );
+        }
         let newest = self.newest_copy(one.name());
         if let Some(found) = &newest {
             // This finds a missing or wrong recovery key before anything is stopped.

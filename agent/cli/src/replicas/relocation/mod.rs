@@ -13,6 +13,7 @@ mod checks;
 mod party;
 mod steps;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -28,6 +29,8 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
+use groundswell_units::formatting::span;
+use serde::Serialize;
 
 use self::party::{Bound, gather};
 use super::homes::all_holders;
@@ -36,7 +39,7 @@ use crate::catalog::Agent;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey};
 use crate::local_bundle::LocalBundleArgs;
-use crate::members::Machine;
+use crate::members::{Machine, may_answer};
 use crate::{moves, orders};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -50,8 +53,10 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 Components that share a volume with it move too, and so do an application's processes outside containers.
 If its machine is lost, the newest copy that others keep is used. If the new machine owns the data already, none is \
 transferred. An interrupted move can be repeated.
+With `failover`, a move to a ready standby rehearses a takeover. It loses nothing, and needs no recovery key.
 
 EXAMPLES:
+  swell component move db
   swell component move db --to db-2
   swell component move db --from db-1 --to db-4 --yes"
 )]
@@ -61,9 +66,9 @@ pub struct MoveArgs {
     /// The machine to move it from [default: the only one]
     #[arg(long, value_name = "MACHINE")]
     from: Option<String>,
-    /// The machine to move it to
+    /// The machine to move it to [default: a standby that is ready]
     #[arg(long, value_name = "MACHINE")]
-    to: String,
+    to: Option<String>,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -83,6 +88,8 @@ struct Request<'a> {
     group: &'a GroupStatus,
     to: Machine,
     recovery: RecoveryKey<'a>,
+    /// When the service was told to stop.
+    stopped_at: Cell<Option<Instant>>,
     /// The headline of any error.
     what: String,
 }
@@ -112,13 +119,19 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
     let daemon = &context.daemon()?;
     let what = format!("{} was not moved", args.group.component);
     let status = &informed_status(daemon, &what, context)?;
+    let group = args.group.find(status, &what)?;
+    let to = match &args.to {
+        Some(text) => orders::find_member(text, status, context)?,
+        None => Machine::of(ready_standby(group, status, &what)?, &context.wording(status).names),
+    };
     let request = Request {
         args,
         context,
         agent: Agent { daemon, node: status },
         fleet: daemon.bundle()?,
-        group: args.group.find(status, &what)?,
-        to: orders::find_member(&args.to, status, context)?,
+        group,
+        to,
+        stopped_at: Cell::default(),
         recovery: args.recovery.key(context),
         what,
     };
@@ -144,7 +157,44 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
     }
 
     let status = request.wait_until_ready(&awaited)?;
-    Ok(CommandOutput::new(text, &directive_for(request.group, &status)))
+    let down_ms =
+        request.stopped_at.get().map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
+    if let Some(down_ms) = down_ms
+        && group.failover.is_some()
+    {
+        text += &format!("it was ready there {} after its stop, and has lost no write\n", span(down_ms));
+    }
+    let report = directive_for(group, &status).map(|directive| Report { directive, down_ms });
+    Ok(CommandOutput::new(text, &report))
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    directive: &'a Directive,
+    /// The time from the order to stop until the new machine was seen to be ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    down_ms: Option<u64>,
+}
+
+fn ready_standby(group: &GroupStatus, status: &Status, what: &str) -> Result<NodeId, CliError> {
+    let Some(record) = &group.failover else {
+        return Err(CliError::new(
+            Code::Usage,
+            what,
+            "it has no `failover`, and so no standby",
+            "name a machine with --to",
+        ));
+    };
+    let answers = |node: &NodeId| member(status, node).is_some_and(|member| may_answer(member, status));
+    record.ready.iter().copied().find(answers).ok_or_else(|| {
+        CliError::new(
+            Code::Refused,
+            what,
+            "no standby is ready",
+            "see why in `swell status`, or name a machine with --to",
+        )
+    })
 }
 
 fn has_started_on(group: &GroupStatus, node: NodeId) -> bool {

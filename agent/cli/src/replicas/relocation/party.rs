@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_application::homes::uses_files_of;
 use groundswell_explain::replicas::yields;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::placement::status::GroupStatus;
@@ -11,7 +12,7 @@ use groundswell_release::definition::Definition;
 
 use crate::catalog::Agent;
 use crate::datasets::Datasets;
-use crate::replicas::homes::{definition_of_group, volume_owners};
+use crate::replicas::homes::definition_of_group;
 
 /// A component that is bound to a machine.
 #[derive(Clone)]
@@ -56,13 +57,8 @@ impl<'a> Bound<'a> {
         self.definition.as_ref().is_none_or(Definition::has_process)
     }
 
-    /// Whether it mounts a volume of `owner`, or is a process of that application and so sees its directories.
     fn uses_files_of(&self, owner: &Self) -> bool {
-        let Some(definition) = &self.definition else { return false };
-        let is_process = definition.application.as_ref() == Some(owner.name());
-        let stays_beside =
-            definition.container().is_none() && (definition.shares_state || !definition.has_replicas());
-        (is_process && stays_beside) || volume_owners(definition).contains(&owner.name())
+        self.definition.as_ref().is_some_and(|definition| uses_files_of(definition, owner.name()))
     }
 }
 

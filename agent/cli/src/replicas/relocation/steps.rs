@@ -1,5 +1,6 @@
 //! Carries a move out: stops all, transfers each one's state, and hands all over. Until the hand-over, it can go back.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::permit::Order;
@@ -23,6 +24,8 @@ use crate::replicas::homes::definition_of_group;
 const HOLDERS_ASKED: usize = 16;
 /// A problem that its machine shows for so long is not that of an earlier copy.
 const PROBLEM_TIMEOUT: Duration = Duration::from_secs(30);
+/// A standby that is ready lacks only the latest changes.
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(120);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Repeats a step for a while if its machine cannot be reached. The step must do no harm when it is done twice.
@@ -75,15 +78,27 @@ impl Relocation<'_> {
     }
 
     fn stop_and_move(&self, to_stop: &[&Bound<'_>], cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
+        if !to_stop.is_empty() {
+            self.request.stopped_at.set(Some(Instant::now()));
+        }
         for one in to_stop.iter().rev() {
             let _spinner = spinner(&format!("stopping {}", one.name()), self.request.context.screen);
             self.act_on_source(one.name(), &Action::Stop)?;
+        }
+        let mut snapshots_ms = BTreeMap::new();
+        for (one, cargo) in self.party.iter().zip(cargos) {
+            if matches!(cargo, Cargo::Live) {
+                snapshots_ms.insert(one.name(), self.save(one.name())?);
+            }
         }
         let mut times = Vec::new();
         for (one, cargo) in self.party.iter().zip(cargos) {
             times.push(match cargo {
                 Cargo::Stateless | Cargo::AtTarget => None,
-                Cargo::Live => Some(self.transfer(&self.save(one.name())?)?),
+                Cargo::Live if self.is_to_standby() => {
+                    Some(self.update_standby(one.name(), snapshots_ms[one.name()])?)
+                }
+                Cargo::Live => Some(self.transfer(&self.await_copy(one.name(), snapshots_ms[one.name()])?)?),
                 Cargo::Copy(found) => Some(self.transfer(found)?),
             });
         }
@@ -93,14 +108,44 @@ impl Relocation<'_> {
         Ok(times)
     }
 
-    /// Returns the copy of a new snapshot.
-    fn save(&self, component: &ComponentName) -> Result<FoundCopy, CliError> {
+    /// Returns the time of a new snapshot.
+    fn save(&self, component: &ComponentName) -> Result<u64, CliError> {
         let _spinner = spinner(&format!("saving the state of {component}"), self.request.context.screen);
         let Some(snapshot_ms) = self.act_on_source(component, &Action::Snapshot)?.snapshot_unix_ms else {
             let why = format!("{} does not say which snapshot of {component} it has made", self.from);
             return Err(self.request.refusal(&why, "check `swell snapshot list` there, and try again"));
         };
 
+        Ok(snapshot_ms)
+    }
+
+    pub(super) fn is_to_standby(&self) -> bool {
+        self.request
+            .group
+            .failover
+            .as_ref()
+            .is_some_and(|record| record.ready.contains(&self.request.to.node))
+    }
+
+    /// Waits until the standby has fetched this snapshot, as it does each one, and has it restored there.
+    fn update_standby(&self, component: &ComponentName, unix_ms: u64) -> Result<u64, CliError> {
+        let Request { context, agent, to, .. } = self.request;
+        let _spinner = spinner(&format!("restoring the state of {component} on {to}"), context.screen);
+        let has_arrived = poll(STANDBY_TIMEOUT, || {
+            let all = agent.daemon.ask(to.node, &request::Snapshots { component: component.clone() }).ok()?;
+            all.into_iter().find(|snapshot| snapshot.is_standby_copy && snapshot.unix_ms == unix_ms)
+        });
+        let order =
+            || self.order::<bool>(to, Order::UseStandbyCopy { component: component.clone(), unix_ms });
+        if has_arrived.is_none() || !insist(order)? {
+            let why = format!("the last snapshot of {component} has not reached {to}");
+            return Err(self.request.refusal(&why, "see why in `swell status`"));
+        }
+        Ok(unix_ms)
+    }
+
+    fn await_copy(&self, component: &ComponentName, snapshot_ms: u64) -> Result<FoundCopy, CliError> {
+        let _spinner = spinner(&format!("copying the state of {component}"), self.request.context.screen);
         let mut last_without_problem = Instant::now();
         loop {
             match self.look_for_copy(component, snapshot_ms) {
