@@ -252,6 +252,11 @@ impl Restore<'_> {
     /// Restores `base`, and has the machine bring it forward to that time.
     fn replay(&self, base: &Point, unix_ms: u64) -> Result<CommandOutput, CliError> {
         let component = &self.args.state.component;
+        if unix_ms > self.points.status.now_unix_ms {
+            let why = format!("{} is in the future", timestamp(unix_ms));
+            let todo = "check the time and its zone; `--at now` restores the newest point";
+            return Err(CliError::new(Code::Usage, &self.what, why, todo));
+        }
         let way_out =
             format!("`--at {}` restores the last point before that time", timestamp(base.made.unix_ms));
         let Some(log) = self.points.history.find_log(base, self.machine.node, unix_ms) else {
