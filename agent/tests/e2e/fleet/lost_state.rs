@@ -78,10 +78,11 @@ for time in $(ls log.later); do [ $time -gt $SWELL_REPLAY_UNIX_MS ] || cp log.la
 
 #[test]
 fn a_service_starts_on_the_state_of_the_wanted_time_or_keeps_its_data() {
-    let mut fleet = Fleet::joined(&["b"]);
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    fleet.ok("fleet enrol b --labels class=db @a");
     fleet.write("plan.toml", PLAN);
     fleet.write("web/component.toml", DEFINITION.replace("'1s'", "'0s'") + REPLAY);
-    fleet.ok("deploy web --yes --plan plan.toml @b");
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
     fleet.ok("snapshot create web @b");
     let [to_one, to_two, _] = ["one", "two", "three"].map(|orders| {
         let before = jiff::Timestamp::now().as_millisecond();
