@@ -452,8 +452,10 @@ fn state_folders_of_both(old: Option<&Version>, new: &Version) -> Vec<PathBuf> {
 fn check_room_to_restore(folders: &[PathBuf], needed: u64) -> Result<(), WorkError> {
     let mut free_by_disk = BTreeMap::new();
     for folder in folders {
-        if let Ok(metadata) = folder.metadata()
-            && let Ok(disk) = statvfs(folder)
+        // A restore creates a folder that is missing.
+        if let Some(existing) = folder.ancestors().find(|path| path.exists())
+            && let Ok(metadata) = existing.metadata()
+            && let Ok(disk) = statvfs(existing)
         {
             free_by_disk.insert(metadata.dev(), disk.f_bavail.saturating_mul(disk.f_frsize));
         }

@@ -111,6 +111,10 @@ fn a_service_starts_on_the_state_of_the_wanted_time_or_keeps_its_data() {
     fleet.start("b");
     until_started_with(&fleet, &["[]", "[one]", "[one]", "[one]"]);
 
+    fleet.stop("b", Signal::TERM);
+    fs::remove_dir_all(fleet.path("b/data/state/web")).unwrap();
+    fleet.start("b");
+    fleet.until_prints("status @b", "its data is missing");
     fleet.write(trouble, "");
     fleet.ok(&to_two);
     until_started_with(&fleet, &["[]", "[one]", "[one]", "[one]", "[two]"]);
