@@ -43,7 +43,8 @@ try_template() {
     local first second third old_url began
     deploy_template "$1"
     within 120 as_shop 'create table orders (n int)'
-    ! ssh web-2 "setpriv --reuid nobody $postgres_programs/pg_isready -h web-1 -p 5433" || fail "its port is open"
+    ! machine_run "$top/web-2" setpriv --reuid nobody "$postgres_programs/pg_isready" -h web-1 -p 5433 ||
+        fail "its port is open"
     ssh web-1 swell snapshot create db
     first=$(add_order 1)
     second=$(add_order 2)
