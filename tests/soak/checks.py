@@ -224,13 +224,17 @@ class Checks:
                 self.fleet.report("violation", "overlap", line)
             if "TORN" in line:
                 self.fleet.report("violation", "state is torn", line)
+        self.audit_logs()
+        for machine in self.fleet.all():
+            self.audit_requests(machine)
+            self.audit_front(machine)
+            self.audit_use(machine)
+
+    def audit_logs(self) -> None:
         for machine in self.fleet.all():
             for line in self.new_lines(machine.log):
                 if "panicked" in line or "BUG:" in line:
                     self.fleet.report("violation", "panic", f"{machine.name}: {line}")
-            self.audit_requests(machine)
-            self.audit_front(machine)
-            self.audit_use(machine)
 
     def audit_claims(self) -> None:
         histories = [machine.api("/v1/rollouts") for machine in self.fleet.all()]

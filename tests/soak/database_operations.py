@@ -25,12 +25,12 @@ NOT_FOUND = 4
 REMEDIES = ("swell snapshot restore db --at now", "swell component start db --as-is")
 
 
-def wait_for(is_met: Callable[[], object], seconds: float = PATIENCE_S) -> bool:
+def wait_for(is_met: Callable[[], object], seconds: float = PATIENCE_S, pause_s: float = 1) -> bool:
     deadline = time.time() + seconds
     while not is_met():
         if time.time() > deadline:
             return False
-        time.sleep(1)
+        time.sleep(pause_s)
     return True
 
 

@@ -1,6 +1,7 @@
 """What goes wrong. Each fault lasts for its seconds, and then heals."""
 import signal
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -19,14 +20,15 @@ def inject(fleet: Fleet, kind: str, numbers: str, seconds: str) -> None:
     hit = [one for one in fleet.all() if kind == "outage" or str(one.number) in numbers.split(",")]
     for machine in hit:
         fleet.round.faults[machine.number].add(kind)
+    last = partial(time.sleep, int(seconds))
     if kind == "outage":
         take_database_away(int(seconds))
     elif kind in SKEWS_S:
         fleet.together(partial(skew, machine, SKEWS_S[kind], int(seconds)) for machine in hit)
     elif kind in ("split", "cut"):
-        split(hit, [one for one in fleet.all() if one not in hit], int(seconds))
+        split(hit, [one for one in fleet.all() if one not in hit], last)
     else:
-        fleet.together(partial(harm, fleet, kind, machine, int(seconds)) for machine in hit)
+        fleet.together(partial(harm, fleet, kind, machine, last) for machine in hit)
     fleet.disturbed_at = time.time()
 
 
@@ -44,13 +46,16 @@ def take_database_away(seconds: int) -> None:
     mark.unlink(missing_ok=True)
 
 
-def split(side: list[Machine], other: list[Machine], seconds: int) -> None:
+def split(side: list[Machine], other: list[Machine], last: Callable[[], None]) -> None:
+    deafen(side, other, partial(deafen, other, side, last))
+
+
+def deafen(side: list[Machine], other: list[Machine], last: Callable[[], None]) -> None:
+    """Packets are lost in one direction only."""
     for machine in side:
         machine.ignore(other)
-    for machine in other:
-        machine.ignore(side)
-    time.sleep(seconds)
-    for machine in side + other:
+    last()
+    for machine in side:
         machine.ignore([])
 
 
@@ -60,7 +65,8 @@ def wait_for_agent(machine: Machine) -> None:
         time.sleep(0.2)
 
 
-def harm(fleet: Fleet, kind: str, machine: Machine, seconds: int) -> None:
+def harm(fleet: Fleet, kind: str, machine: Machine, last: Callable[[], None]) -> None:
+    """The fault heals when `last` returns."""
     with machine.turn:
         if machine.number not in fleet.machines:
             return
@@ -73,21 +79,21 @@ def harm(fleet: Fleet, kind: str, machine: Machine, seconds: int) -> None:
                 kill_services(machine)
             case "freeze":
                 machine.signal_agent(signal.SIGSTOP)
-                time.sleep(seconds)
+                last()
                 machine.signal_agent(signal.SIGCONT)
             case "full":
                 machine.fill_disk()
-                time.sleep(seconds)
+                last()
                 machine.free_disk()
-            case "kill":
-                machine.stop_agent(signal.SIGKILL)
-                time.sleep(seconds)
+            case "kill" | "stop":
+                machine.stop_agent(signal.SIGKILL if kind == "kill" else signal.SIGTERM)
+                last()
                 machine.start_agent()
             case _:
                 if kind == "reboot":
                     machine.stop_agent(signal.SIGTERM)
                 machine.cut_power()
-                time.sleep(seconds)
+                last()
                 machine.boot()
                 machine.start_agent()
 

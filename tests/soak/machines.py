@@ -26,6 +26,7 @@ HOST = "api.test"
 COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db,model"
 # Where a bare machine sees its folder, since the front's user may be unable to reach the real one.
 OWN_FOLDER = "/run/machine"
+NAMESPACES = ["--net", "--mount", "--uts", "--ipc", "--pid"]
 JOIN_OPTIONS = ["--allow", "run", "--no-start"]
 Json = Any
 
@@ -246,7 +247,7 @@ class BareMachine(Machine):
             hostname {self.name}
             echo booted
             exec env --ignore-signal=CHLD sleep infinity"""
-        command = ["unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--mount-proc", "sh", "-ec", script]
+        command = ["unshare", *NAMESPACES, "--fork", "--mount-proc", "sh", "-ec", script]
         self.box = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         assert self.box.stdout and self.box.stdout.readline(), f"{self.name} did not boot"
         return first_child(self.box.pid)
@@ -260,7 +261,7 @@ class BareMachine(Machine):
 
     def inside(self, *words: str) -> list[str]:
         variables = [f"{name}={value}" for name, value in self.clock.variables().items()] if self.clock else []
-        enter = ["nsenter", "-t", str(self.init), "--net", "--mount", "--uts", "--pid", "--wd"]
+        enter = ["nsenter", "-t", str(self.init), *NAMESPACES, "--wd"]
         return [*enter, "env", *variables, self.swell, *words]
 
     def join(self, token: str, peers: list[str]) -> None:

@@ -5,12 +5,14 @@
     tests/soak/run.py target/debug/swell --systemd
     tests/soak/run.py target/debug/swell --only state --minutes 60
     tests/soak/run.py target/debug/swell --only environments --play 'deploy:blue stop:blue rollback:blue'
+    tests/soak/run.py target/debug/swell --only failover --play 'lose:db:mute rehearse:notes'
+    tests/soak/run.py target/release/swell --only failover --systemd --measure 1000 --patience 600
     tests/soak/run.py target/debug/swell --play '0:deploy:web:good 2:power:3:10; 0:rollback:web'
 
 The steps of a round, SECOND:VERB:ARGUMENTS, overlap. Then all faults have healed, and the fleet must settle. A seed
 fixes the steps, but not how they interleave. Everything runs in namespaces that end with this program.
-Needs root, iproute2 and nftables, and for --only state also cc. Exits with 1 on a violation, and with 2 if the test
-itself fails.
+Needs root, iproute2 and nftables, for --only state also cc, and for --only failover PostgreSQL. Exits with 1 on a
+violation, and with 2 if the test itself fails.
 """
 import argparse
 import os
@@ -31,6 +33,8 @@ from checks import Checks, be_client, be_client_of_front, watch_agent
 from database import be_client_of_database
 from database_operations import DatabaseOperations
 from environments import EnvironmentSoak
+from failover import FailoverSoak
+from failover_measurement import FailoverMeasurement
 from fleet import FAULTS, PORTS, Fleet, Round, Step, say
 from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
 from policies import CLIENT, STRANGER, be_stranger
@@ -105,14 +109,26 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--play", help="these rounds, separated by semicolons, instead of random ones")
     parser.add_argument(
         "--only",
-        choices=["state", "environments"],
-        help="run only the database, and also skew clocks; or run two environments on bare machines",
+        choices=["state", "environments", "failover"],
+        help="run only the database, and also skew clocks; or two environments, or failover, on bare machines",
     )
+    parser.add_argument("--measure", type=int, metavar="MB", help="time the failover of a PostgreSQL of this size")
     parser.add_argument("--patience", type=int, default=200, help="seconds to settle in, from a rollout's end")
     parser.add_argument("--systemd", action="store_true", help="machines are Debian containers with systemd")
     parser.add_argument("--links-max", type=int, help="links of each agent; with 3, some frames must take tunnels")
     parser.add_argument("--folder", help="a new folder for logs and evidence")
-    return parser.parse_args()
+    options = parser.parse_args()
+    if bool(options.measure) != (options.only == "failover" and options.systemd):
+        parser.error("--measure goes with --only failover --systemd, and those two together need it")
+    return options
+
+
+def choose_soak(options: argparse.Namespace) -> Soak | EnvironmentSoak | FailoverSoak:
+    if options.only == "environments":
+        return EnvironmentSoak(options)
+    if options.only == "failover":
+        return FailoverMeasurement(options) if options.measure else FailoverSoak(options)
+    return Soak(options)
 
 
 def enter_namespaces(needs_debian: bool) -> None:
@@ -140,7 +156,7 @@ def main() -> int:
         ip address add {CLIENT}/24 dev br0
         ip address add {STRANGER}/24 dev br0
         ip link set br0 up""")
-    soak = EnvironmentSoak(options) if options.only == "environments" else Soak(options)
+    soak = choose_soak(options)
     fleet = soak.fleet
     try:
         soak.run(options)
@@ -150,7 +166,8 @@ def main() -> int:
         machine.cut_power()
     for group, counts in sorted(fleet.counts.items()):
         print(f"{group}: {counts.total()} {dict(counts.most_common())}")
-    print(f"writes: {fleet.books.totals()}")
+    if fleet.books.writes:
+        print(f"writes: {fleet.books.totals()}")
     print(f"seed {options.seed}, {fleet.round.number} rounds; logs and evidence are in {folder}")
     if fleet.counts["violation"]:
         return 1
