@@ -226,6 +226,8 @@ mutations! {
     LastWritesUncounted: ["S26"];
     /// An owner that hears no answers keeps the grantors from electing another.
     DeafOwnerRenews: ["L10"];
+    /// An owner starts again although all who could know of its successor were reinstalled.
+    LostVotesIgnored: ["S26"];
 }
 
 #[cfg(feature = "mutations")]

@@ -8,6 +8,7 @@ use groundswell_release::definition::Instances;
 use groundswell_state::snapshots::{Reason, SnapshotError};
 
 use crate::error::{WorkError, blocking};
+use crate::fence::await_lease;
 use crate::installation::Clearance;
 use crate::lifecycle::Lifecycle;
 use crate::memory::check_total;
@@ -101,7 +102,10 @@ async fn start_as_is(component: &mut Lifecycle) -> Result<ActionOutcome, ActionE
 
     let has_process = installed.outbox().status().has_process;
     match installed.current().filter(|_| has_process) {
-        Some(tree) => start(component, tree).await,
+        Some(tree) => {
+            await_lease(installed.data(), &installed.config().name, &installed.definition_of(tree)).await;
+            start(component, tree).await
+        }
         None => {
             installed.set_stopped(None);
             installed.save_or_warn().await;

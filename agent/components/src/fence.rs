@@ -12,6 +12,8 @@ use groundswell_running::service::watcher::Deadline;
 
 /// The service is asked to stop this long before its guard kills it.
 const STOP_AHEAD: Duration = Duration::from_secs(4);
+const ELECTION_WAIT: Duration = Duration::from_secs(10);
+const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) fn lease_of(data: &Path, name: &ComponentName, definition: &Definition) -> Option<LeaseFile> {
     let mut owners = vec![name];
@@ -27,4 +29,12 @@ pub(crate) fn lease_of(data: &Path, name: &ComponentName, definition: &Definitio
 /// Whether the component needs a lease, and has none that lasts.
 pub(crate) fn lacks_lease(data: &Path, name: &ComponentName, definition: &Definition) -> bool {
     lease_of(data, name, definition).is_some_and(|lease| lease.deadline() < Some(Deadline::after(STOP_AHEAD)))
+}
+
+/// Waits a while for a lease, since an operator's decision on the data may have started an election.
+pub(crate) async fn await_lease(data: &Path, name: &ComponentName, definition: &Definition) {
+    let deadline = Deadline::after(ELECTION_WAIT);
+    while lacks_lease(data, name, definition) && !deadline.has_passed() {
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
 }

@@ -22,6 +22,7 @@ impl Participant {
             record.standbys.contains(&grantor.node) && situation.candidates.contains(&grantor.node)
         });
         let mut standbys = self.by_preference(situation, &present, situation.candidates);
+        standbys.sort_by_key(|standby| self.answer_of(&standby.node).is_some_and(|answer| answer.is_unfit));
         standbys.truncate(terms.standbys.min(STANDBYS_MAX));
         let grantors = self.wanted_grantors(situation, record, &standbys);
 

@@ -10,6 +10,7 @@ use super::situation::Situation;
 use super::{AFTER_MIN, ANSWER_TIMEOUT, ASK_EVERY, SILENT_AFTER};
 use crate::committee::majority;
 use crate::identity::NodeId;
+use crate::mutations::swappable;
 use crate::time::{Span, Time};
 
 /// When a network heals, an owner that has lost nothing gets this long to come back first.
@@ -90,7 +91,10 @@ impl Participant {
     }
 
     fn is_candidate(&self, situation: &Situation<'_>) -> bool {
-        if situation.is_leaving || self.silence_needed(situation, self.me()).is_none() {
+        if situation.is_leaving
+            || self.needs_operator(situation)
+            || self.silence_needed(situation, self.me()).is_none()
+        {
             return false;
         }
         if self.is_owner() {
@@ -105,7 +109,14 @@ impl Participant {
             return situation.terms.is_some() && self.is_owner_silent(situation.now);
         }
         // This is the owner's machine, which was reinstalled.
-        situation.has_data
+        situation.is_data_accepted
+    }
+
+    /// Whether this owner must wait for an operator, since the grantors that would know of a successor are gone.
+    pub fn needs_operator(&self, situation: &Situation<'_>) -> bool {
+        swappable!(needs_operator());
+        let had_no_successor = self.is_closed() || self.lease_until > Some(situation.now);
+        self.is_owner() && self.must_found(situation) && !had_no_successor && !situation.is_data_accepted
     }
 
     fn is_challenged(&self) -> bool {

@@ -31,6 +31,7 @@ impl Participant {
             term: self.stored.voted_in,
             newer: if self.rank() > question.rank() { self.stored.record.clone() } else { None },
             held: situation.held,
+            is_unfit: situation.is_unfit,
             owner_heard_unix_ms: self.owner_heard_unix_ms,
         }
     }

@@ -52,6 +52,7 @@ pub struct Answer {
     pub(super) newer: Option<SignedRecord>,
     /// The copy with which it could take over.
     pub(super) held: Option<CopyId>,
+    pub(super) is_unfit: bool,
     pub(super) owner_heard_unix_ms: Option<u64>,
 }
 

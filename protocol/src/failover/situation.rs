@@ -42,8 +42,10 @@ pub struct Situation<'a> {
     pub held: Option<CopyId>,
     /// That copy has been read and found intact.
     pub is_verified: bool,
-    /// An operator has restored the data here.
-    pub has_data: bool,
+    /// This machine refuses the service, or has no room for it.
+    pub is_unfit: bool,
+    /// An operator has restored or accepted the data here, since this machine last had a lease.
+    pub is_data_accepted: bool,
     /// Nothing that may write the data runs here.
     pub is_stopped: bool,
     /// The agent ends in order.

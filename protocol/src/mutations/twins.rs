@@ -125,6 +125,7 @@ twins! {
     has_all_standbys() -> bool { OwnerRunsAlone => true, StandbysIgnored => false }
     last_write(renewed_at: Time) -> Time { LastWritesUncounted => renewed_at }
     can_get_lease() -> bool { DeafOwnerRenews => true }
+    needs_operator() -> bool { LostVotesIgnored => false }
 
     // Large fleets
     was_accepted() -> bool { LetterReplayed => false }

@@ -44,7 +44,8 @@ pub const OF_DATASETS: [Mutation; 7] = [
 ];
 
 /// The mutations that [`crate::failover`] must catch.
-pub const OF_FAILOVER: [Mutation; 6] = [
+pub const OF_FAILOVER: [Mutation; 7] = [
+    Mutation::LostVotesIgnored,
     Mutation::LeaseNotAwaited,
     Mutation::VoteForgotten,
     Mutation::OwnerRunsAlone,

@@ -35,8 +35,15 @@ impl World {
         self.lose_owner(owner)
     }
 
-    /// Whether the machine that is to run the service has left, or has lost its data.
-    fn needs_operator(&self) -> bool {
+    /// Whether the machine that is to run the service has left, or has lost its data or most of its grantors.
+    fn needs_operator(&mut self) -> bool {
+        for machine in &mut self.machines {
+            if machine.is_awake(self.now)
+                && machine.drive(self.now, |participant, situation| participant.needs_operator(situation))
+            {
+                return true;
+            }
+        }
         let members =
             || self.machines.iter().filter(|machine| self.documents.members.contains(&machine.node));
         let records = members().filter_map(|machine| machine.participant.record());

@@ -29,7 +29,12 @@ impl World {
             9 => self.isolate(&[victim, other], until),
             10 => self.cut_at_random(until),
             11 => self.move_to(other),
-            12 => machine.reinstall(until, &mut self.draw),
+            12 => {
+                machine.reinstall(until, &mut self.draw);
+                if self.draw.chance(300) {
+                    self.machines[other].reinstall(until, &mut self.draw);
+                }
+            }
             _ => self.retire(victim),
         }
     }

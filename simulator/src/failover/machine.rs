@@ -119,7 +119,8 @@ impl Machine {
             copies: &self.copies,
             held: self.held,
             is_verified: true,
-            has_data: self.data.is_some(),
+            is_unfit: false,
+            is_data_accepted: self.is_restored,
             is_stopped: !self.is_writing(now),
             is_leaving: self.is_leaving,
         };
@@ -166,6 +167,7 @@ impl Machine {
     pub(super) fn reinstall(&mut self, until: Time, draw: &mut Generator) {
         self.disk.replace(empty_disk(draw));
         self.data = None;
+        self.is_restored = false;
         self.held = None;
         self.cut_power(until);
     }

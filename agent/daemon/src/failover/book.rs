@@ -43,7 +43,9 @@ pub(super) struct Facts {
     pub(super) copies: Vec<(CopyId, Time)>,
     /// The snapshots of the newest of those.
     pub(super) newest: Vec<(ComponentName, u64)>,
-    pub(super) has_data: bool,
+    pub(super) is_data_accepted: bool,
+    pub(super) needs_operator: bool,
+    pub(super) is_unfit: bool,
     pub(super) held: Option<CopyId>,
     pub(super) is_verified: bool,
     /// Why the owner has no new copy for its standbys.
@@ -60,6 +62,7 @@ pub(super) struct Role {
     pub(super) service: Arc<Service>,
     pub(super) record: Record,
     pub(super) duty: Duty,
+    pub(super) has_lease: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -142,6 +145,13 @@ impl Book {
         settled.filter_map(|entry| entry.participant.record().cloned()).collect()
     }
 
+    /// Whether the service has no failover any more, and this machine has no lease to keep.
+    pub(super) fn is_over(&self, group: GroupId) -> bool {
+        self.entries
+            .get(&group)
+            .is_some_and(|entry| entry.service.terms.is_none() && entry.participant.is_closed())
+    }
+
     pub(super) fn note(&mut self, group: GroupId, change: impl FnOnce(&mut Facts)) {
         if let Some(entry) = self.entries.get_mut(&group) {
             change(&mut entry.facts);
@@ -164,7 +174,12 @@ impl Book {
         } else {
             Duty::Fetch(participant.offered())
         };
-        Some(Role { service: Arc::clone(service), record: participant.record()?.clone(), duty })
+        Some(Role {
+            service: Arc::clone(service),
+            record: participant.record()?.clone(),
+            duty,
+            has_lease: participant.lease_until() > Some(now()),
+        })
     }
 
     /// Gives a participant an input. Returns `None` if this machine does not know the service yet.
@@ -193,11 +208,14 @@ impl Book {
             copies: if is_fenced { &facts.copies } else { &[] },
             held: facts.held,
             is_verified: facts.is_verified,
-            has_data: facts.has_data,
+            is_unfit: facts.is_unfit,
+            is_data_accepted: facts.is_data_accepted,
             is_stopped: components().all(|component| self.fences.is_stopped(component)),
             is_leaving: self.is_leaving,
         };
-        Some(input(participant, &situation))
+        let output = input(participant, &situation);
+        facts.needs_operator = participant.needs_operator(&situation);
+        Some(output)
     }
 
     pub(super) fn leave(&mut self) -> Vec<(GroupId, Request)> {
@@ -237,6 +255,10 @@ impl Entry {
         let is_concerned = service.is_for_this_machine || participant.is_owner();
         if !is_concerned || (service.terms.is_none() && !is_open) {
             return None;
+        }
+        // A closed record bars nobody whom operators have named since, and that machine's election is under way.
+        if participant.is_closed() && service.is_bound_here {
+            return Some(Fence::Unrenewed);
         }
         if participant.is_barred() {
             return Some(Fence::Barred);

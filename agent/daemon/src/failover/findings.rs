@@ -2,7 +2,7 @@
 
 use groundswell_api::output::without_output;
 use groundswell_api::reports::TroubleKind;
-use groundswell_protocol::failover::{Outage, Takeover};
+use groundswell_protocol::failover::{LEASE, Outage, Takeover};
 use groundswell_protocol::time::Span;
 use groundswell_units::formatting::span;
 
@@ -48,7 +48,10 @@ pub(super) fn describe_takeover(takeover: &Takeover, plan: &Plan) -> String {
         return format!("it has taken over from {from}, with a copy that is within `lose_at_most`");
     };
     let lost = span(heard.saturating_sub(takeover.copy_unix_ms).next_multiple_of(1_000));
-    format!("it has taken over from {from}, and lacks the writes from {lost} before that machine went silent")
+    format!(
+        "it has taken over from {from}, and lacks its last {lost} of writes, or up to {} more if that machine kept running",
+        span(LEASE.0)
+    )
 }
 
 fn outage(entry: &Entry, plan: &Plan) -> Option<String> {
@@ -57,6 +60,11 @@ fn outage(entry: &Entry, plan: &Plan) -> Option<String> {
         Outage::NoRecentCopy => format!(
             "{owner} is silent, and no copy is known to be within `lose_at_most`: bring it back, or accept the loss with \
              `swell component move {} --to MACHINE`",
+            entry.component
+        ),
+        _ if entry.facts.held.is_none() => format!(
+            "{owner} is silent, and this standby has no copy that it can start the done release on: unless another has, \
+             bring that machine back, or use `swell component move {} --to MACHINE`",
             entry.component
         ),
         Outage::NoMajority => format!("{owner} is silent, and too few machines answer to elect a successor"),
@@ -74,6 +82,13 @@ fn weakness(entry: &Entry) -> Option<String> {
     let Entry { participant, facts, .. } = entry;
     if let Some(problem) = &facts.standby_problem {
         return Some(format!("this standby is not ready: {problem}"));
+    }
+    if facts.needs_operator {
+        return Some(format!(
+            "the machines that could have taken over were retired or reinstalled: if the data here is the latest, run \
+             `swell component start {} --as-is` on this machine",
+            entry.component
+        ));
     }
     let record = participant.record()?;
     if participant.is_barred() {

@@ -10,7 +10,7 @@
 //! | `findings` | what `swell status` says |
 //!
 //! The core gets the records, and then places the service on its new owner. Names, routes, policies and backups follow
-//! from that. In a fleet without `failover`, nothing is sent and no timer runs.
+//! from that. In a fleet that never had `failover`, nothing is sent and no timer runs.
 
 mod book;
 mod fences;
@@ -50,6 +50,8 @@ use crate::mailbox::Mailbox;
 use crate::peers::Peers;
 
 const TICK: Duration = Duration::from_secs(1);
+/// The pause for a service that has had failover. A former standby may still have a copy to remove.
+const IDLE_TICK: Duration = Duration::from_secs(30);
 /// How long an agent that ends waits for the grantors to note that.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -158,7 +160,7 @@ impl Failovers {
             calls.extend(requests.into_iter().flatten().map(|request| self.call(group, request)));
             tokio::select! {
                 Some(()) = calls.next() => {}
-                () = sleep(TICK) => {}
+                () = self.pause(group) => {}
             }
         }
     }
@@ -182,7 +184,17 @@ impl Failovers {
                 supply = supply.update(&self, group, &role).await?;
                 standby.work(&role).await?;
             }
-            sleep(TICK).await;
+            self.pause(group).await;
+        }
+    }
+
+    async fn pause(self: &Arc<Self>, group: GroupId) {
+        let mut plan = self.plan.subscribe();
+        sleep(TICK).await;
+        let has_failover = plan.borrow().services.get(&group).is_some_and(|service| service.terms.is_some());
+        if !has_failover && self.with_book(move |book| book.is_over(group)).await.unwrap_or(false) {
+            // Either end of the wait is a reason to look again.
+            let _ = timeout(IDLE_TICK, plan.changed()).await;
         }
     }
 

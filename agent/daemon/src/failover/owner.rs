@@ -34,6 +34,8 @@ pub(super) struct Supply {
     lineage: Vec<(String, u32)>,
     copies: Vec<(CopyId, Time)>,
     newest: Vec<(ComponentName, u64)>,
+    /// The generation when this machine last had a lease, or when its agent started.
+    leased_generation: Option<u32>,
 }
 
 impl Supply {
@@ -45,11 +47,14 @@ impl Supply {
     ) -> io::Result<Self> {
         let is_home = role.record.owner.node == failovers.peers.own_node();
         let is_needed = role.duty == Duty::Own && role.service.terms.is_some();
+        if !is_home {
+            self.leased_generation = None;
+        }
         if !is_home && self.lineage.is_empty() {
             return Ok(self);
         }
         if !is_needed {
-            self = Self::default();
+            self = Self { leased_generation: self.leased_generation, ..Self::default() };
         }
 
         let data = failovers.data.clone();
@@ -58,20 +63,33 @@ impl Supply {
         let skipped = statuses.filter_map(|status| status.borrow().snapshot_problem.clone()).next_back();
         let looked = blocking(move || {
             let problem = if is_needed { self.look(&data, &role.service).err() } else { None };
-            let record = DatasetRecord::read(&data, &role.record.component);
-            Ok((self, problem, record.is_ok_and(|record| record.is_in_force())))
+            let is_accepted = self.is_data_accepted(&data, &role);
+            Ok((self, problem, is_accepted))
         });
-        let (supply, problem, has_data) = looked.await?;
+        let (supply, problem, is_accepted) = looked.await?;
         let noted = failovers.with_book(move |book| {
             book.note(group, |facts| {
                 facts.copies.clone_from(&supply.copies);
                 facts.newest.clone_from(&supply.newest);
                 facts.owner_problem = skipped.or(problem);
-                facts.has_data = has_data;
+                facts.is_data_accepted = is_accepted;
             });
             supply
         });
         noted.await
+    }
+
+    /// Without a lease, only an operator's command begins a generation. A reinstalled machine has data only from one.
+    fn is_data_accepted(&mut self, data: &Path, role: &Role) -> bool {
+        let Ok(record) = DatasetRecord::read(data, &role.record.component) else { return false };
+        if role.duty == Duty::None {
+            return record.is_in_force();
+        }
+        let generation = Some(record.holding.claim.map_or(0, |claim| claim.position.generation));
+        if role.has_lease || self.leased_generation.is_none() {
+            self.leased_generation = generation;
+        }
+        record.holding.consent.is_some() || generation > self.leased_generation
     }
 
     /// Adds the newest snapshots as a copy, or says why they make none.

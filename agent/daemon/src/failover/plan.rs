@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use groundswell_api::takeover::MARK;
 use groundswell_application::homes::uses_files_of;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::failover::{Binding, Record, Terms};
@@ -42,18 +43,21 @@ pub(super) struct Service {
     pub(super) terms: Option<Terms>,
     pub(super) signed: Option<(NodeId, Binding)>,
     pub(super) bindings: Vec<Binding>,
-    /// The service itself, and then all that shares files with it.
+    /// The service itself, and then all that moves with it.
     pub(super) parts: Vec<Part>,
     /// The machines of its audience that are in its environment.
     pub(super) possible_owners: BTreeSet<NodeId>,
     pub(super) candidates: Vec<NodeId>,
     pub(super) is_for_this_machine: bool,
+    pub(super) is_bound_here: bool,
 }
 
 pub(super) struct Part {
     pub(super) component: ComponentName,
     pub(super) version: String,
     pub(super) rules: Replicas,
+    /// Its rollout has done nothing to the data that a start would not do again.
+    pub(super) takes_earlier_data: bool,
     has_state: bool,
 }
 
@@ -126,6 +130,7 @@ fn read_service(
     let mut service = Service {
         signed: group.signed_home.map(|home| (home, group.binding)),
         is_for_this_machine: census.member(&me).is_some_and(|member| group.is_for(census, member)),
+        is_bound_here: group.fixed == Some(vec![me]),
         ..Service::default()
     };
 
@@ -149,6 +154,7 @@ fn read_service(
             component: one.group.component().clone(),
             version: one.group.manifest.version.clone(),
             rules,
+            takes_earlier_data: !one.definition.migrates() && !one.group.manifest.rolls_back,
             has_state: one.definition.state.is_some(),
         });
     }
@@ -177,7 +183,7 @@ fn read_service(
     service
 }
 
-/// Returns the leader, and all on its machine that share files with it, also through others.
+/// Returns the leader, and all on its machine that share files or a project with it, also through others.
 fn gather<'a>(leader: &'a Bound<'a>, bound: &'a [Bound<'a>]) -> Vec<&'a Bound<'a>> {
     let mut others = Vec::from_iter(bound.iter().filter(|other| other.group.fixed == leader.group.fixed));
     // A machine runs the latest of a component's releases.
@@ -195,8 +201,16 @@ fn joins(other: &Bound<'_>, party: &[&Bound<'_>]) -> bool {
         return false;
     }
     party.iter().any(|one| {
-        uses_files_of(&one.definition, name) || uses_files_of(&other.definition, one.group.component())
+        let is_same_project = project_of(one).is_some() && project_of(one) == project_of(other);
+        is_same_project
+            || uses_files_of(&one.definition, name)
+            || uses_files_of(&other.definition, one.group.component())
     })
+}
+
+/// The services of a Compose project reach each other only on one machine.
+fn project_of<'a>(one: &'a Bound<'_>) -> Option<&'a str> {
+    one.group.manifest.definition.as_deref()?.strip_prefix(MARK)?.split_whitespace().next()
 }
 
 fn under_way<'a>(node: &'a Node, group: &'a Group) -> impl Iterator<Item = &'a Manifest> {

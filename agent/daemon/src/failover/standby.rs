@@ -1,5 +1,6 @@
 //! A standby's work: it keeps the newest copy as a snapshot, and restores that once it has been elected.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use groundswell_api::calls::{Caller as _, request};
 use groundswell_explain::replicas::describe_obstacle_on;
 use groundswell_protocol::failover::{CopyId, Participant};
 use groundswell_protocol::trust::directive::GroupId;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_state::snapshots::{Snapshot, Snapshots};
 use groundswell_storage::blocking;
 use tokio::time::{Instant, sleep};
@@ -22,13 +24,17 @@ use crate::mailbox::Request;
 
 /// A copy shares most of its content with earlier ones, and would inherit what the disk has damaged there.
 const VERIFY_EVERY: Duration = Duration::from_secs(3_600);
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 pub(super) struct Standby {
     failovers: Arc<Failovers>,
     group: GroupId,
+    /// The snapshots that are, or once were, of the done release.
+    current: BTreeMap<ComponentName, u64>,
     verified: Option<CopyId>,
     verify_at: Instant,
+    check_at: Instant,
     may_have_copy: bool,
 }
 
@@ -37,13 +43,16 @@ impl Standby {
         Self {
             failovers,
             group,
+            current: BTreeMap::new(),
             verified: None,
             verify_at: Instant::now() + VERIFY_EVERY,
+            check_at: Instant::now(),
             may_have_copy: true,
         }
     }
 
     pub(super) async fn work(&mut self, role: &Role) -> io::Result<()> {
+        self.check_fitness_if_due(&role.service).await?;
         let is_standing_by = matches!(role.duty, Duty::Fetch(_) | Duty::Prepare);
         self.may_have_copy |= is_standing_by;
         let outcome = match role.duty {
@@ -74,21 +83,41 @@ impl Standby {
         Ok(())
     }
 
-    /// Returns the snapshot of each component, or nothing if one is missing or of another version.
-    async fn snapshots(&self, service: &Service) -> io::Result<Vec<Snapshot>> {
+    /// Lets the owner prefer other machines if this one could not run the service.
+    async fn check_fitness_if_due(&mut self, service: &Service) -> io::Result<()> {
+        if !service.is_for_this_machine || Instant::now() < self.check_at {
+            return Ok(());
+        }
+        self.check_at = Instant::now() + CHECK_EVERY;
+        let Ok(Some(offer)) = self.failovers.mailbox.ask(Request::Offer).await else { return Ok(()) };
+        let is_unfit = service.parts.iter().any(|part| offer.check(&part.component, &part.rules).is_err());
+        let group = self.group;
+        self.failovers.with_book(move |book| book.note(group, |facts| facts.is_unfit = is_unfit)).await
+    }
+
+    /// Returns the snapshot of each component, or nothing if one is missing or does not fit the done release.
+    async fn snapshots(&mut self, service: &Service) -> io::Result<Vec<Snapshot>> {
         let mut found = Vec::new();
         for part in service.parts_with_state() {
             let snapshots = Snapshots::new(&self.failovers.data, part.component.as_str());
-            match blocking(move || snapshots.standby_copy().map_err(io::Error::other)).await? {
-                Some(snapshot) if snapshot.version == part.version => found.push(snapshot),
-                _ => return Ok(Vec::new()),
+            let Some(snapshot) = blocking(move || snapshots.standby_copy().map_err(io::Error::other)).await?
+            else {
+                return Ok(Vec::new());
+            };
+            // The owner may be lost just as a rollout completes.
+            let is_from_before = self.current.get(&part.component) == Some(&snapshot.id);
+            let fits = snapshot.version == part.version || (is_from_before && part.takes_earlier_data);
+            if !fits {
+                return Ok(Vec::new());
             }
+            self.current.insert(part.component.clone(), snapshot.id);
+            found.push(snapshot);
         }
         Ok(found)
     }
 
     /// Fails if this machine could not run the service.
-    async fn usable_copy(&self, service: &Service) -> io::Result<Option<CopyId>> {
+    async fn usable_copy(&mut self, service: &Service) -> io::Result<Option<CopyId>> {
         let Some(mut offer) = self.failovers.mailbox.ask(Request::Offer).await? else { return Ok(None) };
         for part in &service.parts {
             if let Err(obstacle) = offer.check(&part.component, &part.rules) {
@@ -166,9 +195,9 @@ impl Standby {
         Ok(())
     }
 
-    async fn take_over(&self, role: &Role) -> io::Result<()> {
-        let Failovers { copies, mailbox, plan, .. } = &*self.failovers;
+    async fn take_over(&mut self, role: &Role) -> io::Result<()> {
         let found = self.snapshots(&role.service).await?;
+        let Failovers { copies, mailbox, plan, .. } = &*self.failovers;
         if found.is_empty() && role.service.terms.is_some() {
             return Err(io::Error::other("it has no copy that the present release has written"));
         }
