@@ -7,6 +7,7 @@ use groundswell_api::components::Action;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
 use groundswell_running::service::lease::LeaseFile;
+use groundswell_running::service::watcher::Deadline;
 use groundswell_state::snapshots::{Limits, Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
 use tokio::task::JoinHandle;
@@ -22,6 +23,8 @@ use crate::version::{Copies, Version, snapshot_interval};
 
 /// How long after its start a component without any snapshot gets its first.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
+/// Standbys get only snapshots that begin once the daemon watches for them, which it does within a second of its lease.
+const FIRST_FOR_STANDBYS: Duration = Duration::from_millis(1_500);
 /// The pause after a skipped snapshot doubles, since each attempt may copy all of the state in vain.
 const RETRY_FIRST: Duration = Duration::from_secs(60);
 const RETRY_INTERVALS_MAX: u32 = 3;
@@ -108,6 +111,8 @@ pub(crate) struct Schedule {
     /// After a skipped snapshot, how long the next one waits.
     retry_pause: Option<Duration>,
     under_way: Option<UnderWay>,
+    /// It had a failover's lease at the last look.
+    was_leased: bool,
 }
 
 /// A snapshot in the background, so that the component is probed and healed meanwhile.
@@ -119,7 +124,7 @@ struct UnderWay {
 
 impl Schedule {
     pub(crate) fn new(copies: Copies) -> Self {
-        Self { copies, due: None, retry_pause: None, under_way: None }
+        Self { copies, due: None, retry_pause: None, under_way: None, was_leased: false }
     }
 
     /// Interrupts a snapshot for a job that may stop the service or change its state.
@@ -179,10 +184,19 @@ impl Schedule {
         if is_held || (version.definition.has_process() && !processes.is_running()) {
             return;
         }
-        let Some(interval) = snapshot_interval(&version.definition, self.copies) else {
+        let own_interval = snapshot_interval(&version.definition, self.copies);
+        let Some(interval) = failover_interval(component.installed(), version).or(own_interval) else {
             show_problem(component.installed(), None);
             return;
         };
+
+        let lease =
+            LeaseFile::of_failover(component.installed().data(), component.installed().name()).deadline();
+        let is_leased = lease.is_some_and(|until| until != Deadline::NEVER);
+        if is_leased && !self.was_leased {
+            self.due = Some(Instant::now() + FIRST_FOR_STANDBYS);
+        }
+        self.was_leased = is_leased;
 
         let due = self.due.unwrap_or_else(|| Instant::now() + first_pause(component.installed(), interval));
         // The interval may have become shorter since then.
@@ -212,6 +226,20 @@ impl Schedule {
     }
 }
 
+/// State that moves with another component's failover must meet its bound too. It takes the shortest interval of all
+/// that have a lease here.
+fn failover_interval(installed: &Installation, version: &Version) -> Option<Duration> {
+    let has_lease = |name: &str| LeaseFile::of_failover(installed.data(), name).exists();
+    if !version.definition.has_live_snapshots()
+        || version.definition.failover().is_some()
+        || !has_lease(installed.name())
+    {
+        return None;
+    }
+    let leased = installed.statuses().all().into_iter().filter(|(name, _)| has_lease(name.as_str()));
+    leased.filter_map(|(_, status)| status.borrow().snapshot_interval).min()
+}
+
 fn begin_live_snapshot(
     component: &Lifecycle,
     version: &Version,
@@ -236,7 +264,7 @@ fn begin_live_snapshot(
 fn first_pause(installed: &Installation, interval: Duration) -> Duration {
     // After a start, an update or a restore, no standby is ready until it has a new snapshot.
     if LeaseFile::of_failover(installed.data(), installed.name()).exists() {
-        return Duration::ZERO;
+        return FIRST_FOR_STANDBYS;
     }
     let snapshots = installed.snapshots().list().unwrap_or_default();
     let is_own = |snapshot: &&Snapshot| !matches!(snapshot.reason, Reason::Fetched | Reason::BeforeRestore);

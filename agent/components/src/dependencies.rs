@@ -5,6 +5,7 @@
 //! of those brings would make jurors pass over this machine.
 
 use groundswell_protocol::node::Node;
+use groundswell_protocol::placement::Group;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
@@ -117,6 +118,9 @@ impl Candidate<'_> {
             if self.earlier_part(&need.component).is_some_and(|part| need.accepts(&part.version)) {
                 continue;
             }
+            if self.fails_over_with(&need.component) {
+                continue;
+            }
             if let Err(unmet) = self.check_installed(need) {
                 // If two releases wait for each other, that is the reason to give.
                 check_cycle(name, &needs, |other| self.newest_needs(other))?;
@@ -124,6 +128,15 @@ impl Candidate<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A standby keeps the files of done releases that move together, and has none of them installed until it takes over.
+    fn fails_over_with(&self, other: &ComponentName) -> bool {
+        let is_own = |group: &&Group| group.is_done && *group.manifest == *self.manifest;
+        let Some(record) = self.node.groups().find(is_own).and_then(|group| group.failover.as_ref()) else {
+            return false;
+        };
+        self.node.groups().any(|group| group.component() == other && group.failover.as_ref() == Some(record))
     }
 
     fn check_installed(&self, need: &Need) -> Result<(), String> {

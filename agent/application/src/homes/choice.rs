@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
+use groundswell_protocol::placement::fit::RESERVED_LABEL;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -148,10 +150,30 @@ impl<S: Survey> Resident<'_, S> {
         if let Some(node) = only(machines).or_else(|| self.survey.only_one_with_files()) {
             return Ok(Home::Machine(node).into());
         }
+        if definition.failover().is_some()
+            && let Some(node) = self.first_owner()
+        {
+            return Ok(Home::Machine(node).into());
+        }
         if wish.force {
             return Ok(Choice { home: Home::EachMachine, diverges: true });
         }
         Err(Refusal::Diverges)
+    }
+
+    /// Chooses where a service with failover begins. It is meant for one of several machines, so any that is up will do.
+    pub(super) fn first_owner(&self) -> Option<NodeId> {
+        let status = self.status;
+        let mut machines = self.members();
+        machines.retain(|node| !is_drained(status, *node));
+        let group = GroupId::of(self.component, self.audience);
+        let members = status.members.iter().filter(|member| machines.contains(&member.enrolment.node));
+        let open = members.filter(|member| !member.enrolment.description.labels.contains_key(RESERVED_LABEL));
+        let best = open.max_by_key(|member| {
+            let node = member.enrolment.node;
+            (member.linked || node == status.node, group.draw(&node))
+        });
+        best.map(|member| member.enrolment.node)
     }
 
     /// Finds a home that has left the fleet, and has joined again with a new key and its old data.

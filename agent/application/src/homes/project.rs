@@ -61,6 +61,23 @@ impl ProjectHomes {
         Self(bound)
     }
 
+    /// Gives a new service with failover a machine, together with the other new ones of its audience.
+    pub fn settle_around<S: Survey>(
+        &mut self,
+        leader: &Resident<'_, S>,
+        services: &[(Resident<'_, S>, bool)],
+    ) {
+        if self.0.contains_key(leader.component) || !leader.may_bind() {
+            return;
+        }
+        let Some(node) = leader.first_owner() else { return };
+        for (service, _) in services {
+            if service.audience == leader.audience && service.may_bind() {
+                self.0.entry(service.component.clone()).or_insert_with(|| BTreeSet::from([node]));
+            }
+        }
+    }
+
     /// Returns the machines that a service will run on.
     pub fn machines<S: Survey>(&self, service: &Resident<'_, S>) -> BTreeSet<NodeId> {
         self.0.get(service.component).cloned().unwrap_or_else(|| service.members())

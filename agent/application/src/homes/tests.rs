@@ -85,3 +85,18 @@ fn a_new_service_joins_the_data_of_its_own_audience() {
     let homes = services.map(|(service, _)| project.home(&service, false, &[&all]));
     assert_eq!(homes, [Home::Machine(node(2)), Home::Machine(node(2)), Home::AsBefore]);
 }
+
+#[test]
+fn a_new_project_with_failover_begins_on_one_machine() {
+    let status = &large_status(3, Vec::new());
+    let audience = &Select::default();
+    let names = ["db", "web"].map(name);
+    let services = names
+        .each_ref()
+        .map(|component| (Resident { status, component, audience, survey: Answers::default() }, false));
+    let mut project = ProjectHomes::find(&services);
+    project.settle_around(&services[0].0, &services);
+    let [db, web] = services.map(|(service, _)| project.home(&service, false, &[audience]));
+    assert!(matches!(db, Home::Machine(_)));
+    assert_eq!(db, web);
+}

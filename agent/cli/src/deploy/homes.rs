@@ -92,7 +92,13 @@ impl Session {
                 was_bound_with_state(self, component),
             ));
         }
-        ProjectHomes::find(&residents)
+        let mut homes = ProjectHomes::find(&residents);
+        for Service { name, component, placement, .. } in services {
+            if placement.has_failover && placement.may_have_home() {
+                homes.settle_around(&self.resident(component, &audiences[name.as_str()]), &residents);
+            }
+        }
+        homes
     }
 }
 

@@ -74,7 +74,8 @@ pub(crate) fn choose(
     {
         // A fleet that has lost machines must still be able to fix the service.
         let id = GroupId::of(wanted.component, wanted.audience);
-        let mut groups = fleet.status.iter().flat_map(|status| &status.placement.groups);
+        let status = fleet.daemon.map(Daemon::status).transpose()?;
+        let mut groups = status.iter().flat_map(|status| &status.node.placement.groups);
         if placement.is_none() || !groups.any(|group| group.id == id && group.failover.is_some()) {
             return Err(refusal);
         }

@@ -17,6 +17,7 @@ pub struct Placement {
     pub is_global: bool,
     /// `x-swell` has the fleet choose its machines.
     pub has_replicas: bool,
+    pub has_failover: bool,
     /// Its `deploy.replicas`, which Swarm counts over all machines.
     pub swarm_replicas: Option<u64>,
 }
@@ -85,6 +86,7 @@ impl Placement {
         let has_count = !replicas.is_null() && replicas != "" && replicas != "all";
         self.is_global |= replicas == "all";
         self.has_replicas = has_count || text_of(&extension["exclusive"]) == "true";
+        self.has_failover = !extension["state"]["failover"].is_null();
         self.swarm_replicas = model["deploy"]["replicas"].as_u64();
         self
     }

@@ -57,6 +57,11 @@ impl<'a> Bound<'a> {
         self.definition.as_ref().is_none_or(Definition::has_process)
     }
 
+    fn moves_with(&self, other: &Self) -> bool {
+        let has_same_failover = self.group.failover.is_some() && self.group.failover == other.group.failover;
+        has_same_failover || self.uses_files_of(other) || other.uses_files_of(self)
+    }
+
     fn uses_files_of(&self, owner: &Self) -> bool {
         self.definition.as_ref().is_some_and(|definition| uses_files_of(definition, owner.name()))
     }
@@ -67,10 +72,7 @@ impl<'a> Bound<'a> {
 pub(super) fn gather<'a>(first: &ComponentName, candidates: Vec<Bound<'a>>) -> Vec<Bound<'a>> {
     let (mut found, mut others): (Vec<_>, Vec<_>) =
         candidates.into_iter().partition(|one| one.name() == first);
-    while let Some(index) = others
-        .iter()
-        .position(|other| found.iter().any(|one| one.uses_files_of(other) || other.uses_files_of(one)))
-    {
+    while let Some(index) = others.iter().position(|other| found.iter().any(|one| one.moves_with(other))) {
         found.push(others.remove(index));
     }
 
