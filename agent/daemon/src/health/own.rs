@@ -162,7 +162,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
     for observed in &observation.components {
         let trouble = ongoing(before, observed).map(|watched| &watched.trouble);
         found.extend(symptoms::malfunction(observed, trouble));
-        found.extend(symptoms::set_aside(observed));
+        found.extend(symptoms::set_aside(observed, observation.node));
         found.extend(symptoms::failed_tasks(&observed.view.component, &observation.schedules));
     }
     found.extend(uncopied::find(observation));

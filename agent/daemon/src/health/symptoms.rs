@@ -10,6 +10,7 @@ use groundswell_api::snapshots::SetAside;
 use groundswell_explain::behind;
 use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::RuleState;
 use groundswell_protocol::measure::rule::Action;
 use groundswell_protocol::node::status::BehindStatus;
@@ -106,16 +107,18 @@ pub(super) fn malfunction(observed: &ObservedComponent, ongoing: Option<&Trouble
 }
 
 /// Reports the data that the machine has replaced without an operator asking for that.
-pub(super) fn set_aside(observed: &ObservedComponent) -> Option<Symptom> {
+pub(super) fn set_aside(observed: &ObservedComponent, node: NodeId) -> Option<Symptom> {
     let (id, why) = observed.set_aside.first()?;
     let component = &observed.view.component;
     let what = match why {
         SetAside::Superseded => "writes that the machine which took the data over lacks",
         SetAside::RolledBack | SetAside::Replaced => "the writes that a rollback has undone",
     };
+    // Each machine numbers its own snapshots, and an export goes to the present owner by default.
+    let machine = node.short();
     let why = format!(
-        "snapshot {id} has {what}: read it with `swell snapshot export {component} FILE --snapshot {id}`, and remove it \
-         there with `swell snapshot remove {component} {id}`"
+        "snapshot {id} has {what}: read it with `swell snapshot export {component} FILE --snapshot {id} --machine \
+         {machine}`, and remove it there with `swell snapshot remove {component} {id}`"
     );
     Some(Symptom::of_component(TroubleKind::SetAside, component, &why))
 }
