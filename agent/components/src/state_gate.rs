@@ -119,7 +119,8 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
     if (is_cleared && permission.is_recorded) || (!is_in_force && installed.format() == Format::Plain) {
         return Ok(());
     }
-    if permission.is_unconfirmed {
+    // A failover's lease rules a successor out, whatever the witnesses know.
+    if permission.is_unconfirmed && version.definition.failover().is_none() {
         installed.warn(UNCONFIRMED.to_owned()).await;
     }
     // If this fails, so does the start, with a better message.

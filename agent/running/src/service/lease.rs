@@ -26,7 +26,7 @@ const SEAT_FILE: &str = "lease";
 const FAILOVER_FILE: &str = "failover-lease";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READ_ATTEMPTS: u32 = 3;
-const ENDED: &str = "its lease has expired, and it is exclusive";
+const ENDED: &str = "its lease has expired, so another machine may take over";
 
 /// The file that has the end of one component's lease.
 pub struct LeaseFile(PathBuf);

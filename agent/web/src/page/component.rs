@@ -59,6 +59,9 @@ pub(super) fn sections(
                 (replicas::describe_reported_machines(group, &agent.health, view.wording)) ". "
                 (replicas::describe_number(group))
             }
+            @if let Some(standbys) = replicas::describe_standbys(group, view.wording) {
+                p.soft { "Standbys for " (standbys) "." }
+            }
         }
         (buttons(view, &operations))
     };

@@ -173,7 +173,7 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
         }
         Some(Obstacle::DataHeld) => {
             item.remedies.clear();
-            "decide on its data, as the reason says; no restart, rollback or deployment will start it"
+            "decide on its data if the reason says so; no restart, rollback or deployment will start it"
         }
         Some(Obstacle::AgentTooOld) => {
             item.remedies.clear();

@@ -397,7 +397,8 @@ impl<'a> Survey<'a> {
             );
         }
         if group.failover.as_ref().is_some_and(|record| !record.ready.is_empty()) {
-            return "a standby takes over if its machine stays silent".to_owned();
+            return "a standby takes over if its machine stays silent, and enough others answer to elect it"
+                .to_owned();
         }
         match fixed.iter().find(|node| self.lost_since(node).is_some()) {
             Some(node) => format!(
