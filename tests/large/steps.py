@@ -2,6 +2,7 @@
 import itertools
 import json
 import os
+import shutil
 import subprocess
 from collections import Counter
 from dataclasses import dataclass
@@ -14,7 +15,7 @@ from machines import Failure, Json, Machine
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += ["run", "schedule", "https", "policy", "state", *NEED_SITES, "environments"]
+NAMES += ["run", "schedule", "https", "policy", "state", "failover", *NEED_SITES, "environments"]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -58,7 +59,7 @@ class Steps:
         Path("good.toml").write_text(GOOD_PLAN)
 
     def take(self, name: str) -> None:
-        without_web = ("join", "rest", "first", "replicas", "https", "state", "environments", *NEED_SITES)
+        without_web = ("join", "rest", "first", "replicas", "https", "state", "failover", "environments", *NEED_SITES)
         if not self._installed and name not in without_web:
             self.take("first")
         self.fleet.say(f"STEP {name}")
@@ -188,6 +189,11 @@ class Steps:
     def https(self) -> None:
         """Every machine must serve the name of a site that runs on three of them."""
         definition = 'serve = "."\nreplicas = 3\nhost = "shop.test"\nhttps.authority = "own"\n'
+        # Each front runs from a copy of the program, and a hundred of those would fill the memory.
+        shared = shutil.copy2(self.fleet.options.swell, "swell-for-units")
+        for machine in self.fleet.machines:
+            if not (machine.data / shared).exists():
+                os.link(shared, machine.data / shared)
         Path("site").mkdir(exist_ok=True)
         Path("site/index.html").write_text("the site")
         release = self._publish("site", definition, "--plan short.toml")
@@ -351,6 +357,34 @@ class Steps:
         self._expect(Path("exported/rows").read_bytes() == rows, "the state has changed on its way")
         self._bring_back("state", [home])
         self._restore_from_former_machine(others[-2], snapshot["snapshot_unix_ms"], rows)
+
+    def failover(self) -> None:
+        """A standby must take over with the data, and every machine must learn of that."""
+        fleet = self.fleet
+        fleet.swell("fleet rotate --needs-agent 0.5.0")
+        state = 'state.failover = { after = "30s", lose_at_most = "1m" }\n'
+        release = self._publish("ledger", f"{SERVICE}replicas = 1\n{state}", "--plan short.toml")
+        fleet.finish(release.command, more_seconds=release.own_waits())
+        fleet.rolling = None
+        home = next(machine for machine in fleet.machines if machine.version("ledger"))
+        others = [machine for machine in fleet.machines if machine is not home]
+        fleet.desk = others[-1]
+        (home.data / "state/ledger/rows").write_text("one")
+        written = fleet.clock.now()
+
+        def record_on(machine: Machine) -> Json:
+            return json.loads(next(machine.data.glob("failover/*.json")).read_text())["record"]["record"]
+
+        # By then the bound itself promises the row.
+        fleet.until("ready standbys", lambda: fleet.clock.now() > written + 40 and len(record_on(home)["ready"]) == 2)
+        began = fleet.clock.now()
+        fleet.kill([home])
+        heir = fleet.until("a takeover", lambda: next((one for one in others if one.version("ledger")), None))
+        self._note_time("failover: a standby runs it, with `after` at 30 s", began)
+        self._expect((heir.data / "state/ledger/rows").read_text() == "one", "the standby lacks the row")
+        fleet.until("its record", lambda: all(record_on(one)["owner"]["node"] == heir.node for one in others))
+        self._note_time("failover: all machines know", began)
+        self._bring_back("failover", [home])
 
     def _restore_from_former_machine(self, home: Machine, unix_ms: int, rows: bytes) -> None:
         fleet = self.fleet
