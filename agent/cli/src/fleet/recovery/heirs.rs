@@ -15,8 +15,10 @@ use groundswell_state::copies::RESTORING_RING;
 use groundswell_terminal::failure::CliError;
 
 use super::plan::{Lost, Newcomer, Plan};
+use super::successors::Successors;
 use crate::catalog::{Agent, is_under_way_or_done, rollouts_of};
 use crate::context::Context;
+use crate::copies::FoundCopy;
 use crate::fleet::editor::Editor;
 use crate::local_bundle::LocalBundleArgs;
 use crate::replicas::directive::DirectiveRequest;
@@ -33,11 +35,30 @@ fn groups_on(node: NodeId, status: &Status) -> Vec<&GroupStatus> {
 
 impl Plan {
     /// Signs the moves that are due. That includes those of a run which was cut off after it had changed the census.
-    pub(super) fn move_replicas(&self, editor: &Editor, context: &Context) -> Result<(), CliError> {
-        for group in editor.daemon.status()?.node.placement.groups {
+    pub(super) fn move_replicas(
+        &self,
+        editor: &Editor,
+        backed_up: &[FoundCopy],
+        context: &Context,
+    ) -> Result<(), CliError> {
+        let status = editor.daemon.status()?.node;
+        let heir_of = |node| self.heir_of(node, editor).unwrap_or(node);
+        let successors = Successors {
+            agent: Agent { daemon: &editor.daemon, node: &status },
+            fleet: &editor.bundle,
+            copies: backed_up.iter().map(|found| &found.copy.head).collect(),
+            heir_of: &heir_of,
+        };
+        for group in status.placement.groups.clone() {
             let Some(before) = &group.fixed else { continue };
-            let machines: Vec<NodeId> =
-                before.iter().map(|&node| self.heir_of(node, editor).unwrap_or(node)).collect();
+            let mut machines: Vec<NodeId> = before.iter().copied().map(heir_of).collect();
+            if let [home] = before[..]
+                && group.failover.is_none()
+                && self.is_lost(home, editor)
+                && let Some(last) = successors.last_home(&group)
+            {
+                machines = vec![heir_of(last)];
+            }
             if machines == *before {
                 continue;
             }
@@ -48,6 +69,10 @@ impl Plan {
             request.submit(&editor.daemon, &LocalBundleArgs::default(), &what, context)?;
         }
         Ok(())
+    }
+
+    fn is_lost(&self, node: NodeId, editor: &Editor) -> bool {
+        !editor.is_member(&node) || self.kept.iter().any(|lost| lost.named.node == node)
     }
 
     fn heir_of(&self, node: NodeId, editor: &Editor) -> Option<NodeId> {

@@ -18,4 +18,5 @@ pub(super) mod replace;
 mod reseal;
 pub(super) mod restore;
 mod scratch;
+mod successors;
 mod upload;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_application::homes::yields;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
@@ -103,7 +104,7 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
         if plan.has_working_member() { context.keys(RoleName::Operator)? } else { Vec::new() };
     plan.bring_state(&mut editor, &resources, &operator_keys)?;
     // The command can be repeated for as long as the dead machine is a member.
-    plan.move_replicas(&editor, context)?;
+    plan.move_replicas(&editor, &[], context)?;
     plan.finish(&mut editor, &resources)?;
     let notes = reseal::hand_over(&editor, &plan, backup.as_ref(), &args.secrets_key, context);
 
@@ -152,6 +153,15 @@ impl ReplaceArgs {
         let mut known_copies = backup.map(BackupFolder::state).unwrap_or_default();
         known_copies.extend(copies);
         let mut copies = gather(known_copies);
+        // What a standby has taken over is no longer this machine's.
+        for group in editor.status.node.placement.groups.iter().filter(|group| group.failover.is_some()) {
+            if group.audience.selects(&enrolment)
+                && !yields(group, &dead.node, &editor.status.node)
+                && group.fixed != Some(vec![dead.node])
+            {
+                copies.retain(|found| found.copy.head.component != group.component);
+            }
+        }
         let at_newest = Lost::new(enrolment.clone(), &copies, editor);
         copies.retain(|found| self.at.is_none_or(|at| at.includes(found.copy.head.unix_ms)));
         let lost = Lost::new(enrolment, &copies, editor);

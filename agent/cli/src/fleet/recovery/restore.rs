@@ -146,7 +146,7 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     if let Some(OpenBackup { folder, contents, .. }) = &backup {
         notes.extend(upload_releases(&editor, folder, contents, screen)?);
     }
-    plan.move_replicas(&editor, context)?;
+    plan.move_replicas(&editor, &folder.map(BackupFolder::state).unwrap_or_default(), context)?;
     if matches!(args.backup, Some(Place::Bucket(_))) {
         notes.push("backups go on only if one machine has [backup] in its agent.toml".to_owned());
     }
