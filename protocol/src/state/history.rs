@@ -20,7 +20,8 @@ pub struct Point {
 }
 
 /// Returns the indexes of the points that are due to go. All stay for an hour, then the last of each hour for a day,
-/// and then the last of each day and of each generation for two weeks.
+/// and then the last of each day and both ends of each generation for two weeks. A log can be replayed only between two
+/// points of one generation.
 pub fn expired(points: &[Point]) -> Vec<usize> {
     let mut hours = 0;
     let mut days = 0;
@@ -33,13 +34,15 @@ pub fn expired(points: &[Point]) -> Vec<usize> {
         let is_hourly = is_last_of(HOUR_MS);
         let is_daily = is_last_of(DAY_MS);
         let ends_generation = later.is_some_and(|later| later.generation != point.generation);
+        let earlier = index.checked_sub(1).and_then(|before| points.get(before));
+        let begins_generation = earlier.is_none_or(|earlier| earlier.generation != point.generation);
         hours += usize::from(is_hourly);
         days += usize::from(is_daily);
 
         let is_recent = age_ms <= HOUR_MS || points.len() - index <= NEWEST_KEPT;
         let is_kept = is_recent
             || (is_hourly && hours <= HOURS_KEPT)
-            || ((is_daily || ends_generation) && days <= DAYS_KEPT);
+            || ((is_daily || begins_generation || ends_generation) && days <= DAYS_KEPT);
         if !is_kept {
             expired.push(index);
         }
@@ -106,6 +109,16 @@ mod tests {
         assert_eq!(within(DAY_MS), 13 + 23);
         assert_eq!(ages.len(), 13 + 23 + 13);
         assert!(ages[0] > 13 * DAY_MS);
+    }
+
+    #[test]
+    fn both_ends_of_a_generation_outlast_their_day() {
+        let mut points = Vec::new();
+        for minute in (5..=3 * 1_440).step_by(5) {
+            add(&mut points, minute * MINUTE_MS, if minute < 90 { 1 } else { 2 });
+        }
+        let minutes = Vec::from_iter(points.iter().map(|point| point.unix_ms / MINUTE_MS));
+        assert_eq!(minutes[..4], [5, 85, 90, 1_435]);
     }
 
     #[test]
