@@ -68,7 +68,8 @@ serve() {
     [ -d "$PGDATA" ] || create_cluster
     prepare_cluster
     admit_client
-    postgres -k "$PGHOST" &
+    # The socket asks for no password, so only the server's own user may open it.
+    postgres -k "$PGHOST" -c unix_socket_permissions=0700 &
     server=$!
     # On SIGTERM, PostgreSQL would wait for its clients to leave. On SIGINT it disconnects them.
     trap 'kill -INT "$server"; wait "$server"; exit $?' TERM INT
