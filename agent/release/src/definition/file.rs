@@ -369,9 +369,10 @@ fn default_ready_without_proxy(container: Option<&Container>) -> DefaultReady {
 #[serde(deny_unknown_fields, expecting = "a table like { after = \"1m\", lose_at_most = \"2m\" }")]
 struct FailoverFile {
     /// How long the owner must be silent before a standby takes over, and at least 30 s. Default: 1 min.
+    /// Needs agent 0.5.0.
     after: Option<Time>,
     /// The longest time of writes that a takeover may lose. With an older copy, the service stays down. By default,
-    /// `every` is a quarter of this, and at most 5 min.
+    /// `every` is a quarter of this, and at most 5 min. Needs agent 0.5.0.
     lose_at_most: Time,
 }
 
