@@ -81,6 +81,7 @@ fn a_private_tmp_hides_neither_the_agents_copy_nor_a_lease() {
 
     let mut program = shell(slot.path(), "");
     program.command = lease::LeaseFile::of_seat(data.path(), "web").words(&copy).into();
+    program.command.push("true".to_owned());
     program.sandbox.read_only_root = true;
     match refusal(&program).map_or_else(|| Keeper::start(&program).finish(), Err) {
         Err(why) => assert_contains(&why, "needs a mount namespace"),
