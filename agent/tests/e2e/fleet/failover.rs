@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use groundswell_protocol::failover::Record;
 
-use crate::support::{Fleet, assert_holds_for, until};
+use crate::support::{Fleet, SWELL, assert_holds_for, until};
 
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const DEPLOY: &str = "deploy web --yes --plan plan.toml @a";
@@ -135,4 +135,81 @@ fn a_restored_fleet_starts_on_the_data_of_the_last_owner() {
     assert_eq!(writers(&fleet), [second]);
     assert!(fleet.read(&rows).len() > kept);
     until_ready(&fleet, second);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_operator_says_which_data_counts_once_the_other_machines_are_gone() {
+    let mut fleet = deployed();
+    let owner = writers(&fleet)[0];
+    let others = Vec::from_iter(MACHINES.into_iter().filter(|name| *name != owner));
+    let nodes = Vec::from_iter(others.iter().map(|name| fleet.machine(*name).node()));
+    for name in others {
+        fleet.destroy(name);
+    }
+    fleet.until_prints(&format!("component list --json @{owner}"), "lease");
+    for node in nodes {
+        fleet.ok(&format!("fleet retire {node} @{owner}"));
+    }
+
+    fleet.until_prints(&format!("status --json @{owner}"), "component start web --as-is");
+    let written = fleet.read("writes").len();
+    fleet.ok(&format!("component start web --as-is --yes @{owner}"));
+    until("more writes", || fleet.read("writes").len() > written);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replaced_owner_does_not_get_its_service_back() {
+    let mut fleet = deployed();
+    let first = writers(&fleet)[0];
+    let node = fleet.machine(first).node();
+    fleet.kill(first);
+    until("a takeover", || writers(&fleet).len() > 1);
+    fleet.destroy(first);
+    let second = writers(&fleet)[1];
+
+    fleet.new_token("");
+    fleet.join(first, "");
+    let replace = format!("fleet replace {node} --yes @{second}");
+    until("the replacement", || fleet.run(&replace).status.success());
+    until_ready(&fleet, second);
+    assert_eq!(writers(&fleet), [first, second]);
+    assert!(!fleet.machine(first).data("state/web/rows").exists());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_purge_reaches_the_standbys_and_the_next_deployment_has_failover_again() {
+    let mut fleet = deployed();
+    fleet.write(&format!("{}/data/state/web/secret", writers(&fleet)[0]), "purged");
+    fleet.ok("component move web --yes @a");
+    fleet.ok("component remove web --purge --yes --plan plan.toml @a");
+    for name in MACHINES {
+        until("the removal of its copy", || {
+            !fleet.ok(&format!("snapshot list --json @{name}")).contains("is_standby_copy")
+        });
+    }
+
+    fleet.write("writes", "");
+    fleet.ok(DEPLOY);
+    until("a write", || !writers(&fleet).is_empty());
+    let first = writers(&fleet)[0];
+    until_ready(&fleet, first);
+    fleet.kill(first);
+    until("a takeover", || writers(&fleet).len() > 1);
+    for name in MACHINES {
+        assert!(!fleet.machine(name).data("state/web/secret").exists(), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn an_update_of_the_agents_starts_no_failover() {
+    let fleet = deployed();
+    let owner = writers(&fleet)[0];
+    fleet.publish_files("swell", "2", &[("swell", &format!("#!/bin/sh\nexec {SWELL} \"$@\"\n"))]);
+    fleet.until_confirmed("swell", "2");
+    until_ready(&fleet, owner);
+    assert_holds_for(Duration::from_secs(35), "no takeover", || writers(&fleet) == [owner]);
 }
