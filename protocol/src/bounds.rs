@@ -447,6 +447,10 @@ pub const FAILING_MOVES_WITHIN: Span = Span::seconds(6 * 3600);
 pub const VACATE_FOR: Span = Span::seconds(300);
 /// How long a reboot waits for the machine's replicas to be replaced.
 pub const REBOOT_DRAIN_MAX: Span = Span::seconds(120);
+/// How long a package manager may take for an upgrade.
+pub const UPGRADE_INSTALL_MAX: Span = Span::seconds(3_600);
+/// An upgrade may restart the agent, lose power and reboot.
+pub const UPGRADE_BOOTS_EXTRA: u8 = 3;
 /// Between the samples in a group's history.
 pub const USAGE_EVERY: Span = Span::seconds(10);
 /// An older measurement of a replica is not reported.

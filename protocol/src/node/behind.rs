@@ -42,7 +42,8 @@ impl Node {
                 && rollout.is_done()
                 && self.is_for_me(rollout)
         });
-        lacking.max_by_key(|rollout| rollout.manifest.order).filter(|rollout| !self.is_elsewhere(rollout))
+        let newest = lacking.max_by_key(|rollout| rollout.manifest.order);
+        newest.filter(|rollout| !self.is_elsewhere(rollout) && !rollout.install.is_unneeded)
     }
 
     pub(super) fn lacking(&self) -> impl Iterator<Item = &Rollout> {
@@ -142,10 +143,9 @@ impl Node {
             }
             Some(_) => true,
         };
-        // Only a machine itself knows whether it has a replica.
-        if said.is_none() && !wants_it
-            || target.manifest.placement.is_some() && (said.is_none() || heard.is_silent)
-        {
+        // Only a machine itself knows whether it has a replica, or anything to upgrade.
+        let needs_its_word = target.manifest.placement.is_some() || target.manifest.is_upgrade();
+        if said.is_none() && !wants_it || needs_its_word && (said.is_none() || heard.is_silent) {
             return None;
         }
         let note = vote.map(|vote| vote.note.clone()).unwrap_or_default();

@@ -43,11 +43,12 @@ impl Node {
             Some(entry) => (entry.claim, entry.is_being_written),
             None => (None, false),
         };
-        let mut entry = Entry { round, claim, zone, reminded_at: now, is_being_written };
+        let mut entry = Entry { round, claim, zone, asked_at: now, reminded_at: now, is_being_written };
         let mut answer = None;
         if claim == held {
             answer = claim.filter(|_| !is_being_written).map(|_| Answer::Granted);
         } else if let Some(claim) = claim {
+            self.note_upgrades_in_book();
             match self.book.judge(from, zone, claim, &self.absent_members(now)) {
                 // One write for each member, so that none can fill the queue.
                 Answer::Granted if is_being_written || !self.write_lease(from, round, claim, out) => {
@@ -112,7 +113,14 @@ impl Node {
     pub(super) fn restore_lease(&mut self, node: NodeId, round: u64, claim: Claim) {
         swappable!(restore_lease());
         let reminded_at = Time(0);
-        let entry = Entry { round, claim: Some(claim), zone: 0, reminded_at, is_being_written: false };
+        let entry = Entry {
+            round,
+            claim: Some(claim),
+            zone: 0,
+            asked_at: Time(0),
+            reminded_at,
+            is_being_written: false,
+        };
         self.book.entries.grant(Time(0), node, entry);
     }
 

@@ -2,6 +2,7 @@
 
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::upgrades::UpgradePhase;
 use crate::device::message::{Line, Sighting};
 use crate::digest::Digest;
 use crate::facts::health::HealthReport;
@@ -162,4 +163,8 @@ pub enum Input<'a> {
     Evict(ComponentName),
     /// All records of failover that this machine has. It does not start the node, and must come before that too.
     Failovers(Vec<crate::failover::Record>),
+    /// What an upgrade has done to this machine. It does not start the node, and must come before that too.
+    Upgrading(UpgradePhase),
+    /// A `stage` ended, and has found that this upgrade has nothing to do here.
+    Unneeded(RolloutId),
 }

@@ -8,10 +8,12 @@ use super::Node;
 use super::event::Stage;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
+use super::upgrades::UpgradePhase;
 use crate::bounds::{
     LEASE_ANSWER_TIMEOUT, LEASE_BEGIN_WITHIN, LEASE_PENDING_PAUSE_MIN, LEASE_RENEW_EVERY, LEASE_RETRY,
     LEASE_RETRY_LARGE, TRIAL_BOOTS_MAX, TRIAL_EXTRA,
 };
+use crate::committee::majority;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
 use crate::lease::budget::patience::Patience;
@@ -21,7 +23,8 @@ use crate::small_map::SmallSet;
 use crate::time::{Span, Time};
 use crate::trust::census::Member;
 use crate::trust::lane::Lane;
-use crate::trust::plan::{Plan, Rung};
+use crate::trust::manifest::Manifest;
+use crate::trust::plan::Rung;
 use crate::trust::unavailable::{Unavailable, machines};
 use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
@@ -41,6 +44,21 @@ pub(super) struct Leasing {
     hint: Option<(u32, u32)>,
     /// The next step: to ask again, give up, or renew.
     pub(super) deadline: Option<Time>,
+    pub(super) upgrade_phase: UpgradePhase,
+    /// The grantors may have an endless lease of this machine from before its last start.
+    owes_release: bool,
+}
+
+impl Leasing {
+    pub(super) fn set_upgrade_phase(&mut self, phase: UpgradePhase) {
+        self.owes_release |= phase != UpgradePhase::None;
+        self.upgrade_phase = phase;
+    }
+
+    fn next_round(&mut self, boot: u32) -> u64 {
+        self.count = self.count.saturating_add(1);
+        u64::from(boot) << 33 | u64::from(self.count) << 1
+    }
 }
 
 #[derive(Debug)]
@@ -59,7 +77,11 @@ struct Request {
 }
 
 /// The longest that a trial can take, restarts included.
-fn lease_seconds(plan: &Plan) -> u32 {
+fn lease_seconds(manifest: &Manifest) -> u32 {
+    if manifest.is_upgrade() {
+        return Claim::ENDLESS_S;
+    }
+    let plan = &manifest.plan;
     let longest =
         plan.trial_time().times(u64::from(TRIAL_BOOTS_MAX) + 2).0 + TRIAL_EXTRA.0 + LEASE_BEGIN_WITHIN.0;
     u32::try_from(longest / 1000).unwrap_or(u32::MAX)
@@ -75,18 +97,26 @@ impl Node {
             || self.leasing.request.as_ref().is_some_and(|request| {
                 request.is_held
                     && request.budget == plan.unavailable
-                    && request.claim.lasts_s >= lease_seconds(plan)
+                    && request.claim.lasts_s >= lease_seconds(&rollout.manifest)
                     && now < request.asked_at + LEASE_BEGIN_WITHIN
             })
     }
 
     fn needs_lease(&self, rollout: &Rollout) -> bool {
+        // It has a place already, and the release may be what mends it.
+        if self.leasing.upgrade_phase != UpgradePhase::None {
+            return false;
+        }
         let reaches_grantors = self.enrolled && !self.is_device() && !rollout.needs_no_jury();
         !rollout.manifest.plan.unavailable.is_empty() && reaches_grantors && !self.is_first_install(rollout)
     }
 
     /// Also true after a restart inside a trial, when only the grantors know of the lease.
     fn uses_lease(&self) -> bool {
+        self.leasing.upgrade_phase != UpgradePhase::None || self.has_trial_under_budget()
+    }
+
+    fn has_trial_under_budget(&self) -> bool {
         self.rollouts.iter().any(|rollout| {
             let install = &rollout.install;
             let is_busy =
@@ -100,6 +130,7 @@ impl Node {
         let wanted = std::mem::take(&mut self.leasing.wanted);
         let is_due = self.leasing.deadline.take_if(|at| *at <= now).is_some();
         let Some(request) = &self.leasing.request else {
+            self.release_after_upgrade(now, out);
             if !wanted.is_empty() && self.leasing.deadline.is_none() && !self.uses_lease() {
                 self.ask_for_lease(wanted[self.leasing.count as usize % wanted.len()], now, out);
             }
@@ -108,7 +139,7 @@ impl Node {
         let quorum = self.electors();
         let refusals_max = if request.only.is_some() { 0 } else { quorum.jurors - quorum.quorum };
         if request.is_held && self.uses_lease() {
-            if is_due {
+            if is_due && self.has_trial_under_budget() {
                 self.leasing.deadline = Some(now + LEASE_RENEW_EVERY);
                 self.send_claim(now, out);
             }
@@ -123,10 +154,35 @@ impl Node {
         }
     }
 
+    /// No reminder would reach a machine that is off by the time of the next upgrade.
+    fn release_after_upgrade(&mut self, now: Time, out: &mut impl Outbox) {
+        if !self.leasing.owes_release || self.uses_lease() {
+            return;
+        }
+        let Some(boot) = self.signer.boot() else { return };
+        self.leasing.owes_release = false;
+        let round = self.leasing.next_round(boot);
+        let grantors = self.grantors().to_vec();
+        for grantor in grantors {
+            self.send_lease_request(now, grantor, round + 1, None, out);
+        }
+    }
+
+    /// An upgrade takes this machine down, so a majority must be up without it, unless the fleet is too small for that.
+    fn grants_needed(&self) -> usize {
+        let quorum = self.electors().quorum as usize;
+        let Some(request) = &self.leasing.request else { return quorum };
+        if !request.claim.is_endless() || !self.is_grantor(&self.me) {
+            return quorum;
+        }
+        let grantors = self.grantors().len();
+        quorum.max(grantors.min(majority(grantors) + 1))
+    }
+
     fn ask_for_lease(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
-        let Some(plan) = self.rollouts.get(id).map(|rollout| &rollout.manifest.plan) else { return };
-        let budget = plan.unavailable;
-        let lasts_s = lease_seconds(plan);
+        let Some(Rollout { manifest, .. }) = self.rollouts.get(id) else { return };
+        let budget = manifest.plan.unavailable;
+        let lasts_s = lease_seconds(manifest);
         let Some((_, census)) = self.trust.newest_census() else { return };
         let Some(zone) = census.member(&self.me).map(|me| me.zone) else { return };
         // A share is of the machines with replicas, if the release has them.
@@ -144,9 +200,9 @@ impl Node {
 
         let offset = self.first_grantor_offset(zone, claim, now);
         let (Some(only), Some(boot)) = (self.first_grantor(offset, now), self.signer.boot()) else { return };
-        self.leasing.count = self.leasing.count.saturating_add(1);
+        let round = self.leasing.next_round(boot);
         self.leasing.request = Some(Box::new(Request {
-            round: u64::from(boot) << 33 | u64::from(self.leasing.count) << 1,
+            round,
             rollout: id,
             budget,
             claim,
@@ -275,7 +331,7 @@ impl Node {
         answer: Answer,
         out: &mut impl Outbox,
     ) {
-        let needed = self.electors().quorum as usize;
+        let needed = self.grants_needed();
         let is_grantor = self.is_grantor(&from);
         let Some(request) = self.leasing.request.as_mut().filter(|request| request.round == round) else {
             let is_replaced = self.leasing.request.as_ref().is_some_and(|request| request.is_held);

@@ -12,6 +12,7 @@
 //! | `juror`, `inquiry` | open, propose, elect, stop; ask other jurors for missing facts |
 //! | `rings`, `bundles` | what stands before the next ring; the parts of a bundle |
 //! | `deferring`, `clocks` | windows and pins; the time that they go by |
+//! | `upgrades` | what differs for an upgrade of the operating system |
 //! | `leasing`, `granting`, `roll_call` | leases: asking for them, giving them, and finding who is down in a large fleet |
 //! | `placing`, `replicas` | seats and their messages; this machine's replicas |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
@@ -80,6 +81,7 @@ mod succession;
 mod syncing;
 mod timers;
 mod tombstones;
+pub mod upgrades;
 mod versions;
 mod waiver;
 mod withdrawn;
@@ -248,6 +250,12 @@ impl Node {
             self.takes_all = true;
             return;
         }
+        if let Input::Upgrading(phase) = input {
+            self.leasing.set_upgrade_phase(phase);
+            if !self.started {
+                return;
+            }
+        }
         if let Input::Platform(platform) = input {
             return self.set_platform(platform);
         }
@@ -288,7 +296,10 @@ impl Node {
         }
         match input {
             Input::Wake | Input::AgentComponent(_) | Input::TakesAll | Input::Platform(_) => {}
-            Input::Device(_) | Input::Imported(_) | Input::Failovers(_) => {}
+            Input::Device(_) | Input::Imported(_) | Input::Failovers(_) | Input::Upgrading(_) => {}
+            Input::Unneeded(rollout) => {
+                self.with_installer(rollout, now, out, install::Installer::handle_unneeded);
+            }
             Input::CheckInFailed => self.handle_check_in_failed(now),
             Input::CheckInNow => self.check_in_anyway(now),
             Input::Sleeping => self.check_in(now, true, out),

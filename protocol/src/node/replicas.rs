@@ -9,6 +9,7 @@ use super::outbox::Outbox;
 use super::placing::Active;
 use super::record::{Installed, SlotRecord};
 use super::rollout::Rollout;
+use super::upgrades::UpgradePhase;
 use crate::bounds::{REBOOT_DRAIN_MAX, REVERT_RETRY, SWITCH_TIMEOUT};
 use crate::facts::health::Health;
 use crate::identity::NodeId;
@@ -204,7 +205,8 @@ impl Node {
 
     fn is_drained(&self) -> bool {
         let is_for_reboot = self.placing.active.as_ref().is_some_and(|active| active.reboot_since.is_some());
-        is_for_reboot || self.drained().any(|node| node == self.me)
+        let is_for_upgrade = self.leasing.upgrade_phase == UpgradePhase::OutOfService;
+        is_for_reboot || is_for_upgrade || self.drained().any(|node| node == self.me)
     }
 
     fn own_done_release(&self, name: &ComponentName) -> Option<&Rollout> {
@@ -386,8 +388,23 @@ impl Node {
                 && (self.is_drained() || suits() != Some(true)),
             is_added: releases().any(|rollout| self.is_added(rollout))
                 || self.has_outgrown(group)
-                || group.is_owned_by(&self.me),
+                || group.is_owned_by(&self.me)
+                || self.judges_upgrade(name, group),
         }
+    }
+
+    /// If its replicas ended, a machine would pass any upgrade for lack of applications.
+    fn judges_upgrade(&self, name: &ComponentName, group: &Group) -> bool {
+        let is_wanted = group.fixed.is_none() && group.scaled_to != Some(0) && !group.replicas().is_exclusive;
+        self.leasing.upgrade_phase != UpgradePhase::None && is_wanted && self.is_installed(name)
+    }
+
+    /// Whether a replica that can move has yet to be replaced by one on another machine.
+    pub fn has_unreplaced_replica(&self) -> bool {
+        let Some(Active { context, replicas, .. }) = self.placing.active.as_deref() else { return false };
+        let can_move =
+            |one: &&Replica| context.groups.get(&one.group).is_some_and(|group| group.fixed.is_none());
+        replicas.values().filter(can_move).any(|replica| !replica.is_replaced(context))
     }
 
     fn review_replica(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {

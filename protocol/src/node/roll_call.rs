@@ -47,6 +47,7 @@ impl Node {
         let scope = if claim.fleet.is_some() { Scope::Fleet } else { Scope::Zone(zone) };
         self.roll.call(now, scope, census);
         self.schedule.mark_timers_changed();
+        self.note_upgrades_in_book();
         match self.judge_by_roll(from, zone, claim) {
             Some(Answer::Granted) => self.handle_lease_request(now, from, round, Some(claim), out),
             Some(refusal) => {

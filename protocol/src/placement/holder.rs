@@ -41,7 +41,8 @@ pub(crate) struct Situation {
     pub(crate) is_exclusive: bool,
     /// Its machine is drained, or no longer suits it.
     pub(crate) must_leave: bool,
-    /// It was started for a rollout that has not ended, or after an election, and stays without a seat.
+    /// It was started for a rollout that has not ended, or after an election, or it judges an upgrade. It stays without
+    /// a seat.
     pub(crate) is_added: bool,
 }
 
@@ -195,6 +196,11 @@ impl Replica {
 
     pub(crate) fn is_leaving(&self, now: Time) -> bool {
         self.situation.must_leave || now < self.vacates_until || self.phase == Phase::Ending
+    }
+
+    pub(crate) fn is_replaced(&self, context: &Context) -> bool {
+        let agreeing = self.verdicts.values().filter(|(_, verdict)| verdict.is_enough).count();
+        self.seat.is_none() && agreeing >= context.majority()
     }
 
     pub(crate) fn vacate(&mut self, now: Time) {

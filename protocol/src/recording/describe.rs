@@ -44,6 +44,8 @@ pub fn describe_input(input: &Input<'_>) -> String {
         }
         Input::Restored(component) => format!("an operator restores the data of {component}"),
         Input::WroteNothing { component, .. } => format!("the data of {component} is as before its trial"),
+        Input::Upgrading(phase) => format!("its upgrade's phase is {phase:?}"),
+        Input::Unneeded(rollout) => format!("{rollout:?} has nothing to do here"),
         Input::Failovers(all) => format!("knows the owners of {} services with failover", all.len()),
         Input::Evict(component) => format!("{component} belongs to the former environment"),
         Input::Retry(component) => format!("an operator has {component} tried again"),

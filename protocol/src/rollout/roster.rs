@@ -37,6 +37,7 @@ pub struct Roster {
     pub(crate) goes_back_at_once: bool,
     /// See [`Plan::whole_waves`].
     pub(crate) has_whole_waves: bool,
+    pub(crate) is_upgrade: bool,
     /// Zones have three members on average, enough to compare machines within them.
     pub(crate) has_zones_to_compare: bool,
     /// Some member's zone is not among the plan's `zone_times`.
@@ -131,6 +132,7 @@ impl Roster {
             goes_back_at_once: manifest.is_urgent_rollback()
                 && targets.len() == 1 + usize::from(0 < device_starts[0] && device_starts[0] < ring_ends[0]),
             has_whole_waves: plan.whole_waves,
+            is_upgrade: manifest.is_upgrade(),
             targets,
             ring_ends,
             device_starts,
@@ -152,6 +154,7 @@ impl Roster {
             is_large: false,
             goes_back_at_once: false,
             has_whole_waves: false,
+            is_upgrade: false,
             has_zones_to_compare: false,
             has_zones_without_own_time: true,
             ring_ends: vec![count],

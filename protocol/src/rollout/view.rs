@@ -19,7 +19,7 @@ pub use self::deferred::Deferral;
 use super::freshness::LastHeard;
 use super::outage::{Clocks, LastContact, Outages};
 use super::roster::Roster;
-use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, SILENCE, TRIAL_EXTRA, UNHEARD_MAX};
+use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, SILENCE, TRIAL_EXTRA, UNHEARD_MAX, UPGRADE_INSTALL_MAX};
 use crate::facts::{Failure, SkipReason, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -69,6 +69,25 @@ impl ViewContext<'_> {
                 .into_iter()
                 .fold(bake_ends.0, u64::saturating_add),
         )
+    }
+
+    /// Returns how much longer a member may be silent for the reboot of an upgrade, however long it has installed.
+    fn reboot_time_left(&self, heard: Option<Time>, began_at: Time) -> Span {
+        if !self.roster.is_upgrade {
+            return Span(0);
+        }
+        (heard.unwrap_or(began_at) + Span::seconds(self.plan.stage_s.into())).since(self.now)
+    }
+
+    /// Returns for how long a member may say that it is on trial.
+    fn longest_trial(&self) -> Span {
+        let mut longest = self.plan.trial_time().times(2).0.saturating_add(TRIAL_EXTRA.0);
+        if self.roster.is_upgrade {
+            // It waits for the package manager's lock, for its reboot, and for its services.
+            let waits = Span::seconds(self.plan.stage_s.into()).times(3);
+            longest = longest.saturating_add(waits.0).saturating_add(UPGRADE_INSTALL_MAX.0);
+        }
+        Span(longest)
     }
 
     fn time_to_begin(&self, is_unheard: bool) -> Span {
@@ -263,7 +282,7 @@ impl View {
         let has_only_member_failed = bad > 0 && members - context.unstarted_below(members) == 1;
         let band = |permille: u16, of: u32| {
             let share = (u64::from(of) * u64::from(permille)).div_ceil(1000);
-            if context.roster.quorum.faulty == 0 || has_only_member_failed {
+            if context.roster.quorum.faulty == 0 || has_only_member_failed || context.roster.is_upgrade {
                 1
             } else {
                 u32::try_from(share).unwrap_or(u32::MAX).max(2)
@@ -489,9 +508,9 @@ impl View {
             Some(VoteState::Skip(_)) => MemberClass::Lost,
             Some(VoteState::Trying) => {
                 freshness_matters = true;
-                let trials = seconds(context.plan.trial_s).times(2).0;
-                let endless = wait_until(Span(since.0.saturating_add(trials).saturating_add(TRIAL_EXTRA.0)));
-                let silent = wait_until(silent_limit) && !alive;
+                let endless = wait_until(Span(since.0.saturating_add(context.longest_trial().0)));
+                let back_by = Span(clock.0.saturating_add(context.reboot_time_left(heard, seen.began_at).0));
+                let silent = wait_until(silent_limit) && !alive && wait_until(back_by);
                 if silent && has_left {
                     MemberClass::Left
                 } else if silent {

@@ -239,6 +239,11 @@ impl Manifest {
         self.kind == ComponentKind::Kernel && self.definition.is_some()
     }
 
+    /// Whether it upgrades the distribution's packages, or only reboots. Neither can be undone.
+    pub fn is_upgrade(&self) -> bool {
+        self.component.is_os() && self.reboots()
+    }
+
     pub fn confines(&self) -> bool {
         !self.confines_to.is_empty()
     }

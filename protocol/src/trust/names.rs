@@ -7,6 +7,8 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use crate::bounds::{NAME_MAX, NOTE_MAX};
 
+const OS: &str = "swell.os";
+
 /// The name of a component: 1 to `NAME_MAX` of `a-z 0-9 - _ .`, beginning with a letter or digit.
 /// Safe as a file name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize)]
@@ -20,6 +22,15 @@ impl ComponentName {
     pub fn new(text: &str) -> Result<Self, BadName> {
         let name = Self(text.to_owned());
         if name.is_valid() { Ok(name) } else { Err(BadName) }
+    }
+
+    /// Returns the component whose releases upgrade the distribution's packages.
+    pub fn os() -> Self {
+        Self(OS.to_owned())
+    }
+
+    pub fn is_os(&self) -> bool {
+        self.0 == OS
     }
 
     /// Decoding from the wire does not validate, so call this afterwards.

@@ -38,6 +38,7 @@ mod scheduling;
 mod stolen_keys;
 mod trust;
 mod unstarted;
+mod upgrades;
 mod vectors;
 mod waivers;
 mod windows;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::event::{Event, Stage};
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::node::{Input, InputVerdict};
 use groundswell_protocol::placement::fit::{Capacity, Obstacle};
 use groundswell_protocol::placement::message::Usage;
@@ -383,4 +384,21 @@ fn an_exclusive_replica_keeps_both_seats_when_its_agent_restarts_between_two_aud
     fleet.start(1);
     fleet.input(1, Input::Capacity(Capacity::default()));
     assert_stays_alone(&mut fleet, rollout, Ending::Done);
+}
+
+#[test]
+fn a_replica_is_replaced_for_an_upgrade_and_stays_to_judge_it() {
+    let mut fleet = fleet(4);
+    fleet.place("web", 1, exactly(2), &[], &[0, 1]);
+    let is_replaced = |fleet: &Fleet| !fleet.machines[0].node.as_ref().unwrap().has_unreplaced_replica();
+    fleet.input(0, Input::Upgrading(UpgradePhase::OutOfService));
+    assert!(!is_replaced(&fleet));
+    assert!(fleet.run_until(MINUTE, is_replaced));
+
+    fleet.input(0, Input::Upgrading(UpgradePhase::OnTrial));
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-1").len(), 3);
+    fleet.input(0, Input::Upgrading(UpgradePhase::None));
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-1").len(), 2);
 }

@@ -18,6 +18,7 @@ pub(crate) struct Entry {
     pub(crate) claim: Option<Claim>,
     /// An index into the newest census' zones.
     pub(crate) zone: u16,
+    pub(crate) asked_at: Time,
     pub(crate) reminded_at: Time,
     pub(crate) is_being_written: bool,
 }
@@ -42,9 +43,15 @@ enum AbsentTake {
 #[derive(Debug, Default)]
 pub(crate) struct Book {
     pub(crate) entries: LeaseTable<NodeId, Entry>,
+    /// When the oldest upgrade that is under way became known.
+    pub(crate) upgrading_since: Option<Time>,
 }
 
 impl Entry {
+    pub(crate) fn is_endless(&self) -> bool {
+        self.claim.is_some_and(Claim::is_endless)
+    }
+
     /// How long it is kept after the machine's latest request.
     fn duration(&self) -> Span {
         if self.is_being_written {
@@ -61,6 +68,12 @@ impl Book {
 
     pub(crate) fn holds(&self, node: &NodeId) -> bool {
         self.entries.get(node).is_some_and(|entry| entry.claim.is_some())
+    }
+
+    /// Whether an upgrade that has ended has left the machine with its place. That blocks only further upgrades.
+    pub(crate) fn is_left_by_upgrade(&self, node: &NodeId) -> bool {
+        let Some(entry) = self.entries.get(node) else { return false };
+        entry.is_endless() && self.upgrading_since.is_none_or(|since| entry.asked_at <= since)
     }
 
     /// Whether `node` may have the places that it claims.
@@ -85,10 +98,14 @@ impl Book {
         swappable!(judge());
         let free = |place: Option<Place>, zone: Option<u16>, of: fn(Claim) -> Option<Place>| {
             let Some(place) = place else { return Some(0) };
-            let counts =
-                |other: &NodeId, its_zone| *other != node && zone.is_none_or(|zone| zone == its_zone);
+            let counts = |other: &NodeId, its_zone| {
+                let is_ignored = *other == node || (!claim.is_endless() && self.is_left_by_upgrade(other));
+                !is_ignored && zone.is_none_or(|zone| zone == its_zone)
+            };
             let others = || self.holders().filter(|(other, entry)| counts(other, entry.zone));
             let down = absent.iter().filter(|one| counts(&one.node, one.zone) && !self.holds(&one.node));
+            // Some machine of a large fleet is always off. An upgrade needs a majority of the others instead.
+            let down = down.filter(|one| !(one.is_silent && claim.is_endless()));
             let mut usable = place.of.checked_sub(u32::try_from(down.count()).ok()?)?;
             if others().count() as u64 >= u64::from(usable) {
                 return None;

@@ -32,6 +32,16 @@ pub struct Claim {
     pub lasts_s: u32,
 }
 
+impl Claim {
+    pub(crate) const ENDLESS_S: u32 = u32::MAX;
+
+    /// An upgrade's lease ends only when its machine gives it back, or is retired. If it expired, a bad upgrade could take
+    /// one machine after another.
+    pub fn is_endless(self) -> bool {
+        self.lasts_s == Self::ENDLESS_S
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Answer {
     Granted,

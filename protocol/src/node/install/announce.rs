@@ -112,7 +112,8 @@ impl<O: Outbox> Installer<'_, O> {
         if self.is_put_off() {
             return;
         }
-        let reboots = self.rollout().manifest.reboots();
+        // An upgrade drains the machine only once it has its lease.
+        let reboots = self.rollout().manifest.reboots() && !self.rollout().manifest.is_upgrade();
         if self.state().is_waiting(self.now) && !self.state().drains || !self.may_activate() {
             return;
         }

@@ -116,6 +116,8 @@ pub(super) struct Install {
     last_error: Option<Box<str>>,
     /// `last_error` was a refusal, or a lack of space.
     is_refused: bool,
+    /// It is an upgrade that has nothing to do here.
+    pub(super) is_unneeded: bool,
     /// Which trial this is, from 1.
     attempt: u8,
     /// Each juror's beacon rank when this node learnt that it is open; `None` if it had no beacon.
@@ -173,6 +175,7 @@ impl Default for Install {
             failing_since: None,
             last_error: None,
             is_refused: false,
+            is_unneeded: false,
             attempt: 1,
             baseline: SortedMultimap::default(),
             canvass: None,

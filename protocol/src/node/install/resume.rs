@@ -1,7 +1,7 @@
 //! Restarts components when the agent starts, and continues or reverts interrupted trials.
 
 use super::{Installer, Node};
-use crate::bounds::{REPROBE, START_RETRY, TRIAL_BOOTS_MAX};
+use crate::bounds::{REPROBE, START_RETRY, TRIAL_BOOTS_MAX, UPGRADE_BOOTS_EXTRA};
 use crate::digest::Digest;
 use crate::facts::{Failure, Vote, VoteState};
 use crate::marks::mark;
@@ -130,7 +130,8 @@ impl<O: Outbox> Installer<'_, O> {
             // Reverting the agent or the kernel restarts the agent, which must not replace the reason.
             return self.fail(None, &vote.note.clone());
         }
-        if self.voted_failed() || too_many_boots(boots) {
+        let expected = if self.rollout().manifest.is_upgrade() { UPGRADE_BOOTS_EXTRA } else { 0 };
+        if self.voted_failed() || too_many_boots(boots.saturating_sub(expected)) {
             mark!(TrialGivenUp if !self.voted_failed());
             return self.fail(None, "the agent ended too often inside the trial");
         }

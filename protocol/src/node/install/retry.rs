@@ -36,6 +36,9 @@ pub(super) struct Retrying {
 impl Rollout {
     pub(super) fn may_have_changed_data(&self) -> bool {
         let Retrying { has_not_run, wrote_nothing, is_restored, .. } = self.install.retrying;
+        if self.manifest.is_upgrade() {
+            return !has_not_run;
+        }
         match self.manifest.changes {
             Changes::Nothing => false,
             _ if has_not_run => false,

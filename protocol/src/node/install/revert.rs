@@ -125,6 +125,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         self.record_revert();
         match (self.state().failed_here, tree.is_some()) {
+            (true, _) if self.rollout().manifest.is_upgrade() => self.blame_upgrade(),
             (true, true) => {
                 self.begin_hearing_old();
                 let needs_requests = self.has_failed_by_rule() || self.has_complaint();
@@ -140,6 +141,15 @@ impl<O: Outbox> Installer<'_, O> {
             // Nothing shows whether the release or the machine is at fault.
             (true, false) => self.doubt("there was nothing to go back to"),
             (false, _) => self.enter(Stage::Reverted, None, ""),
+        }
+    }
+
+    /// No old version is left to compare with, so whatever has come after the first change counts against it.
+    fn blame_upgrade(&mut self) {
+        if self.state().retrying.has_not_run {
+            self.doubt("it could not begin");
+        } else {
+            self.conclude(Failure::Recovered, "the machine is worse than before");
         }
     }
 

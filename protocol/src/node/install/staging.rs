@@ -6,6 +6,7 @@ use crate::bounds::{
     COMPONENTS_MAX, HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX,
 };
 use crate::digest::Digest;
+use crate::facts::health::HealthNumbers;
 use crate::facts::{SkipReason, Statement, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -55,6 +56,10 @@ impl<O: Outbox> Installer<'_, O> {
         let Some(component) = self.component() else {
             return self.skip(SkipReason::NoComponent, "the component is not configured here");
         };
+        if rollout.install.is_unneeded {
+            self.state_mut().numbers = HealthNumbers::UNSTARTED;
+            return self.skip(SkipReason::NoComponent, "it has nothing to do here");
+        }
         if self.is_active() {
             // The manifest came back to a machine that runs its release.
             return self.enter(Stage::Healthy, None, "runs here already");
@@ -105,6 +110,10 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// The driver learns of it with the first effect that names it.
     fn take_component(&mut self) {
+        // Upgrades need a permission of their own.
+        if self.rollout().manifest.component.is_os() {
+            return;
+        }
         if self.node.takes_all && self.node.components.len() < COMPONENTS_MAX {
             let name = &self.node.rollouts.at(self.position).manifest.component;
             self.node.components.get_or_insert_with(name, Box::default);
@@ -232,6 +241,13 @@ impl<O: Outbox> Installer<'_, O> {
         state.failing_since = None;
         state.last_error = None;
         self.enter(Stage::Staged, None, "");
+    }
+
+    pub(in crate::node) fn handle_unneeded(&mut self) {
+        if self.state().stage == Stage::Staging {
+            self.state_mut().is_unneeded = true;
+            self.enter(Stage::Skipped, None, "it has nothing to do here");
+        }
     }
 
     /// Tries the next recipe after a backoff. A node that refuses the release, is out of space, or has kept failing for the

@@ -138,6 +138,11 @@ impl Node {
         let listed: BTreeSet<NodeId> = all.iter().map(|one| one.node).collect();
         let holders = self.book.holders().filter(|(node, _)| !listed.contains(node));
         all.extend(holders.map(|(node, entry)| Absent { node: *node, zone: entry.zone, is_silent: false }));
+        if rollout.manifest.is_upgrade() {
+            all.retain(|one| !one.is_silent || self.book.holds(&one.node));
+        } else {
+            all.retain(|one| !self.book.is_left_by_upgrade(&one.node));
+        }
         let mut zones: BTreeMap<u16, (usize, Vec<Absent>)> = BTreeMap::new();
         all.iter().for_each(|one| zones.entry(one.zone).or_default().1.push(*one));
         for member in census.always_on() {

@@ -34,6 +34,7 @@ impl Fleet {
         let record = Record::Installed { component: named("base"), installed };
         for machine in &mut fleet.machines {
             machine.components.insert(named("base"));
+            machine.components.insert(ComponentName::os());
             machine.disk.durable.insert(record.key(fleet.fixtures.fleet), record.clone());
             machine.slot.insert(named("base"), first_slot().tree);
         }

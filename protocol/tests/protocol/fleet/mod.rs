@@ -20,6 +20,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Installed, SlotRecord};
 use groundswell_protocol::node::status::{RolloutStatus, Signing, Status};
+use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::node::{
     DriverError, Entropy, Event, Input, InputVerdict, Node, Record, Via, WriteId,
 };
@@ -87,6 +88,10 @@ pub(crate) struct Fleet {
     pub(crate) crashing: BTreeSet<(usize, Digest)>,
     /// Nodes on which fetching and staging fail for lack of space.
     pub(crate) disk_full: BTreeSet<usize>,
+    /// The nodes on which upgrades have nothing to do.
+    pub(crate) up_to_date: BTreeSet<usize>,
+    /// The nodes whose drivers have recorded that an upgrade has taken them out of service.
+    pub(crate) out_of_service: BTreeSet<usize>,
     /// Releases that nodes refuse to fetch unless they run this tree.
     pub(crate) needs: BTreeMap<RolloutId, Digest>,
     /// Fetch duration by node; the default is 5 ms.
@@ -200,6 +205,8 @@ impl Fleet {
             unstartable: BTreeSet::new(),
             crashing: BTreeSet::new(),
             disk_full: BTreeSet::new(),
+            up_to_date: BTreeSet::new(),
+            out_of_service: BTreeSet::new(),
             needs: BTreeMap::new(),
             fetch_ms: BTreeMap::new(),
             start_ms: 10,
@@ -235,6 +242,9 @@ impl Fleet {
     /// Starts a machine's agent and its links.
     pub(crate) fn start(&mut self, node: usize) {
         self.machines[node].boot(self.fixtures.fleet);
+        if self.out_of_service.contains(&node) {
+            self.input(node, Input::Upgrading(UpgradePhase::OutOfService));
+        }
         self.input(node, Input::Wake);
         if let Some(zero) = self.wall_clocks.get(&node) {
             self.input(node, Input::WallClock(zero + self.now.0 / 1000));
@@ -517,6 +527,9 @@ impl Fleet {
             MachineEvent::Stored(rollout) => {
                 let outcome = self.check_needs(to, rollout).and(self.check_free_space(to));
                 self.input(to, Input::Stored { rollout, outcome });
+            }
+            MachineEvent::Staged(rollout) if self.up_to_date.contains(&to) => {
+                self.input(to, Input::Unneeded(rollout));
             }
             MachineEvent::Staged(rollout) => {
                 let outcome = self.check_free_space(to);

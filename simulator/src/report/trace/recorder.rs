@@ -311,6 +311,7 @@ impl Recording {
             Input::Counted { .. } => "a proxy's counts".to_owned(),
             Input::Restored(_) => "an operator's restore".to_owned(),
             Input::WroteNothing { .. } => "data that is as before the trial".to_owned(),
+            Input::Upgrading(_) | Input::Unneeded(_) => "news of an upgrade".to_owned(),
             Input::Failovers(_) => "the owners of services with failover".to_owned(),
             Input::Evict(_) => "a move to another environment".to_owned(),
             Input::Retry(_) => "an operator's wish to try again".to_owned(),
