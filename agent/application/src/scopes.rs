@@ -60,7 +60,8 @@ pub fn add_deployed(scope: &mut Scope, fleet: &Fleet) {
 /// Adds the variables of its applications and the certificates of its hosts, and lists everything once.
 pub fn add_implied(scope: &mut Scope) {
     if !scope.applications.is_empty() {
-        scope.components.extend(scope.applications.iter().filter_map(variables::component_of));
+        let with_variables = scope.applications.iter().filter(|name| !name.is_os());
+        scope.components.extend(with_variables.filter_map(variables::component_of));
         let names = scope.hosts.iter().filter(|host| !host.starts_with('*'));
         scope.components.extend(names.map(|name| certificates::component_of(name)));
     }

@@ -66,6 +66,10 @@ pub(crate) struct ConfigFile {
     /// person's public key. Default: nobody.
     #[serde(default)]
     run_keys: Vec<KeyHolder>,
+    /// Lets the fleet [upgrade this machine's packages](../os-upgrades.md) from its own repositories, and reboot it.
+    /// Default: `false`.
+    #[serde(default)]
+    upgrades: bool,
     /// The key for which copies of this machine's state are encrypted. Default: the one that came with the join token.
     recovery_key: Option<keys::Key>,
     /// The maximum disk space for copies of other machines' state. Default: half of the disk.
@@ -175,7 +179,11 @@ impl ConfigFile {
         };
 
         let allow = self.allow.map(|allow| check_allow(allow, diagnostics));
-        let components = complete_components(self.component, allow.as_ref(), base);
+        let mut components = complete_components(self.component, allow.as_ref(), base);
+        if self.upgrades {
+            let allow = Allow::default().over(&Allow::default());
+            components.push(ComponentConfig { allow, ..ComponentConfig::named(&ComponentName::os()) });
+        }
         // With `[allow]` the machine takes any component, so a job may name any.
         let known_components = if allow.is_some() { None } else { Some(&component_names) };
 
@@ -237,6 +245,12 @@ impl ConfigFile {
             let has_run = raw.get("component").and_then(|tables| tables.get(index)?.get("run")).is_some();
             if let Some(why) = warnings::check_run(component, has_run) {
                 diagnostics.add_warning(Some(section.span()), why);
+            }
+            if component.name.is_os() {
+                diagnostics.add_error(
+                    Some(section.span()),
+                    "this name is reserved: write upgrades = true at the top instead",
+                );
             }
             if !names.insert(component.name.clone()) {
                 let why = format!("the component {} is configured twice", component.name);

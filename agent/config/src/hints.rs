@@ -1,7 +1,7 @@
 //! Suggestions for keys of `agent.toml` that are misplaced, or come from another tool.
 
 /// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 23] = [
+const TOP_LEVEL_KEYS: [&str; 24] = [
     "data",
     "fleet",
     "fleet_id",
@@ -13,6 +13,7 @@ const TOP_LEVEL_KEYS: [&str; 23] = [
     "links_max",
     "log_readers",
     "run_keys",
+    "upgrades",
     "recovery_key",
     "copies_bytes_max",
     "import_from",

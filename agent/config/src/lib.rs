@@ -208,6 +208,9 @@ impl Config {
         if let Some(listed) = self.components.iter().find(|component| component.name == *name) {
             return Some(listed.clone());
         }
+        if name.is_os() {
+            return None;
+        }
         let allow = self.allow.clone()?;
         Some(ComponentConfig { allow, ..ComponentConfig::named(name) })
     }
@@ -215,6 +218,10 @@ impl Config {
     /// Returns the names of the components that have a `[[component]]` section.
     pub fn component_names(&self) -> BTreeSet<ComponentName> {
         self.components.iter().map(|component| component.name.clone()).collect()
+    }
+
+    pub fn allows_upgrades(&self) -> bool {
+        self.components.iter().any(|component| component.name.is_os())
     }
 
     /// Whether any component may run containers here.

@@ -34,7 +34,7 @@ use crate::text;
 
 pub use defaults::{
     default_boot_plan, default_deploy_plan, default_plan, default_removal_plan, default_settings_plan,
-    measured_plan, unread_settings_plan,
+    default_upgrade_plan, measured_plan, unread_settings_plan,
 };
 pub use estimate::{estimate, fitting_expiry};
 pub(crate) use field_names::check_ladder_fields;

@@ -45,6 +45,7 @@ const COMPONENT: Page = Page {
                 "hooks.after_switch",
                 "hooks.before_rollback",
                 "hooks.after_rollback",
+                "hooks.replay",
             ],
         ),
         ("port or address", &["ports.NAME.address"]),

@@ -28,6 +28,7 @@ use super::replicas::{PlacementRules, ReplicaCount};
 use super::state::without_dots;
 use super::tasks::{self, WrittenTask};
 use super::types::*;
+use super::upgrade::Upgrade;
 use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
 
 const DEFAULT_SNAPSHOTS: u16 = 3;
@@ -161,6 +162,8 @@ pub(super) struct DefinitionFile {
     model: Option<Model>,
     /// Makes the component a kernel or an operating system, which is tried by a reboot.
     boot: Option<Boot>,
+    /// Upgrades the distribution's packages. `swell fleet upgrade` writes this. Needs agent 0.5.0.
+    upgrade: Option<Upgrade>,
 }
 
 #[derive(Default, Deserialize)]
@@ -262,6 +265,7 @@ impl DefinitionFile {
             packages: self.packages,
             settings: Settings { flags: self.flags, judged_by: self.judged_by },
             boot: self.boot,
+            upgrade: self.upgrade,
         };
         let (kind, installs, mut runs) = keys.choose(mistakes);
 

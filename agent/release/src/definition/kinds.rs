@@ -15,6 +15,7 @@ use super::container::{Container, ImageSource};
 use super::mistakes::{Mistake, is_name, is_outside, missing_file, mistakes_if};
 use super::reload::ReloadBy;
 use super::types::{Definition, OpenedBy, Resources, Sandbox};
+use super::upgrade::Upgrade;
 
 const FLAGS_NEED_CONFIG: &str = "`flags` needs kind = \"config\"";
 const JUDGE_NEEDS_CONFIG: &str = "`judged_by` needs kind = \"config\"";
@@ -31,6 +32,8 @@ pub enum Installs {
     Settings(Settings),
     /// A kernel or a system, which runs only after a reboot.
     Boot(Boot),
+    /// Newer packages from the machine's own repositories.
+    Upgrade(Upgrade),
     /// The agent's own program. Only a machine's `agent.toml` can say so.
     Agent,
     /// Nothing: the component is taken off the machine.
@@ -102,14 +105,30 @@ pub(super) struct KindKeys {
     pub(super) packages: Vec<PathBuf>,
     pub(super) settings: Settings,
     pub(super) boot: Option<Boot>,
+    pub(super) upgrade: Option<Upgrade>,
 }
 
 impl KindKeys {
     /// Returns the kind that is signed, what is installed and what is run. Keys that exclude each other are added to
     /// `mistakes`.
     pub(super) fn choose(self, mistakes: &mut Vec<Mistake>) -> (Option<ComponentKind>, Installs, Runs) {
-        let Self { kind, run, unit, image, container, serve, removed, model, packages, settings, boot } =
-            self;
+        let Self {
+            kind,
+            run,
+            unit,
+            image,
+            container,
+            serve,
+            removed,
+            model,
+            packages,
+            settings,
+            boot,
+            upgrade,
+        } = self;
+        if let Some(upgrade) = upgrade {
+            return (Some(ComponentKind::Kernel), Installs::Upgrade(upgrade), Runs::Nothing);
+        }
         let implied = boot.as_ref().map(|_| ComponentKind::Kernel);
         let kind = kind.or(implied).or(model.as_ref().map(|_| ComponentKind::AiModel));
 
@@ -171,12 +190,12 @@ impl Installs {
 
     /// Whether the machine has one before the first release, to which it can go back.
     pub fn is_preinstalled(&self) -> bool {
-        matches!(self, Self::Agent)
+        matches!(self, Self::Agent | Self::Upgrade(_))
     }
 
     pub(crate) fn runs_programs(&self) -> bool {
         match self {
-            Self::Files | Self::Settings(_) | Self::Removal(_) => false,
+            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Upgrade(_) => false,
             Self::Packages(_) | Self::Boot(_) | Self::Agent => true,
         }
     }
@@ -186,7 +205,7 @@ impl Installs {
         match self {
             Self::Packages(_) => Some("its packages are installed as root"),
             Self::Boot(_) => Some("it replaces the kernel or system"),
-            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Agent => None,
+            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Upgrade(_) | Self::Agent => None,
         }
     }
 
@@ -203,7 +222,7 @@ impl Installs {
         match self {
             Self::Packages(_) => Some(Privilege::Packages),
             Self::Boot(_) => Some(Privilege::Boot),
-            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Agent => None,
+            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Upgrade(_) | Self::Agent => None,
         }
     }
 
@@ -216,6 +235,7 @@ impl Installs {
             )),
             Self::Settings(_) => Some(("brings settings, as a config does", &[Config])),
             Self::Boot(_) => Some(("changes what boots, as a kernel does", &[Kernel])),
+            Self::Upgrade(_) => Some(("upgrades the system, as a kernel does", &[Kernel])),
             Self::Files | Self::Removal(_) | Self::Agent => None,
         }
     }

@@ -35,6 +35,7 @@ pub mod template;
 #[cfg(test)]
 mod tests;
 mod types;
+mod upgrade;
 pub mod validation;
 pub mod values;
 
@@ -62,6 +63,7 @@ pub use rules::{is_secret_name, variable_name};
 pub use state::text_for_new_release;
 pub use tasks::schedule_warnings;
 pub use types::*;
+pub use upgrade::{Upgrade, check_upgrade_name};
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::disk::read_bounded;
@@ -69,7 +71,7 @@ use crate::problem::Problem;
 use crate::text;
 
 /// Half of what a manifest may hold.
-const BYTES_MAX: usize = 32 << 10;
+pub const BYTES_MAX: usize = 32 << 10;
 
 /// Where a definition comes from. A new one must follow rules that came after some releases were signed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,6 +120,9 @@ impl Definition {
             mistakes.clear();
         }
         mistakes.extend(definition.bad_values());
+        if let Some(upgrade) = definition.upgrade() {
+            mistakes.extend(upgrade.mistakes(text));
+        }
         if origin == Origin::New {
             mistakes.extend(definition.schedules_unlike_cron());
         }

@@ -125,7 +125,7 @@ impl Definition {
         if self.has_project_state() || self.shares_state || ships_runtime {
             return AgentVersion::UNRELEASED;
         }
-        if self.resources.gpus.is_some() || !self.clients.is_empty() {
+        if self.resources.gpus.is_some() || !self.clients.is_empty() || self.upgrade().is_some() {
             return AgentVersion::UNRELEASED;
         }
         if self.https.has_load_balancer() || self.failover().is_some() || self.replayed_log().is_some() {

@@ -164,3 +164,16 @@ pub fn default_boot_plan(fleet: &Fleet) -> Plan {
     let revert_spread_s = BOOT_SPREAD_PER_MACHINE_S.saturating_mul(fleet.machines()).min(BOOT_SPREAD_MAX_S);
     Plan { trial_s, hold_s, revert_spread_s, ..usual }
 }
+
+/// Returns the plan for an upgrade of the operating system. The applications judge it, by their own probes and rules.
+pub fn default_upgrade_plan(fleet: &Fleet) -> Plan {
+    const TRIAL_S: u32 = 120;
+    const HOLD_S: RangeInclusive<u32> = 2 * 3_600..=14 * 86_400;
+
+    let mut plan = Plan { trial_s: TRIAL_S, bake_s: 0, ..default_plan(fleet, false) };
+    // A machine may wait for all others of its wave.
+    plan.hold_s = plan.stage_s.saturating_mul(fleet.machines()).clamp(*HOLD_S.start(), *HOLD_S.end());
+    lengthen_to_limits(&mut plan, &fleet.limits);
+    plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
+    plan
+}
