@@ -40,6 +40,7 @@ pub mod silence;
 pub mod snapshots;
 pub mod takeover;
 pub mod timeline;
+pub mod upgrades;
 pub mod versions;
 
 pub use client::Client;

@@ -95,3 +95,4 @@ pub mod notify;
 pub mod own_usage;
 pub mod self_update;
 pub mod service;
+pub mod upgrade;

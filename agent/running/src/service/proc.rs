@@ -81,7 +81,7 @@ pub fn user_of(pid: Pid) -> Option<u32> {
 }
 
 /// Identifies the current boot, from which start times are counted.
-pub(super) fn boot_id() -> io::Result<String> {
+pub fn boot_id() -> io::Result<String> {
     Ok(read_bounded(Path::new("/proc/sys/kernel/random/boot_id"))?.trim().to_owned())
 }
 

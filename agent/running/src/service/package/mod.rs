@@ -72,6 +72,11 @@ pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, String> 
     }))
 }
 
+/// Returns the names of the packages in these files.
+pub async fn names_in(files: &[PathBuf]) -> Result<Vec<String>, String> {
+    Ok(control::read_files(files).await?.into_iter().map(|package| package.name).collect())
+}
+
 /// The command line that installs these files, whether they are newer or older than what is there. It needs root.
 #[must_use]
 pub fn install_command(files: &[PathBuf], leaving: &[PathBuf]) -> Vec<String> {

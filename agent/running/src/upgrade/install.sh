@@ -1,0 +1,21 @@
+# Runs its arguments, which are apt's command line, and leaves the exit code in the file `result`.
+
+export LC_ALL=C DEBIAN_FRONTEND=noninteractive UCF_FORCE_CONFFOLD=1
+export APT_LISTCHANGES_FRONTEND=none APT_LISTBUGS_FRONTEND=none
+# The agent restarts services itself, once the machine has all packages.
+export NEEDRESTART_SUSPEND=1
+
+# apt refuses to work until dpkg has taken in the journal of an interrupted run.
+finish_interrupted() {
+    timeout --kill-after 10 "$REPAIR_SECONDS" dpkg --force-confdef --force-confold --configure --pending >>repair.log 2>&1
+}
+
+[ -z "$(ls /var/lib/dpkg/updates)" ] || finish_interrupted
+# Without a terminal of its own, dpkg stays in the process group that `timeout` ends.
+timeout --kill-after 10 "$INSTALL_SECONDS" "$@" -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=600 \
+    -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold >apt.log 2>&1
+code=$?
+[ $code = 0 ] || finish_interrupted
+# What maintainer scripts have written must be on disk before the result is.
+sync --file-system /etc /usr /var /boot
+echo $code >result

@@ -1,0 +1,60 @@
+//! Upgrades the distribution's packages with the machine's own apt, which also checks their signatures.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`apt`] | what is pending, and what the signed versions would change |
+//! | `apt_output` | reads what apt and dpkg print |
+//! | `room` | whether the disks can take an upgrade |
+//! | [`installer`] | runs apt in a unit that outlives the agent |
+//! | [`restarts`] | what still uses replaced files, and whether that takes a reboot |
+
+pub mod apt;
+mod apt_output;
+pub mod installer;
+pub mod restarts;
+mod room;
+
+use std::time::Duration;
+
+use tokio::process::Command;
+
+use crate::service::{systemd, tool};
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UpgradeError {
+    #[error("upgrades and reboots need systemd, and an agent that runs as root")]
+    NoSystemd,
+    #[error("only systems with apt can be upgraded, such as Debian and Ubuntu")]
+    NoApt,
+    #[error("another package manager holds dpkg's lock: wait for it, or end it")]
+    Locked,
+    #[error("apt has no package lists: run `apt-get update` there")]
+    NoLists,
+    #[error("dpkg has not finished with {0}: run `dpkg --configure -a; apt-get --fix-broken install` there")]
+    Unfinished(String),
+    #[error("{0} is not in its repositories: `swell fleet upgrade --force` signs what they have now")]
+    Gone(String),
+    #[error("it would also need {0}, which is not signed: `swell fleet upgrade --force` signs what it needs")]
+    Unsigned(String),
+    #[error("it would have to change {0}, which is held or belongs to a release")]
+    Held(String),
+    #[error("{path} has {free_mib} MiB free, and needs {needed_mib}: make room, as with `apt autoremove`")]
+    Full { path: &'static str, free_mib: u64, needed_mib: u64 },
+    #[error("{0}")]
+    Tool(String),
+}
+
+/// Checks that this agent could restart services, and reboot the machine.
+pub fn check_machine() -> Result<(), UpgradeError> {
+    if !rustix::process::geteuid().is_root() || systemd::is_available().is_err() {
+        return Err(UpgradeError::NoSystemd);
+    }
+    Ok(())
+}
+
+/// Runs `words` and then `operands` as one command, and returns its output in English.
+async fn run(words: &[&str], operands: &[String], limit: Duration) -> Result<String, UpgradeError> {
+    let mut command = Command::new(words[0]);
+    command.args(&words[1..]).args(operands).env("PATH", tool::SYSTEM_PATH).env("LC_ALL", "C");
+    tool::output(&mut command, limit).await.map_err(UpgradeError::Tool)
+}
