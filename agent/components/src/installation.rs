@@ -706,6 +706,7 @@ impl Installation {
             status.reader_state = reader_state;
             status.has_process = definition.has_process();
             status.drains_machine = self.record.drivers.drained.is_some();
+            status.upgrade_phase = self.record.drivers.upgrade_phase();
             status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.traits = traits(&definition, &self.config, &self.record, &status.traits);

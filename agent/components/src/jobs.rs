@@ -12,6 +12,7 @@ use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::placement::message::Usage;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -168,6 +169,8 @@ pub enum Report {
     Checked { rollout: RolloutId, result: CheckResult },
     /// An entry was added to the component's history.
     Event { step: ServiceStep, what: String },
+    /// An upgrade has taken the machine out of service, or has put it back.
+    Upgrading(UpgradePhase),
     /// The agent must end, so that its launcher starts another.
     SwitchAgent,
     /// Asks for a slot's altered files to be rebuilt, for its next activation.

@@ -86,6 +86,7 @@
 //! | | [`envelopes`] | which secrets and encrypted files a version may have opened |
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | [`custody`] | the record of whose data this machine has |
+//! | | [`upgrades`] | downloads an upgrade of the operating system |
 //! | | `fence` | the lease of a service with failover |
 //! | | [`tenants`] | has its ports closed before it starts |
 //! | | `needs` | waits for other components |
@@ -206,6 +207,7 @@ mod switch;
 pub mod takeover;
 pub mod task;
 pub mod tenants;
+pub mod upgrades;
 mod version;
 pub mod versions;
 pub mod visitors;

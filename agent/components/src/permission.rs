@@ -10,7 +10,7 @@ use groundswell_config::ComponentConfig;
 use groundswell_config::own_user;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_release::definition::{Definition, FRONT_USER, Privilege};
+use groundswell_release::definition::{Definition, FRONT_USER, Privilege, check_upgrade_name};
 use groundswell_release::limits::{check_kinds, plan_has_commands};
 use nix::unistd::{Group, Uid, User};
 
@@ -115,6 +115,10 @@ pub(crate) fn check_version(
     limits: &ReleaseLimits,
 ) -> Result<(), String> {
     let runs_more = commands == Commands::Any;
+    check_upgrade_name(&config.name, released)?;
+    if runs_more && config.name.is_os() {
+        return Err("an upgrade runs no commands, not even its plan's".to_owned());
+    }
     config.check_permitted(released, runs_more)?;
 
     let definition = config.resolve(released);
@@ -224,6 +228,21 @@ mod tests {
         let limits = ReleaseLimits { users, ..ReleaseLimits::default() };
         let commands = if runs_more { Commands::Any } else { Commands::Defined };
         check_version(parse_definition(definition).unwrap().as_ref(), commands, &config, &limits)
+    }
+
+    #[test]
+    fn the_permission_for_upgrades_runs_nothing_and_no_other_gives_them() {
+        const UPGRADE: Option<&str> = Some("upgrade.drain_s = 30");
+        let config = toml::from_str("name = 'swell.os'").unwrap();
+        let is_permitted = |definition, commands| {
+            let released = parse_definition(definition).unwrap();
+            check_version(released.as_ref(), commands, &config, &ReleaseLimits::default()).is_ok()
+        };
+        assert!(is_permitted(UPGRADE, Commands::Defined));
+        assert!(!is_permitted(UPGRADE, Commands::Any));
+        assert!(!is_permitted(Some("run = 's'\nuser = 'nobody'"), Commands::Defined));
+        assert!(!is_permitted(None, Commands::Defined));
+        assert!(check("allow = { root = true, packages = true, boot = true }", &[], UPGRADE, false).is_err());
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! What this machine remembers of a component, in `services/NAME/component.json`. Only its task writes it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::components::HistoryEntry;
+use groundswell_api::upgrades::PackageUpdate;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -72,6 +75,57 @@ pub struct DriverRecords {
     /// In a component of settings, the readers that are not to have the current version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<KeptSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) upgrade: Option<UpgradeRecord>,
+}
+
+impl DriverRecords {
+    pub(crate) fn upgrade_phase(&self) -> UpgradePhase {
+        match self.upgrade.as_ref().map(|upgrade| upgrade.step) {
+            None | Some(UpgradeStep::Passed) => UpgradePhase::None,
+            Some(UpgradeStep::OnTrial) => UpgradePhase::OnTrial,
+            Some(_) => UpgradePhase::OutOfService,
+        }
+    }
+}
+
+/// An upgrade of the operating system, until its rollout has ended and the machine is healthy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UpgradeRecord {
+    pub(crate) tree: Digest,
+    pub(crate) step: UpgradeStep,
+    /// The kernel's boot id when the step began.
+    pub(crate) boot_id: String,
+    pub(crate) changes: Vec<PackageUpdate>,
+    pub(crate) must_reboot: bool,
+    pub(crate) drain_s: u32,
+    /// How long the reboot may take, and then the start of the services.
+    pub(crate) patience_s: u32,
+    pub(crate) baseline: Baseline,
+    pub(crate) failure: Option<String>,
+}
+
+/// What was well before an upgrade, and must be again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Baseline {
+    pub(crate) services: BTreeSet<ComponentName>,
+    /// Those of the services that an earlier upgrade has broken.
+    pub(crate) broken: BTreeSet<ComponentName>,
+    pub(crate) units: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum UpgradeStep {
+    Draining,
+    Installing,
+    Restarting,
+    Rebooting,
+    Starting,
+    OnTrial,
+    Passed,
+    /// It has failed or was called off, and the machine returns to service once it is healthy.
+    Recovering,
 }
 
 /// While the settings' version is `under`, this version of a reader has `settings` instead.

@@ -11,6 +11,7 @@ use groundswell_api::reports::Traits;
 use groundswell_api::snapshots::SetAside;
 use groundswell_measuring::{Demand, Subject};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Resources;
 use groundswell_release::definition::Need;
@@ -47,6 +48,16 @@ impl Statuses {
         self.0.borrow().keys().cloned().collect()
     }
 
+    /// Whether an upgrade keeps clients away from all that also runs elsewhere.
+    pub fn is_out_of_service(&self) -> bool {
+        self.get(&ComponentName::os())
+            .is_some_and(|status| status.borrow().upgrade_phase == UpgradePhase::OutOfService)
+    }
+
+    pub fn upgrade_harm(&self) -> Option<String> {
+        self.get(&ComponentName::os())?.borrow().upgrade_harm.clone()
+    }
+
     /// Returns a receiver that wakes whenever a component is added.
     pub fn subscribe(&self) -> watch::Receiver<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>> {
         self.0.subscribe()
@@ -70,6 +81,11 @@ pub struct ComponentStatus {
     pub is_switching: bool,
     /// It has taken the machine out of service for a reboot, and has not put it back yet.
     pub drains_machine: bool,
+    pub(crate) upgrade_phase: UpgradePhase,
+    /// What is wrong with the machine since its last upgrade, and what an operator can do.
+    pub upgrade_harm: Option<String>,
+    /// The Debian packages of its current version.
+    pub(crate) package_files: Vec<PathBuf>,
     /// How many other members should have its state.
     pub copies: u8,
     /// Its state folders, as its definition names them.

@@ -41,6 +41,7 @@ use crate::probes::Probes;
 use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
 use crate::state_watch::StateWatch;
+use crate::upgrades::MachineView;
 use crate::version::Copies;
 use crate::visitors::copy_to_memory;
 use crate::{actions, former_environment, reload};
@@ -62,6 +63,7 @@ pub struct Setup {
     pub has_recovery_key: bool,
     pub machine: Arc<Machine>,
     pub flags: Arc<Flags>,
+    pub view: watch::Receiver<MachineView>,
 }
 
 /// Opens the component, answering jobs with the reason for as long as that fails, and then works on them.
@@ -158,8 +160,18 @@ struct Task {
 
 impl Task {
     fn new(setup: Setup, installed: Installation, supervisor: Supervisor) -> Self {
-        let Setup { config, host, outbox, shutdown, demand, launched, has_recovery_key, machine, flags } =
-            setup;
+        let Setup {
+            config,
+            host,
+            outbox,
+            shutdown,
+            demand,
+            launched,
+            has_recovery_key,
+            machine,
+            flags,
+            view,
+        } = setup;
         outbox.update(|status| {
             status.overview = Some(supervisor.overview());
             status.service_status = Some(supervisor.status());
@@ -172,6 +184,7 @@ impl Task {
             launched: launched.as_ref(),
             machine: &machine,
             flags: &flags,
+            view: &view,
         });
         let (measuring, loads) =
             MeasuringTask::start(&installed, &supervisor, host.statuses, machine, demand.clone());

@@ -16,9 +16,11 @@ mod packages;
 mod program;
 mod proxy;
 mod removal;
+mod services;
 mod settings;
 mod site;
 mod unit;
+mod upgrade;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ pub(crate) use self::site::Site;
 use crate::error::WorkError;
 use crate::flags::Flags;
 use crate::status::Remarks;
+use crate::upgrades::MachineView;
 use crate::version::Version;
 
 /// What drivers are built from. Each keeps only what it needs.
@@ -52,6 +55,7 @@ pub(crate) struct DriverContext<'a> {
     pub(crate) launched: Option<&'a Arc<Launched>>,
     pub(crate) machine: &'a Arc<Machine>,
     pub(crate) flags: &'a Arc<Flags>,
+    pub(crate) view: &'a watch::Receiver<MachineView>,
 }
 
 /// The drivers of one component. It has all kinds while the agent runs, since its next version may be of another kind.
@@ -68,6 +72,7 @@ impl Drivers {
             Box::new(boot::Boot::new(Arc::clone(context.machine), context.shutdown.clone())),
             Box::new(agent::Agent::new(context.launched.cloned(), context.shutdown.clone())),
             Box::new(removal::Removal),
+            Box::new(upgrade::Upgrader::new(context.view.clone(), context.shutdown.clone())),
             // What is run.
             Box::new(program::PlainProgram),
             Box::new(folder::FolderServer { data: context.data.to_owned() }),
@@ -149,6 +154,7 @@ pub(crate) fn admit(
 ) -> Result<(), String> {
     match &definition.installs {
         Installs::Packages(_) => packages::admit(),
+        Installs::Upgrade(_) => upgrade::admit(manifest),
         Installs::Boot(wanted) => boot::admit(wanted, manifest, config),
         _ => Ok(()),
     }

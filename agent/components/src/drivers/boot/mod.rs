@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use self::drain::Undrain;
 pub(super) use self::loader::admit;
 use self::loader::{Loader, host_of};
-use super::{Driver, Flow, Judgement, Observer, Request, Site};
+use super::{Driver, Flow, Judgement, Observer, Request, Site, services};
 use crate::error::WorkError;
 use crate::jobs::Release;
 use crate::permission::Permitted;
@@ -140,7 +140,7 @@ impl Boot {
         match self.drain_and_reboot(site, version, step, what).await {
             Ok(()) => ServiceError::Closed.into(),
             Err(error) => {
-                drain::start_services(site.installed().statuses()).await;
+                services::start_services(site.installed().statuses()).await;
                 error
             }
         }
@@ -168,7 +168,7 @@ impl Boot {
         if !self.machine.was_linked() {
             return Some("the agent has not reached the fleet since the reboot".to_owned());
         }
-        if let Some(service) = drain::first_down(site.installed().statuses(), &boot.services) {
+        if let Some(service) = services::first_down(site.installed().statuses(), &boot.services) {
             return Some(format!("{service} is not healthy since the reboot"));
         }
         if site.records().drained.is_some() {
@@ -336,7 +336,7 @@ async fn record_step(site: &mut Site<'_>, tree: Digest, step: BootStep) -> Resul
     let boot_id = host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
     let services = match site.records_mut().boot.take() {
         Some(earlier) if earlier.tree == tree => earlier.services,
-        _ => drain::healthy_services(site.installed().statuses()),
+        _ => services::healthy_services(site.installed().statuses()),
     };
     site.records_mut().boot = Some(BootRecord { tree, step, boot_id, services });
 

@@ -116,6 +116,8 @@ impl Observer for Packages {
 
     /// Asks dpkg only after its database has changed, and not while a package manager is at work.
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
+        let files = site.running().map(files_of).unwrap_or_default();
+        site.installed().outbox().show(|status| &mut status.package_files, files);
         let Some(version) = site.running().filter(|version| self.handles(&version.definition)) else {
             return Vec::new();
         };
