@@ -10,6 +10,8 @@ pub struct MaintenanceView {
     /// The disks that hold the agent's data, a component's state, or a path of a job.
     pub disks: Vec<DiskView>,
     pub warnings: Vec<Warning>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<crate::upgrades::SystemUpdates>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

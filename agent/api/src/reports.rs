@@ -96,6 +96,8 @@ pub struct Trouble {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TroubleKind {
+    /// The machine has not been healthy since an upgrade of its operating system.
+    Upgrade,
     /// A probe fails, it keeps ending, it cannot start, or it breaks a rule that would stop a rollout.
     Unhealthy,
     /// A name is not served there, although it should be.
@@ -147,6 +149,7 @@ impl TroubleKind {
                 | Self::Backup
                 | Self::Unenforced
                 | Self::Failover
+                | Self::Upgrade
                 | Self::Uncopied
                 | Self::SetAside
                 | Self::Behind
@@ -217,6 +220,8 @@ pub struct MachineReport {
     pub schedules: Vec<ScheduleReport>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<HostReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<crate::upgrades::SystemUpdates>,
 }
 
 impl MachineReport {

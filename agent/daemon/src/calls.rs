@@ -48,6 +48,7 @@ use crate::schedules::RunGrantor;
 use crate::secret_keys;
 use crate::staging::Packs;
 use crate::tunnels::Tunnels;
+use crate::upgrades::Upgrades;
 
 /// How many calls of other members are served at once.
 const CALLS_MAX: usize = 64;
@@ -82,6 +83,7 @@ pub(crate) struct CallServer {
     pub(crate) runs: Arc<RunGrantor>,
     pub(crate) notifier: Notifier,
     pub(crate) orders: Arc<Orders>,
+    pub(crate) upgrades: Arc<Upgrades>,
 }
 
 struct OpenCall {
@@ -219,6 +221,10 @@ impl CallServer {
 
             // Releases
             Call::Platform => request::Platform::answer(&platform::find().await),
+            Call::Upgrades { with_packages } => {
+                let places = self.mailbox.ask(Request::UpgradePlaces).await?;
+                request::Upgrades::answer(&self.upgrades.offer(with_packages, places).await)
+            }
             Call::Inspect => {
                 let config = self.mailbox.ask(Request::Config).await?;
                 let (report, _) = self.mailbox.ask(Request::Report).await?;

@@ -23,6 +23,7 @@ use groundswell_components::outbox::Outbox;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_components::task::{self, Setup};
 use groundswell_components::tenants::Tenants;
+use groundswell_components::upgrades::MachineView;
 use groundswell_config::{ComponentConfig, Config, runs_as_root_warning};
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
@@ -70,6 +71,7 @@ struct TaskHandle {
 pub(crate) struct Shared {
     pub(crate) machine: Arc<Machine>,
     pub(crate) flags: Arc<Flags>,
+    pub(crate) view: watch::Sender<MachineView>,
     has_recovery_key: bool,
     limits: watch::Sender<ReleaseLimits>,
     fleet: watch::Sender<Option<Arc<dyn Fleet>>>,
@@ -118,6 +120,7 @@ impl Components {
                 config.prometheus.clone(),
             )),
             flags: Arc::default(),
+            view: watch::Sender::default(),
             has_recovery_key: membership.recovery_key.is_some(),
             limits: watch::Sender::new(node.release_limits().cloned().unwrap_or_default()),
             fleet: watch::Sender::default(),
@@ -190,6 +193,7 @@ impl Components {
             has_recovery_key: self.shared.has_recovery_key,
             machine: Arc::clone(&self.shared.machine),
             flags: Arc::clone(&self.shared.flags),
+            view: self.shared.view.subscribe(),
         };
         self.handles.insert(config.name.clone(), TaskHandle { jobs, config, shutdown, demand });
         (setup, queue)

@@ -92,6 +92,7 @@
 //! | `copies` | encrypted copies of state on other members |
 //! | `datasets` | which machine owns each component's data, as its witnesses remember |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
+//! | `upgrades` | the operating system's pending updates |
 //! | `failover` | standbys, and the lease of a service that has them |
 //! | `firewall` | who may connect to the ports of releases |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
@@ -211,6 +212,7 @@ mod supplied_certificates;
 #[cfg(test)]
 mod testing;
 mod tunnels;
+mod upgrades;
 mod uplink;
 mod vitals;
 

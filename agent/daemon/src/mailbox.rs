@@ -61,6 +61,8 @@ pub(crate) enum Request {
     Past(ComponentName, Period, Responder<ComponentPast>),
     Offer(Responder<Option<Offer>>),
     Placement(Responder<PlacementStatus>),
+    /// The machines to which this one has granted a place for an upgrade.
+    UpgradePlaces(Responder<Vec<NodeId>>),
     /// Asks in which rings this machine should look for instances. The answer is `None` for an unknown component.
     RingsFor(ComponentName, Responder<Option<Vec<String>>>),
     /// Asks whom a component's releases are for, apart from those that have replicas.

@@ -40,6 +40,7 @@ mod severity;
 pub mod stops;
 #[cfg(test)]
 mod tests;
+pub mod updates;
 mod wording;
 
 pub use approval::{approval_question, evidence, remaining};

@@ -164,6 +164,21 @@ impl Request for Inspect {
     }
 }
 
+/// Asks what an upgrade would do there. For the packages, the member first updates its lists.
+pub struct Upgrades {
+    pub with_packages: bool,
+}
+
+impl Request for Upgrades {
+    type Answer = crate::upgrades::UpgradeOffer;
+
+    const TIME_LIMIT: Duration = BULK_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Upgrades { with_packages: self.with_packages }
+    }
+}
+
 /// Asks whether the member would take such a release. The answer says why not, or is `None` if it would.
 pub struct Accepts {
     pub component: ComponentName,

@@ -98,6 +98,7 @@ fn requests_have_the_json_that_released_agents_read() {
             r#""token":7,"step":{"end":{"Ok":null}}}"#
         ),
     );
+    assert_json(&request::Upgrades { with_packages: true }, r#"{"call":"upgrades","with_packages":true}"#);
     assert_json(&request::Inspect, r#"{"call":"inspect"}"#);
     assert_json(&request::Platform, r#"{"call":"platform"}"#);
     assert_json(

@@ -53,6 +53,7 @@ pub enum Call {
     Scheduled { task: scheduled::TaskId, question: scheduled::Question },
     Platform,
     Inspect,
+    Upgrades { with_packages: bool },
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
     Space(SpaceRequest),
     Firewall(Introduction),

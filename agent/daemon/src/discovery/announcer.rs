@@ -115,6 +115,11 @@ impl Announcer {
             drop(status);
             receivers.push(receiver);
         }
+        if self.statuses.is_out_of_service() {
+            for component in &mut served.components {
+                component.is_leaving = true;
+            }
+        }
         if !served.components.is_empty() {
             served.addresses = direct_ips(&self.peers.own_addresses());
         }

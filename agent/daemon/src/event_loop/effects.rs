@@ -178,6 +178,8 @@ impl Agent {
         }
         let manifest = find_manifest(&self.node, &work.component, work.rollout);
         let job = StageJob {
+            own: self.shared.membership.identity.public(),
+            statuses: self.components.statuses().clone(),
             access: self.components.file_access(&self.node, &work),
             lane: self.node.lane_of(work.rollout),
             holders: self.links.usual_holders(&self.node),

@@ -1,6 +1,7 @@
 //! From the parts to the core: turns their news into inputs, and polls what changes without any.
 
 use groundswell_components::jobs::Report;
+use groundswell_components::upgrades::{MachineView, recorded_phase};
 use groundswell_network::hubs;
 use groundswell_network::link::{self, CheckIn, LinkEvent};
 use groundswell_network::transfer::TransferEvent;
@@ -15,7 +16,7 @@ use groundswell_units::clock::unix_seconds;
 
 use super::Agent;
 use crate::devices::{Device, DeviceEvent, take_check_in_answer};
-use crate::staging::{FetchResult, Staged, StagingError};
+use crate::staging::{Built, FetchResult, Staged, StagingError};
 
 impl Agent {
     /// Passes an input to the core and performs its effects.
@@ -34,6 +35,9 @@ impl Agent {
         let records = self.shared.failovers.records().borrow().clone();
         if !records.is_empty() {
             self.feed(Input::Failovers(records));
+        }
+        if self.shared.upgrades.is_allowed {
+            self.feed(Input::Upgrading(recorded_phase(&self.config.data)));
         }
         for rollout in self.shared.imports.saved() {
             self.feed(Input::Imported(rollout));
@@ -150,7 +154,10 @@ impl Agent {
         }
         self.update_busy();
         let outcome = outcome.map_err(|error| self.note_staging_error(error));
-        self.feed(Input::Staged { rollout, outcome });
+        match outcome {
+            Ok(Built::Unneeded) => self.feed(Input::Unneeded(rollout)),
+            outcome => self.feed(Input::Staged { rollout, outcome: outcome.map(drop) }),
+        }
     }
 
     /// Schedules a clean-up if space was short, and returns the error for the core.
@@ -187,11 +194,25 @@ impl Agent {
             }
             Report::Checked { rollout, result } => self.feed(Input::Checked { rollout, result }),
             Report::Event { step, what } => self.report(Event::Service { component, step, what }),
+            Report::Upgrading(phase) => self.feed(Input::Upgrading(phase)),
             Report::SwitchAgent => self.process.begin_handover(&self.config.socket),
             Report::Repair { tree, done } => {
                 self.staging.repair(component, tree, self.links.usual_holders(&self.node), done);
             }
         }
+    }
+
+    /// Takes the latest count of updates, and tells the driver for upgrades how the machine fares.
+    pub(super) fn follow_upgrades(&mut self) {
+        self.maintenance.updates = self.shared.upgrades.updates();
+        if !self.shared.upgrades.is_allowed {
+            return;
+        }
+        self.components.shared.view.send_replace(MachineView {
+            is_linked: self.links.is_connected(&self.node),
+            has_unreplaced_replica: self.node.has_unreplaced_replica(),
+            unhealthy: self.health.unhealthy_components(),
+        });
     }
 
     pub(super) fn update_busy(&mut self) {

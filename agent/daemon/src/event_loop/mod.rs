@@ -67,6 +67,7 @@ use crate::schedules::Schedules;
 use crate::staging::{Staged, Staging};
 use crate::startup::system_error;
 pub use crate::startup::{AgentError, AgentOptions};
+use crate::upgrades::Upgrades;
 use crate::uplink::UplinkLimits;
 use crate::vitals::Vitals;
 
@@ -141,6 +142,7 @@ struct SharedParts {
     imports: Imports,
     migrations: Migrations,
     schedules: Schedules,
+    upgrades: Arc<Upgrades>,
 }
 
 /// The channels that the loop receives from.
@@ -237,6 +239,7 @@ impl Agent {
                         self.fronts.update(&self.node, self.environment.departing(&self.node));
                     }
                     self.health.review(&self.observe_machine());
+                    self.follow_upgrades();
                 }
                 _ = housekeeping.tick() => self.run_housekeeping(),
                 _ = heartbeat.tick(), if self.process.launcher.is_some() => self.send_heartbeat(),

@@ -96,6 +96,7 @@ impl Agent {
                 respond(done, ());
             }
             Request::Clean(request, answer) => self.clean(request, Some(answer)),
+            Request::UpgradePlaces(answer) => respond(answer, self.node.upgrade_places()),
             Request::RunJob(job, request, answer) => self.maintenance.run(&job, request, answer),
             Request::Reload(config, answer) => respond(answer, self.reload(&config)),
 
@@ -257,7 +258,12 @@ impl Agent {
         };
         Observation {
             copies,
-            findings: [self.firewall.findings(), self.shared.failovers.findings()].concat(),
+            findings: [
+                self.firewall.findings(),
+                self.shared.failovers.findings(),
+                self.shared.upgrades.findings(),
+            ]
+            .concat(),
             backup_trouble: self.shared.backups.trouble(),
             ..observation
         }

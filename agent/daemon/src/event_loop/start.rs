@@ -61,6 +61,7 @@ use crate::schedules::Schedules;
 use crate::staging::{Content, Staging};
 use crate::startup::{self, AgentError, AgentOptions, Listeners, Restored, system_error};
 use crate::tunnels::Tunnels;
+use crate::upgrades::Upgrades;
 use crate::uplink::UplinkLimits;
 use crate::vitals::Vitals;
 
@@ -175,6 +176,7 @@ pub(super) async fn start(
     );
     let shared = SharedParts {
         backups: Backups::open(&config, Arc::clone(&membership), peers.clone()),
+        upgrades: Upgrades::new(&config, statuses.clone()),
         failovers: Failovers::open(
             data,
             membership.identity.clone(),
@@ -319,6 +321,7 @@ impl Spawner<'_> {
             datasets: Arc::clone(&shared.datasets),
             discovery: shared.discovery.clone(),
             failovers: Arc::clone(&shared.failovers),
+            upgrades: Arc::clone(&shared.upgrades),
             firewall: self.agent.firewall.clone(),
             fronts: self.agent.fronts.exchange.clone(),
             health: health.exchange.clone(),
@@ -368,6 +371,7 @@ impl Spawner<'_> {
             self.keep("retirement", retirement.run(links.link.clone(), self.backend.mailbox.clone()));
         }
         self.keep("failover", Arc::clone(&shared.failovers).run());
+        self.keep("upgrades", Arc::clone(&shared.upgrades).run());
         self.keep("room for copies", Arc::clone(&shared.copies).keep_room());
         self.keep("scrubbing", Arc::clone(&shared.copies).keep_scrubbing());
         self.keep("claims", Arc::clone(&shared.datasets).keep_announcing());

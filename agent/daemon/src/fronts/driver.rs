@@ -206,15 +206,22 @@ impl Driver {
 
     fn is_draining(&self, inputs: &Inputs) -> bool {
         let is_rebooting = self.statuses.all().values().any(|status| status.borrow().drains_machine);
-        inputs.is_drained || is_rebooting || self.is_ending(inputs)
+        // A load balancer has no better place for the clients of a name with one front.
+        let is_replaceable = self.sites.iter().all(|site| !site.is_front() || site.fronts.len() > 1);
+        let is_upgrading = self.statuses.is_out_of_service() && is_replaceable;
+        inputs.is_drained || is_rebooting || is_upgrading || self.is_ending(inputs)
     }
 
     /// Returns the statuses that show the next change.
     fn review_locals(&mut self, inputs: &Inputs) -> Vec<watch::Receiver<ComponentStatus>> {
-        let is_leaving = self.is_ending(inputs);
+        let is_leaving = self.is_ending(inputs) || self.statuses.is_out_of_service();
         let is_settling = self.started_at.elapsed() < SETTLING_TIME;
         let mut locals = Locals::new();
         let mut receivers = Vec::new();
+        if let Some(mut upgrades) = self.statuses.get(&ComponentName::os()) {
+            upgrades.mark_unchanged();
+            receivers.push(upgrades);
+        }
         for site in self.sites.iter().filter(|site| site.may_run_here) {
             if inputs.departing.contains(&site.route.component) {
                 continue;

@@ -29,8 +29,10 @@ mod symptoms;
 mod uncopied;
 mod watcher;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use groundswell_api::reports::TroubleKind;
 use groundswell_api::reports::{ComponentPast, MachineReport, Period, Troubles};
 use groundswell_components::status::Statuses;
 use groundswell_protocol::time::Time;
@@ -63,6 +65,12 @@ impl Health {
     pub(crate) fn review(&mut self, observation: &Observation) {
         self.own.review(observation);
         self.exchange.set_own(self.own.troubles());
+    }
+
+    pub(crate) fn unhealthy_components(&self) -> BTreeMap<ComponentName, String> {
+        let unhealthy =
+            self.own.troubles().into_iter().filter(|trouble| trouble.kind == TroubleKind::Unhealthy);
+        unhealthy.filter_map(|trouble| Some((trouble.component?, trouble.why))).collect()
     }
 
     /// Reviews the observation, and returns this machine's report with all its troubles.

@@ -57,6 +57,7 @@ pub(super) fn machine_report(
         receivers: details.receivers,
         schedules: observation.schedules,
         hosts: observation.hosts,
+        updates: observation.maintenance.updates,
         resources: MachineResources {
             cores: details.resources.cpu_milli / 1000,
             load_milli: load_milli(),

@@ -40,6 +40,9 @@ pub async fn inspect(config: &Config, report: Option<&MachineReport>, is_device:
         faults.extend(Engine::of("", &config.data).diagnose().await.err());
         faults.extend(Engine::open_choice(&config.data));
     }
+    if config.allows_upgrades() {
+        faults.extend(crate::upgrades::inspect().await);
+    }
     faults.extend(firewall::check(config, report, is_device).await);
     faults
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use groundswell_api::components::ActionError;
 use groundswell_api::maintenance::{DiskView, JobView, MaintenanceView, Run, RunAnswer, RunRequest};
+use groundswell_api::upgrades::SystemUpdates;
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_components::jobs::{BackupOutcome, BackupRequest};
 use groundswell_components::status::Statuses;
@@ -96,6 +97,7 @@ pub(crate) struct Maintenance {
     disks: watch::Receiver<Vec<DiskView>>,
     /// When this machine's token expires, if it depends on one.
     pub(crate) token_expires: Option<u64>,
+    pub(crate) updates: Option<SystemUpdates>,
     log: WarningLog,
 }
 
@@ -111,6 +113,7 @@ impl Maintenance {
             removals: BTreeMap::new(),
             paths,
             token_expires: None,
+            updates: None,
             log: WarningLog::default(),
         };
 
@@ -235,6 +238,7 @@ impl Maintenance {
             jobs: self.jobs.values().map(|handle| handle.view.borrow().clone()).collect(),
             warnings: warnings::find(policy_expires, self.token_expires, &disks, unix_seconds()),
             disks,
+            updates: self.updates.clone(),
         }
     }
 

@@ -26,6 +26,8 @@ use std::sync::{Arc, Weak};
 
 use groundswell_api::messages::FetchChoiceView;
 use groundswell_components::admission::{check_selinux, load_image};
+use groundswell_components::status::Statuses;
+use groundswell_components::upgrades;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -67,14 +69,22 @@ pub(crate) struct StageJob {
     pub(crate) lane: Lane,
     /// Whom to ask if the build needs more files.
     pub(crate) holders: Vec<NodeId>,
-    /// The release's manifest, if a container image in it is to be loaded.
+    /// The release's manifest, if its image is to be loaded, or its packages downloaded.
     pub(crate) manifest: Option<Manifest>,
+    pub(crate) own: NodeId,
+    pub(crate) statuses: Statuses,
 }
 
 /// The result of a [`StageJob`].
 pub(crate) struct Staged {
     pub(crate) rollout: RolloutId,
-    pub(crate) outcome: Result<(), StagingError>,
+    pub(crate) outcome: Result<Built, StagingError>,
+}
+
+pub(crate) enum Built {
+    Ready,
+    /// It is an upgrade that has nothing to do on this machine.
+    Unneeded,
 }
 
 impl Staging {
@@ -91,7 +101,7 @@ impl Staging {
 
     /// Builds a tree in the background, and reports the result.
     pub(crate) fn stage(&mut self, job: StageJob, uplink: &UplinkLimits) {
-        let StageJob { work, access, lane, holders, manifest } = job;
+        let StageJob { work, access, lane, holders, manifest, own, statuses } = job;
         let work = self.track(work);
         let stager = Stager::new(self.content.clone(), lane, holders).with_access(access);
         let bandwidth = self.fetcher.bandwidth.speed(uplink.caps(), &uplink.schedule);
@@ -104,8 +114,14 @@ impl Staging {
             {
                 check_selinux(&manifest, &data).await.map_err(DriverError::Refused)?;
                 load_image(&manifest, &slot, &data).await.map_err(DriverError::Refused)?;
+                if manifest.is_upgrade() {
+                    let is_needed = upgrades::stage(&manifest, own, &statuses).await;
+                    if !is_needed.map_err(|error| DriverError::Refused(error.to_string()))? {
+                        return Ok(Built::Unneeded);
+                    }
+                }
             }
-            Ok(())
+            Ok(Built::Ready)
         });
     }
 
@@ -117,7 +133,7 @@ impl Staging {
     fn spawn(
         &self,
         rollout: RolloutId,
-        build: impl Future<Output = Result<(), StagingError>> + Send + 'static,
+        build: impl Future<Output = Result<Built, StagingError>> + Send + 'static,
     ) {
         let results = self.results.clone();
         tokio::spawn(async move {

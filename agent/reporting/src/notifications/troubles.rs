@@ -48,6 +48,7 @@ impl Troubles {
                 TroubleKind::Backup | TroubleKind::Uncopied => {
                     (EventKind::BackupOverdue, Severity::Warning, Duration::ZERO)
                 }
+                TroubleKind::Upgrade => (EventKind::Unhealthy, Severity::Critical, Duration::ZERO),
                 TroubleKind::Failover => (EventKind::Failover, Severity::Warning, Duration::ZERO),
                 TroubleKind::SetAside => (EventKind::DataSetAside, Severity::Warning, Duration::ZERO),
                 TroubleKind::Unenforced => (EventKind::Unhealthy, Severity::Warning, UNHEALTHY_FOR),

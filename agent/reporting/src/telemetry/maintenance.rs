@@ -15,8 +15,16 @@ const FREE: &str = "disk_free_bytes";
 const FULL_IN: &str = "disk_full_in_seconds";
 const TOKEN: &str = "token_expires_timestamp_seconds";
 const RUNNING_OUT: &str = "running_out";
+const UPDATES: &str = "os_updates_pending";
+const SECURITY_UPDATES: &str = "os_security_updates_pending";
+const REBOOT: &str = "os_reboot_required";
+const UPDATES_KNOWN: &str = "os_updates_known";
 
-const HELP: [(&str, &str); 8] = [
+const HELP: [(&str, &str); 12] = [
+    (UPDATES, "How many packages an upgrade of the operating system would install"),
+    (SECURITY_UPDATES, "How many of the pending packages belong to security updates"),
+    (REBOOT, "1 if installed updates take effect only after a reboot"),
+    (UPDATES_KNOWN, "0 if the package manager has failed, so that more updates may be pending"),
     (OK, "1 if a job's last run succeeded, 0 if it failed or was missed"),
     (SUCCEEDED, "When a job last succeeded"),
     (DURATION, "How long a job's last run took"),
@@ -61,6 +69,12 @@ impl MaintenanceMetrics {
         }
         if let Some(expires) = token_expires {
             series.insert((TOKEN, Vec::new()), expires as f64);
+        }
+        if let Some(updates) = &view.updates {
+            series.insert((UPDATES, Vec::new()), updates.pending as f64);
+            series.insert((SECURITY_UPDATES, Vec::new()), updates.security.len() as f64);
+            series.insert((REBOOT, Vec::new()), f64::from(updates.reboot.is_some()));
+            series.insert((UPDATES_KNOWN, Vec::new()), f64::from(updates.problem.is_none()));
         }
         for resource in Resource::ALL {
             let warnings = view.warnings.iter().filter(|warning| warning.of == resource).count();

@@ -3,9 +3,9 @@
 use groundswell_explain::Severity;
 use groundswell_explain::behind::describe;
 use groundswell_explain::devices::why_behind;
-use groundswell_explain::environments;
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::members::{LastHeard, MemberRow, Members, is_lost};
+use groundswell_explain::{environments, updates};
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_units::formatting::{count, span};
@@ -83,8 +83,11 @@ fn cells(
         (describe_heard(row.heard))
         @if is_lost(&view.snapshot.agent, member) { " " (badge(Severity::Bad, "silent")) }
     };
+    let report = view.snapshot.agent.health.report_of(&member.enrolment.node);
+    let pending = report.and_then(|report| updates::describe(report.updates.as_ref()?));
     let runs = html! {
         (row.describe_runs(RUNS_SHOWN))
+        @if let Some(text) = pending { div { (badge(Severity::Warn, "updates")) " " (text) } }
         @for release in row.lacks.iter().take(RUNS_SHOWN) {
             div { (badge(Severity::Warn, "behind")) " " (sentence(&format!("It {}", describe(release)))) }
         }

@@ -22,6 +22,9 @@ impl Survey<'_> {
         if status.rollouts.iter().any(|later| audiences::follows(later, rollout)) {
             return None;
         }
+        if rollout.component.is_os() {
+            return self.lost_in_upgrade(rollout);
+        }
         let vote = telling_vote(rollout)?;
 
         let component = &rollout.component;
@@ -59,6 +62,24 @@ impl Survey<'_> {
             remedies: vec![logs],
             advice: Some(advice),
             ..Item::new(TroubleKind::RolloutHeld, title, why)
+        })
+    }
+
+    /// A harmed machine that still answers tells of that itself.
+    fn lost_in_upgrade(&self, rollout: &RolloutStatus) -> Option<Item> {
+        let mut begun = rollout
+            .votes
+            .iter()
+            .filter(|vote| matches!(vote.state, Some(VoteState::Trying | VoteState::Failed(_))));
+        let node = begun.find(|vote| self.agent.health.is_unanswered(&vote.node))?.node;
+        let title = format!("{} has not come back from an upgrade", self.wording.machine(&node));
+        let advice = "no other machine takes its place in upgrades until it is healthy, or you retire it";
+        Some(Item {
+            environment: self.environment(&node).to_owned(),
+            machines: vec![node],
+            rollout: Some(rollout.rollout),
+            advice: Some(advice.to_owned()),
+            ..Item::new(TroubleKind::RolloutHeld, title, format!("that release {}", rollout.note))
         })
     }
 }

@@ -34,6 +34,9 @@ impl Survey<'_> {
             let advice =
                 "if they are wanted, add the application or its address to `from` in [ports], and deploy";
             item.advice = Some(advice.to_owned());
+        } else if item.kind == TroubleKind::Upgrade {
+            let advice = "it returns to service once it is healthy; `swell fleet upgrade --machine MACHINE` installs a fix";
+            item.advice = Some(advice.to_owned());
         } else if item.kind == TroubleKind::Failover {
             item.advice =
                 Some("the line `standby` in `swell status` shows which machines are ready".to_owned());

@@ -479,6 +479,7 @@ impl<'a> Survey<'a> {
         match kind {
             TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
             TroubleKind::Stopped => format!("{component} is stopped on {names}"),
+            TroubleKind::Upgrade => format!("an upgrade has left {names} out of service"),
             TroubleKind::Failover => format!("failover of {component} on {names}"),
             TroubleKind::Uncopied => format!("the state of {component} on {names} has no recent copy"),
             TroubleKind::SetAside => format!("data of {component} was set aside on {names}"),

@@ -1,0 +1,134 @@
+//! Keeps count of the machine's pending updates, and answers the command that prepares an upgrade.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::inspection::MachineFault;
+use groundswell_api::reports::TroubleKind;
+use groundswell_api::upgrades::{Pending, SystemUpdates, UpgradeOffer};
+use groundswell_components::status::Statuses;
+use groundswell_components::upgrades::{open_apt, wait_for_lock};
+use groundswell_config::Config;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::service::{package, proc};
+use groundswell_running::upgrade::{UpgradeError, apt, check_machine, restarts};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::finding::Finding;
+
+/// A look costs three calls of `stat`. apt is asked only after a change.
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+const REFRESH_EVERY: Duration = Duration::from_secs(12 * 3_600);
+const REFRESH_RETRY: Duration = Duration::from_secs(1_800);
+
+pub(crate) struct Upgrades {
+    pub(crate) is_allowed: bool,
+    statuses: Statuses,
+    updates: watch::Sender<Option<SystemUpdates>>,
+}
+
+impl Upgrades {
+    pub(crate) fn new(config: &Config, statuses: Statuses) -> Arc<Self> {
+        Arc::new(Self { is_allowed: config.allows_upgrades(), statuses, updates: watch::Sender::default() })
+    }
+
+    pub(crate) fn updates(&self) -> Option<SystemUpdates> {
+        self.updates.borrow().clone()
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let finding = |why| Finding { kind: TroubleKind::Upgrade, component: ComponentName::os(), why };
+        Vec::from_iter(self.statuses.upgrade_harm().map(finding))
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) {
+        if check_machine().is_err() || !apt::is_present() {
+            return std::future::pending().await;
+        }
+        let mut counted = None;
+        let mut refresh_at = Instant::now();
+        loop {
+            sleep(LOOK_EVERY).await;
+            let state = Some((apt::changed_at(), Path::new(restarts::REBOOT_FLAG).exists()));
+            // Without the permission, even the lists are left to the machine's owner.
+            let refreshes = self.is_allowed && Instant::now() >= refresh_at;
+            let is_upgrading = self.statuses.is_out_of_service() && self.statuses.upgrade_harm().is_none();
+            if (state == counted && !refreshes) || package::is_busy() || is_upgrading {
+                continue;
+            }
+            counted = state;
+            let outcome = self.count(refreshes).await;
+            if refreshes {
+                refresh_at = Instant::now() + if outcome.is_ok() { REFRESH_EVERY } else { REFRESH_RETRY };
+            }
+            if outcome.is_err() {
+                // A failed refresh touches the lists too, and counting the old ones would hide it.
+                counted = Some((apt::changed_at(), Path::new(restarts::REBOOT_FLAG).exists()));
+            }
+        }
+    }
+
+    /// Asks apt, and keeps the result for status and metrics.
+    async fn count(&self, refreshes: bool) -> Result<Pending, UpgradeError> {
+        let mut apt = open_apt(&self.statuses).await?;
+        let refreshed = if refreshes { apt.refresh().await } else { Ok(()) };
+        let pending = apt.pending().await;
+        if pending.is_err() && !self.is_allowed {
+            self.updates.send_replace(None);
+            return pending;
+        }
+
+        let packages = Vec::from_iter(pending.iter().flat_map(|pending| &pending.packages));
+        let fixes = packages.iter().filter(|package| package.is_security);
+        self.updates.send_replace(Some(SystemUpdates {
+            pending: packages.len(),
+            security: fixes.map(|package| package.name.clone()).collect(),
+            reboot: restarts::reason_to_reboot().await,
+            problem: refreshed.as_ref().err().or(pending.as_ref().err()).map(ToString::to_string),
+        }));
+        refreshed.and(pending)
+    }
+
+    pub(crate) async fn offer(&self, with_packages: bool, places: Vec<NodeId>) -> UpgradeOffer {
+        let mut offer = UpgradeOffer { is_allowed: self.is_allowed, places, ..UpgradeOffer::default() };
+        if !self.is_allowed {
+            return offer;
+        }
+        offer.boot_id = proc::boot_id().unwrap_or_default();
+        offer.is_harmed = self.statuses.upgrade_harm().is_some();
+        offer.obstacle = self.complete(&mut offer, with_packages).await.err().map(|error| error.to_string());
+        offer
+    }
+
+    async fn complete(&self, offer: &mut UpgradeOffer, with_packages: bool) -> Result<(), UpgradeError> {
+        check_machine()?;
+        offer.needs_reboot = restarts::reason_to_reboot().await.is_some();
+        if !with_packages {
+            return Ok(());
+        }
+        wait_for_lock().await;
+        offer.pending = self.count(true).await?;
+        if offer.pending.packages.is_empty() {
+            return Ok(());
+        }
+        apt::check_ready(&offer.pending.packages, offer.is_harmed).await
+    }
+}
+
+/// Finds what is in the way on a machine that allows upgrades.
+pub(crate) async fn inspect() -> Option<MachineFault> {
+    let obstacle = if apt::is_present() { check_machine().err() } else { Some(UpgradeError::NoApt) };
+    if let Some(obstacle) = obstacle {
+        return Some(MachineFault::warning(obstacle.to_string(), "upgrade this machine in another way"));
+    }
+    if !apt::upgrades_unattended().await {
+        return None;
+    }
+    Some(MachineFault::warning(
+        "unattended-upgrades also installs updates, with no canary",
+        "once `swell fleet upgrade` runs regularly, run `systemctl disable --now apt-daily-upgrade.timer`",
+    ))
+}
