@@ -184,7 +184,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
     let answer = match verb {
         Verb::Init(args) => init::run(&args, context)?,
         Verb::Deploy(args) => return deploy::run(&args, context),
-        Verb::Fleet(verb) => fleet::run(verb, context)?,
+        Verb::Fleet(verb) => return fleet::run(verb, context),
         Verb::Config(verb) => settings::config::run(verb, context)?,
         Verb::Secret(verb) => settings::secret::run(verb, context)?,
         Verb::Flag(verb) => settings::flag::run(verb, context)?,

@@ -41,6 +41,11 @@ fn parse_selected(text: &str) -> Result<(LabelKey, String), String> {
 }
 
 impl AudienceArgs {
+    /// Returns the environments in the order in which they were named.
+    pub(crate) fn rings(&self) -> &[String] {
+        &self.ring
+    }
+
     /// Returns the options that select this audience.
     pub(crate) fn of(select: Select) -> Self {
         let mut label = Vec::new();

@@ -85,7 +85,8 @@ pub(crate) struct JoinArgs {
     component: Vec<List<ComponentName>>,
     /// What releases may use: `containers`, and for containers also `privileged`, `engine-socket`, `gpus`,
     /// `host-network`, `host-pid`, a path, a device or a capability. `run` lets operators use `swell run` and `swell
-    /// forward` on this machine, and `run=KEY` allows that for one key
+    /// forward` on this machine, and `run=KEY` allows that for one key. `upgrades` allows `swell fleet upgrade` and
+    /// `swell fleet reboot`
     #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, permissions::parse))]
     allow: Vec<List<permissions::Permission>>,
     /// The labels to ask for

@@ -6,8 +6,9 @@ use groundswell_release::nearest::nearest;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike};
 
 /// The words of `--allow`, besides paths, devices and capabilities.
-const WORDS: [&str; 10] = [
+const WORDS: [&str; 11] = [
     "run",
+    "upgrades",
     "containers",
     "privileged",
     "engine-socket",
@@ -28,6 +29,8 @@ pub(super) enum Permission {
     ListItem { key: &'static str, item: String },
     /// Adds this entry to `run_keys`, at the top of the file.
     Run(String),
+    /// Sets `upgrades`, at the top of the file.
+    Upgrades,
 }
 
 /// Parses one value of `--allow`.
@@ -41,6 +44,7 @@ pub(super) fn parse(text: &str) -> Result<Permission, String> {
     Ok(match word.as_str() {
         "run" => Permission::Run("operator".to_owned()),
         "containers" | "container" | "images" | "docker" | "podman" => Permission::Flag("images"),
+        "upgrades" | "upgrade" => Permission::Upgrades,
         "privileged" => Permission::Flag("privileged"),
         "engine-socket" => Permission::Flag("engine_socket"),
         "gpus" => Permission::Flag("gpus"),
@@ -73,7 +77,7 @@ pub(super) fn add(text: &str, permissions: &[Permission]) -> Result<String, Stri
     let mut for_releases = Vec::new();
     for permission in permissions {
         match permission {
-            Permission::Run(_) => permission.add_to(file.as_table_mut()),
+            Permission::Run(_) | Permission::Upgrades => permission.add_to(file.as_table_mut()),
             _ => for_releases.push(permission),
         }
     }
@@ -124,6 +128,7 @@ impl Permission {
                     allow.insert(key, true.into());
                 }
             }
+            Self::Upgrades => Self::Flag("upgrades").add_to(allow),
             Self::Run(holder) => Self::ListItem { key: "run_keys", item: holder.clone() }.add_to(allow),
             Self::ListItem { key, item } => {
                 let Some(list) = allow.entry(key).or_insert(Array::new().into()).as_array_mut() else {

@@ -23,6 +23,9 @@ pub(super) fn summary(config: &Config, path: &Path, user: &str) -> String {
     if !config.run_keys.is_empty() {
         rights.push("use `swell run`".to_owned());
     }
+    if config.allows_upgrades() {
+        rights.push("upgrade and reboot this machine".to_owned());
+    }
     if config.components.iter().any(|component| component.agent) {
         rights.push(format!("replace the agent (as {user})"));
     }

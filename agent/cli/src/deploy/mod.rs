@@ -26,6 +26,7 @@ mod settings;
 mod shared_volumes;
 mod snapshots;
 mod takeover;
+pub(crate) mod upgrade;
 mod values;
 pub(crate) mod variables;
 

@@ -194,7 +194,7 @@ impl<'a> Parts<'a> {
     }
 
     /// Refuses to take the place of a rollout that somebody may be watching.
-    fn refuse_second_rollout(&self, component: &ComponentName) -> Result<(), CliError> {
+    pub(super) fn refuse_second_rollout(&self, component: &ComponentName) -> Result<(), CliError> {
         if self.args.force {
             return Ok(());
         }

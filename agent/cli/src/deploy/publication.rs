@@ -205,7 +205,19 @@ fn save_for_signers(
     mut report: Report<'_>,
     screen: Screen,
 ) -> Result<ExitCode, CliError> {
-    let stem = report.releases.last().map(|last| file_stem(&last.component, &last.version));
+    let (path, text) = leave_for_signers(set, signatures)?;
+    report.state = State::Unsigned;
+    report.directory = Some(path);
+    screen.print(&CommandOutput::new(text, &report))?;
+    Ok(ExitCode::from(Code::Waiting as u8))
+}
+
+/// Returns the path of the copy, and what to do with it.
+pub(super) fn leave_for_signers(
+    set: &ReleaseSet,
+    signatures: &SignatureReview,
+) -> Result<(PathBuf, String), CliError> {
+    let stem = set.manifests().last().map(|last| file_stem(&last.component, &last.version));
     let path = unused_path(&stem.unwrap_or_default());
     set.copy_to(&path)?;
 
@@ -215,10 +227,7 @@ fn save_for_signers(
         signatures.next_command(&path),
         path_word(&path)
     );
-    report.state = State::Unsigned;
-    report.directory = Some(path);
-    screen.print(&CommandOutput::new(text, &report))?;
-    Ok(ExitCode::from(Code::Waiting as u8))
+    Ok((path, text))
 }
 
 /// Returns `STEM.release`, or `STEM-2.release` and so on if that exists.

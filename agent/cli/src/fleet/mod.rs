@@ -5,7 +5,7 @@
 //! next version, writes it, and hands it to the agent.
 //!
 //! Each verb has a module of its name. Those for lost machines are in `recovery`, and `drain` and `rebalance` in
-//! `crate::replicas`. They share these:
+//! `crate::replicas`. `upgrade` and `reboot` are in `crate::deploy`. The others share these:
 //!
 //! | module | job |
 //! |---|---|
@@ -47,12 +47,14 @@ mod show;
 mod sync;
 mod token;
 
+use std::process::ExitCode;
+
 use clap::Subcommand;
 use groundswell_terminal::failure::CliError;
-use groundswell_terminal::screen::CommandOutput;
 
 use self::recovery::{backup, replace, restore};
 use crate::context::Context;
+use crate::deploy::upgrade;
 use crate::replicas::{drain, rebalance};
 
 /// Creates a fleet, and manages its machines, keys and backups
@@ -67,6 +69,8 @@ pub enum FleetVerb {
     Confine(environments::confine::ConfineArgs),
     Drain(drain::DrainArgs),
     Rebalance(rebalance::RebalanceArgs),
+    Upgrade(upgrade::UpgradeArgs),
+    Reboot(upgrade::RebootArgs),
     Replace(replace::ReplaceArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
@@ -79,8 +83,10 @@ pub enum FleetVerb {
     Passphrase(passphrase::LockArgs),
 }
 
-pub fn run(verb: FleetVerb, context: &Context) -> Result<CommandOutput, CliError> {
-    match verb {
+pub fn run(verb: FleetVerb, context: &Context) -> Result<ExitCode, CliError> {
+    let output = match verb {
+        FleetVerb::Upgrade(args) => return upgrade::upgrade(&args, context),
+        FleetVerb::Reboot(args) => return upgrade::reboot(&args, context),
         FleetVerb::Init(args) => init::run(&args, context),
         FleetVerb::Token(args) => token::run(&args, context),
         FleetVerb::Admit(args) => admit::run(&args, context),
@@ -100,5 +106,6 @@ pub fn run(verb: FleetVerb, context: &Context) -> Result<CommandOutput, CliError
         FleetVerb::Sync(args) => sync::run(&args, context),
         FleetVerb::Key(args) => key::run(&args, context),
         FleetVerb::Passphrase(args) => passphrase::run(&args, context),
-    }
+    };
+    context.screen.print(&output?)
 }

@@ -30,6 +30,8 @@ use crate::daemon::Daemon;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long the agent may be away, or not know the rollout, as after a restart.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
+/// An upgrade also reboots the machine whose agent is asked.
+const REBOOT_ABSENCE_MAX: Duration = Duration::from_secs(900);
 /// A hold must last this long to count, since an approval or a vote may be on its way.
 const HOLD_MIN: Duration = Duration::from_secs(3);
 /// The fleet stops a release once the version before has proved healthy where it failed.
@@ -52,6 +54,10 @@ pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<E
         &manifest.left_out,
         None,
     );
+    // Nothing says how long machines take to install and to reboot.
+    if manifest.is_upgrade() {
+        return None;
+    }
     estimate(&manifest.plan, &machines, unix_seconds())
 }
 
@@ -90,12 +96,16 @@ pub(crate) fn follow(
     let mut debounce = Debounce { until, since: None };
     let mut names = None;
     let mut seen_at = Instant::now();
+    let mut absence_max = ABSENCE_MAX;
     loop {
         let answer = daemon.status_with_votes(|rollout| rollouts.contains(&rollout.rollout));
         if let Ok(AgentStatus { node, .. }) = &answer {
             let parts: Option<Vec<_>> = rollouts.iter().map(|id| tracked_rollout(node, *id)).collect();
             if let Some(parts) = parts {
                 seen_at = Instant::now();
+                if parts.iter().any(|part| part.component.is_os()) {
+                    absence_max = REBOOT_ABSENCE_MAX;
+                }
                 let names = names.get_or_insert_with(|| context.wording(node).names);
                 progress.show(&parts, node, names);
 
@@ -118,7 +128,7 @@ pub(crate) fn follow(
             daemon = reconnected;
         }
 
-        if seen_at.elapsed() >= ABSENCE_MAX {
+        if seen_at.elapsed() >= absence_max {
             let why = match answer {
                 Ok(_) => "the agent no longer knows it".to_owned(),
                 Err(error) => error.why,

@@ -67,6 +67,20 @@ pub(crate) struct Exception {
 }
 
 impl Exception {
+    /// A machine that has nothing to do, or does not allow upgrades, is no exception.
+    fn of_upgrade(vote: &VoteStatus, outcome: Outcome, names: &Admitted) -> Option<Self> {
+        match vote.state {
+            Some(VoteState::Skip(SkipReason::NoComponent)) => None,
+            Some(VoteState::Trying) if outcome == Outcome::Stopped => Some(Self {
+                machine: Machine::of(vote.node, names),
+                has_failed: false,
+                why: "it has begun, and has not reported back".to_owned(),
+                why_beside_output: None,
+            }),
+            _ => Self::of(vote, outcome, names),
+        }
+    }
+
     fn of(vote: &VoteStatus, outcome: Outcome, names: &Admitted) -> Option<Self> {
         let note = VoteNote::decode(&vote.note);
         let mut why_beside_output = None;
@@ -130,8 +144,9 @@ impl Followed {
     pub(super) fn of(verdict: Verdict<'_>, status: &Status, seconds: u64, context: &Context) -> Self {
         let Verdict { outcome, part } = verdict;
         let wording = context.wording(status);
+        let exception = if part.component.is_os() { Exception::of_upgrade } else { Exception::of };
         let mut exceptions: Vec<_> =
-            part.votes.iter().filter_map(|vote| Exception::of(vote, outcome, &wording.names)).collect();
+            part.votes.iter().filter_map(|vote| exception(vote, outcome, &wording.names)).collect();
         exceptions.sort_by_key(|exception| !exception.has_failed);
 
         let why = if outcome == Outcome::Waiting {
@@ -193,6 +208,9 @@ impl Followed {
 
     /// Adds what the first machine that failed had printed.
     pub(super) fn add_last_lines(&mut self, daemon: &Daemon, context: &Context) {
+        if self.component.is_os() {
+            return;
+        }
         let Some(failed) = self.exceptions.iter().find(|exception| exception.has_failed) else { return };
         match self.fetch_last_lines(&failed.machine, daemon, context) {
             Ok(lines) => self.last_lines = lines,
@@ -284,6 +302,14 @@ impl Followed {
             }
             Outcome::Superseded => {
                 format!("{} {name}: a later release has superseded it\n", screen.warn("ended  "))
+            }
+            Outcome::Failed if self.component.is_os() => {
+                let state = if self.is_final {
+                    "is stopped".to_owned()
+                } else {
+                    format!("waits until `swell rollout abort {id}`")
+                };
+                format!("{} {name} cannot go on, and {state}\n", screen.bad("failed "))
             }
             Outcome::Failed if self.is_final => {
                 format!("{} {name} runs on no machine, and is stopped\n", screen.bad("failed "))

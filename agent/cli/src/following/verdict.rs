@@ -4,7 +4,7 @@ use groundswell_api::promotion::are_devices_held;
 use groundswell_explain::devices;
 use groundswell_protocol::bounds::ATTEMPTS_MAX;
 use groundswell_protocol::facts::health::HealthNumbers;
-use groundswell_protocol::facts::{Failure, VoteState};
+use groundswell_protocol::facts::{Failure, SkipReason, VoteState};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
@@ -40,7 +40,7 @@ pub(super) fn awaits_retry(vote: &VoteStatus) -> bool {
 }
 
 pub(super) fn has_version_before(part: &RolloutStatus, status: &Status) -> bool {
-    !audiences::done(status, &part.component, &part.select).is_empty()
+    !part.component.is_os() && !audiences::done(status, &part.component, &part.select).is_empty()
 }
 
 /// Counts the machines on which the release has passed its trial.
@@ -57,6 +57,9 @@ pub(crate) fn has_only_failed(part: &RolloutStatus) -> bool {
 
 /// Whether it can get no further without a change: no machine has passed, and each that was opened has failed or refused.
 pub(crate) fn is_failing(part: &RolloutStatus) -> bool {
+    if part.component.is_os() {
+        return cannot_begin_upgrade(part);
+    }
     let opens_no_more =
         matches!(part.hold, Hold::Failures | Hold::NoGoodMachine) || part.open >= part.members;
     if passed(part) > 0 || !opens_no_more {
@@ -113,4 +116,14 @@ fn is_waiting(part: &RolloutStatus, status: &Status) -> bool {
     are_devices_held(part)
         || devices::waits_for_absent(status, part)
         || matches!(part.hold, Hold::Approval | Hold::Window | Hold::Pinned | Hold::Paused)
+}
+
+/// The jury itself stops an upgrade that has harmed a machine. It would wait for hours for one that none can begin.
+fn cannot_begin_upgrade(part: &RolloutStatus) -> bool {
+    let is_blocked = |vote: &VoteStatus| vote.state == Some(VoteState::Skip(SkipReason::NoSpace));
+    let has_given_up =
+        |vote: &VoteStatus| vote.state == Some(VoteState::Failed(Failure::Doubt)) && !awaits_retry(vote);
+    let all_skip = part.votes.iter().all(|vote| matches!(vote.state, Some(VoteState::Skip(_))));
+    let is_refused = part.open >= part.members && all_skip && part.votes.iter().any(is_blocked);
+    part.ending.is_none() && (is_refused || part.votes.iter().any(has_given_up))
 }

@@ -24,6 +24,7 @@ mod sheet;
 mod swarm;
 #[cfg(test)]
 mod tests;
+mod updates;
 
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
@@ -155,6 +156,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
         components::render(fleet, last_lines, verbosity, screen),
         members::behind(fleet, most, screen),
         pins::render(status, wording, most, screen),
+        updates::render(fleet, most),
         killed_flags(status, most, screen),
         health::silence_lines(fleet),
     ];

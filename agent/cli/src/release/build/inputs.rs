@@ -9,7 +9,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_release::audiences::{self, UNNAMED};
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::{Definition, DefinitionSource, is_foreign};
+use groundswell_release::definition::{Definition, DefinitionSource, check_upgrade_name, is_foreign};
+use groundswell_release::limits::plan_has_commands;
 use groundswell_release::plan_file::PlanFile;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
@@ -51,6 +52,9 @@ impl<'a> Inputs<'a> {
         let fleet = fleet_documents(&context.directory, daemon)?;
         let source = read_definition(args, plan_file.as_ref().map(|file| &file.plan), warnings)?;
         let definition = source.as_ref().map(|source| &source.definition);
+        check_upgrade_name(&args.component, definition).map_err(|why| {
+            CliError::new(Code::Refused, UNBUILT, why, "use `swell fleet upgrade`, or another name")
+        })?;
         if let Some(definition) = definition {
             for warning in definition.warnings() {
                 warnings.push(warning.to_owned());
@@ -167,6 +171,12 @@ fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Pla
         |why: &str, todo: &str| Err(CliError::new(Code::Refused, "cannot build the release", why, todo));
     if definition.all_needs().iter().any(|need| need.component == args.component) {
         return refuse("its definition needs the component itself", "take that need out");
+    }
+    if definition.upgrade().is_some() && plan.is_some_and(plan_has_commands) {
+        return refuse(
+            "an upgrade runs no commands",
+            "take them out of the plan; the applications' own probes judge it",
+        );
     }
     if !definition.processes.is_empty() && !args.purpose.is_deploy() {
         return refuse("its [processes] need a release each", "use `swell deploy`");

@@ -5,7 +5,8 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::placement::Placement;
-use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::rings::Ring;
 use groundswell_release::audiences::members_of;
 use groundswell_release::definition::Definition;
 use groundswell_release::plan_file::{self, Fleet};
@@ -49,7 +50,11 @@ pub(super) fn choose(
     let members =
         Fleet::with_replicas(census, (select, placement), &left_out, fleet.newest_policy().limits.as_ref());
 
-    let mut plan = written_or_default(inputs, &members);
+    let mut plan = if args.component.is_os() {
+        for_upgrade(inputs, &members)
+    } else {
+        written_or_default(inputs, &members)
+    };
     plan.allow_refusals = (plan.allow_refusals || args.allow_refusals) && plan.is_judged_by_old();
     move_to_lane(&mut plan, inputs, member_count, warnings)?;
     allow_time_for_definition(&mut plan, inputs, surroundings, warnings);
@@ -100,6 +105,28 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
         Purpose::Release if inputs.is_settings() => plan_file::default_settings_plan(members),
         Purpose::Release => plan_file::default_plan(members, is_measured),
     }
+}
+
+/// Unless the plan says otherwise, machines go one at a time, and environments in the order of the options.
+fn for_upgrade(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
+    let mut plan = match &inputs.plan_file {
+        Some(file) => file.plan.clone(),
+        None => plan_file::default_upgrade_plan(members),
+    };
+    if plan.unavailable.is_empty() {
+        plan.unavailable.fleet = Some(Rung::Nodes(1));
+    }
+    if plan.rings.is_empty() && inputs.select.rings.len() > 1 {
+        let ring = |name: &String| Ring {
+            name: name.clone(),
+            approve: false,
+            soak_s: 0,
+            check: None,
+            any_time: false,
+        };
+        plan.rings = inputs.args.audience.rings().iter().map(ring).collect();
+    }
+    plan
 }
 
 fn needs_reboot(inputs: &Inputs<'_>) -> bool {

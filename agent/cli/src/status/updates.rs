@@ -1,0 +1,20 @@
+//! The lines of `swell status` on pending updates of the operating system.
+
+use groundswell_explain::model::FleetModel;
+use groundswell_explain::updates::by_machines;
+use groundswell_terminal::screen::literal;
+use groundswell_units::formatting::count;
+
+pub(super) fn render(fleet: &FleetModel<'_>, most: usize) -> String {
+    let groups = by_machines(&fleet.agent.health);
+    let mut lines = Vec::new();
+    for (text, machines) in groups.iter().take(most) {
+        lines.push(format!("updates on {}: {}\n", fleet.wording.machines(machines), literal(text)));
+    }
+    let others: usize = groups.iter().skip(most).map(|(_, machines)| machines.len()).sum();
+    if others > 0 {
+        lines
+            .push(format!("updates on {}: see `swell status --all`\n", count(others as u64, "more machine")));
+    }
+    lines.concat()
+}
