@@ -1,0 +1,153 @@
+# Five members in the folder $top that can reboot, and `lb`, which has HAProxy and their only repository.
+# shellcheck shell=bash
+
+source tests/replicas/fleet.sh
+
+members=("${names[@]:1}")
+host_curl=$(command -v curl)
+
+machine_prepare() {
+    local name
+    echo 'nameserver 127.0.0.1' >"$1/etc/resolv.conf"
+    echo 'Acquire::Languages "none";' >"$1/etc/apt/apt.conf.d/90test"
+    printf 'deb [signed-by=/etc/apt/test.gpg] http://lb:8000/test %s main\n' stable stable-security >"$1/etc/apt/sources.list"
+    if [ "$2" != lb ]; then
+        ln -sf /dev/null "$1/etc/systemd/system/haproxy.service"
+        return
+    fi
+    # It repeats no request, so a machine that stops too early shows.
+    cat >"$1/etc/haproxy/haproxy.cfg" <<'END'
+listen stats
+    mode http
+    bind :8404
+    stats uri /
+listen shop
+    mode http
+    bind :80
+    retries 0
+    timeout connect 10s
+    timeout client 60s
+    timeout server 60s
+    timeout check 10s
+    http-request set-header Host shop.test
+    option httpchk
+    http-check send meth GET uri / ver HTTP/1.1 hdr Host 10.9.0.1
+END
+    for name in "${members[@]}"; do echo "    server $name $name:80 check"; done >>"$1/etc/haproxy/haproxy.cfg"
+}
+
+# firmware MACHINE: boots it whenever it has gone down, unless it has the file /no-boot.
+firmware() {
+    local init
+    while [ -e "$top/has-power" ]; do
+        if init=$(_machine_init "$top/$1"); then tail --pid "$init" --follow /dev/null; fi
+        machine_stop "$top/$1"
+        sleep 2
+        if [ -e "$top/has-power" ] && [ ! -e "$top/$1/root/no-boot" ]; then machines_boot "$top" "$1" || true; fi
+    done
+}
+
+# fleet_create BINARIES
+fleet_create() {
+    local name token
+    mkdir -p "$top/work"
+    machines_start "$top" "$1" haproxy
+    touch "$top/has-power"
+    cd "$top/work" || return
+    repository_create
+    token=$(swell fleet init --name shop --peer web-1 --peer web-2 --json </dev/null | json 'it["token"]')
+    for name in "${members[@]}"; do
+        firmware "$name" &>/dev/null &
+        quietly ssh "$name" 'apt-get update && apt-get install --yes libgreeting tool && systemctl enable --now greeter'
+        quietly ssh "$name" swell join "$token" --allow upgrades
+    done
+    quietly swell fleet admit --all --agent ssh://web-1
+    deploy_services
+    printf '%s\n' 'trial_s = 10' 'bake_s = 0' 'stage_s = 90' >quick.toml
+    touch "$top/is-ready"
+}
+
+# fleet_resume BINARIES
+fleet_resume() {
+    local name
+    PATH=$top/bin:$PATH
+    cd "$top/work" || return
+    [ "$1/swell" -nt "$top/bin/swell" ] || return 0
+    strip -o "$top/bin/swell" "$1/swell"
+    for name in "${members[@]}"; do
+        install "$top/bin/swell" "$top/$name/root/usr/bin/swell"
+        ssh "$name" systemctl kill --kill-who=main --signal=HUP groundswell || true
+    done
+    within 120 has_healthy_fronts 5
+}
+
+fleet_remove() {
+    rm -f "$top/has-power"
+    machines_remove "$top"
+}
+
+# A site on each machine, a worker with one replica, and a database with failover.
+deploy_services() {
+    local name
+    for name in shop worker db; do
+        mkdir "$name"
+        printf '%s\n' "name = '$name'" "user = 'swell-$name'" >"$name/component.toml"
+    done
+    cp "$repository/tests/upgrades/shop.py" shop/
+    printf '%s\n' "run = ['python3', 'shop.py']" "host = 'shop.test'" "https.authority = 'load_balancer'" \
+        "trusted_proxies = ['10.9.0.1/32']" >>shop/component.toml
+    printf '%s\n' "run = ['sleep', '9d']" "replicas = 1" >>worker/component.toml
+    printf '%s\n' "run = ['sleep', '9d']" "state.failover = { after = '1m', lose_at_most = '5m' }" >>db/component.toml
+    write_plan 2
+    # Just after their admission, the agents do not know each other's versions.
+    within 60 swell deploy shop --dry-run --plan plan.toml
+    for name in shop worker db; do quietly swell deploy "$name" --yes --plan plan.toml; done
+    within 120 has_healthy_fronts 5
+}
+
+# within SECONDS COMMAND...
+within() {
+    local deadline=$((SECONDS + $1))
+    until said=$("${@:2}" 2>&1 </dev/null); do
+        [ $SECONDS -lt $deadline ] || fail "waited $1 s in vain for ${*:2}: $said"
+        sleep 3
+    done
+}
+
+# exits CODE COMMAND...: shows its output, and leaves that in $said.
+exits() {
+    local code=0
+    said=$("${@:2}" 2>&1 </dev/null) || code=$?
+    echo "$said"
+    [ "$code" = "$1" ] || fail "${*:2} has exited with $code, and not $1"
+}
+
+has_said() { [[ $said == *"$1"* ]] || fail "it did not say '$1': $said"; }
+status_has() { swell status --json | grep -F "$1"; }
+balancer() { curl -sS 'http://lb:8404/;csv' | grep '^shop,web-'; }
+has_healthy_fronts() { [ "$(balancer | grep -c ',UP,')" = "$1" ]; }
+requests_to() { balancer | awk -F, -v name="$1" '$2 == name { print $8 }'; }
+boot_ids() { for name in "${members[@]}"; do ssh "$name" cat /proc/sys/kernel/random/boot_id; done; }
+
+# having PACKAGE VERSION: prints the machines on which that is installed, even if they are off.
+having() {
+    local name
+    for name in "${members[@]}"; do
+        # shellcheck disable=SC2016
+        [ "$(dpkg-query --admindir "$top/$name/root/var/lib/dpkg" -Wf '${Version}' "$1")" != "$2" ] || echo "$name"
+    done | xargs
+}
+
+# is_on MACHINES PACKAGE VERSION
+is_on() { [ "$(having "$2" "$3")" = "$1" ] || { echo "$2 $3 is on '$(having "$2" "$3")', and not on '$1'" && false; }; }
+
+# upgrade [OPTION]...: at a quicker pace than the default.
+upgrade() { swell fleet upgrade --yes --plan quick.toml --drain 10s "$@"; }
+
+# Gives every machine all packages, so that the next step finds nothing pending.
+catch_up_by_hand() {
+    local name
+    for name in "${members[@]}"; do
+        within 60 ssh "$name" 'apt-get update && apt-get upgrade --yes -o Dpkg::Options::=--force-confold'
+    done
+}

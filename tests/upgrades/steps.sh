@@ -1,0 +1,220 @@
+# The steps of tests/upgrades/run. Each but the last leaves five healthy machines with nothing pending.
+# shellcheck shell=bash
+
+metrics_have() { ssh web-1 curl -s --unix-socket /var/lib/groundswell/agent.sock http://agent/metrics | grep "$1"; }
+history_has() { says "$2" ssh "$1" swell component history swell.os; }
+has_working_dpkg() { quietly ssh "$1" 'dpkg --audit | (! grep .) && apt-get check'; }
+
+# as_ci COMMAND...: with the fleet's id and one key, as deploy/recipes/weekly-upgrade.yaml has them.
+as_ci() (
+    SWELL_FLEET=$(swell status --json | json 'it["node"]["fleet"]')
+    export SWELL_FLEET SWELL_AGENT=ssh://web-1
+    cd "$top" && swell "$@" --yes --key work/ci.key
+)
+
+step_good() {
+    local owner before
+    if [ ! -e ci.key ]; then
+        quietly swell fleet key --new ci.key
+        quietly swell fleet rotate --add "release=$(grep -om1 '[0-9a-f]\{64\}' <<<"$said")" --name ci --application swell.os
+    fi
+    refuses 'swell.os' as_ci deploy work/shop --force
+    says 'nothing to do' as_ci fleet upgrade
+
+    publish_tool
+    publish_library 200 'touch /run/reboot-required'
+    says '(security)' swell fleet upgrade --dry-run
+    eventually says '2 pending, 1 for security (libgreeting)' swell status
+    eventually metrics_have 'os_security_updates_pending.* 1'
+
+    owner=$(holders db)
+    before=$(boot_ids)
+    load_start 2 http://lb/
+    exits 0 as_ci fleet upgrade --security
+    has_said "while $owner restarts, no other machine stands in for db"
+    load_stop
+    is_on "${members[*]}" libgreeting "$version"
+    is_on '' tool $((version - 1))
+    ! boot_ids | grep -F "$before" || fail "a machine has not rebooted"
+    [ "$(holders db)" = "$owner" ] || fail "the database has failed over"
+    within 60 settled worker 1
+    says 'nothing to do' as_ci fleet upgrade --security
+    swell status
+    withdraw "tool_$((version - 1))_*"
+    # Later steps install this one by hand, which should ask for no reboot.
+    publish_library 200
+    catch_up_by_hand
+}
+
+# Leaves the harmed machine in $canary.
+break_canary() {
+    exits 1 upgrade
+    canary=$(having libgreeting "$version")
+    [[ $canary == web-? ]] || fail "the bad library is on '$canary'"
+    within 60 status_has "an upgrade has left $canary out of service"
+    within 60 status_has "the upgrade has libgreeting $version"
+}
+
+step_bad() {
+    local requests downgrade
+    publish_library 500
+    load_start 2 http://lb/
+    break_canary
+    requests=$(requests_to "$canary")
+    swell status
+    refuses "has left $canary unhealthy" upgrade
+    refuses "has left $canary unhealthy" swell fleet reboot --yes
+    { cat plan.toml && echo 'unavailable.fleet = "1"'; } >budget.toml
+    quietly swell deploy db --yes --force --plan budget.toml
+    [ "$(requests_to "$canary")" = "$requests" ] || fail "the harmed machine has had clients"
+
+    downgrade=$(swell status --json | grep -o 'apt-get install --allow-downgrades [^`]*' | sed -n 1p)
+    quietly ssh "$canary" "$downgrade --yes && swell component restart shop"
+    within 180 has_healthy_fronts 5
+
+    break_canary
+    publish_library 200
+    exits 0 upgrade --machine "$canary"
+    history_has "$canary" 'restarted greeter.service'
+    is_on "$canary" libgreeting "$version"
+    has_healthy_fronts 5
+    load_stop
+    catch_up_by_hand
+}
+
+step_obstacles() {
+    local signed
+    publish_tool
+    signed=$version
+    package_begin tool
+    quietly dpkg-deb --build package "$top/web-3/root/newer.deb"
+    quietly ssh web-3 dpkg --install /newer.deb
+    quietly ssh web-2 apt-mark hold tool
+    quietly ssh web-4 'mount -t tmpfs -o size=3M boot /boot && head -c 2M /dev/zero >/boot/initrd.img-1'
+    quietly ssh web-5 "systemd-run --collect --unit lock python3 -c \"import fcntl, time
+lock = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); time.sleep(9999)\""
+    exits 0 upgrade
+    has_said 'kept back: tool'
+    has_said '/boot has 1 MiB free'
+    has_said "holds dpkg's lock"
+    is_on web-1 tool "$signed"
+
+    ssh web-4 umount /boot
+    within 240 is_on 'web-1 web-4' tool "$signed"
+    withdraw "tool_${signed}_*"
+    within 60 ssh web-5 'apt-get update && systemctl stop lock'
+    within 180 status_has "tool $signed is not in its repositories"
+    exits 0 upgrade --force
+
+    ssh lb systemctl stop mirror
+    exits 6 upgrade
+    has_said 'Failed to fetch'
+    mirror_start
+    quietly ssh web-2 apt-mark unhold tool
+    has_working_dpkg web-5
+}
+
+step_scripts() {
+    package_begin helper
+    package_publish stable
+    ssh web-2 'echo mine >/etc/tool.conf'
+    publish_tool 'read answer; exit 3' 'Depends: helper'
+    exits 1 upgrade --machine web-2
+    has_said 'error exit status 3'
+    says mine ssh web-2 cat /etc/tool.conf
+    says helper ssh web-2 apt-mark showauto helper
+    within 60 status_has 'an upgrade has left web-2 out of service'
+
+    publish_tool '[ ! -e /hangs ] || { rm /hangs; sleep 999; }'
+    exits 0 upgrade --machine web-2
+    history_has web-2 '/etc/tool.conf keeps its local changes'
+    has_working_dpkg web-2
+
+    touch "$top/web-3/root/hangs"
+    quietly upgrade --machine web-3 --detach
+    within 240 test ! -e "$top/web-3/root/hangs"
+    kill -KILL "$(_machine_init "$top/web-3")"
+    exits 0 swell rollout wait swell.os
+    has_working_dpkg web-3
+    is_on 'web-2 web-3' tool "$version"
+    catch_up_by_hand
+}
+
+step_own() {
+    local file before
+    for file in "$machine_cache"/trixie/var/cache/apt/archives/systemd{,-sysv}_*.deb "$top/lb/root/groundswell.deb"; do
+        republish "$file"
+    done
+    load_start 2 http://lb/
+    exits 0 upgrade --machine web-4
+    has_working_dpkg web-4
+    [ "$(ssh web-4 dpkg-query -W systemd groundswell | grep -c again)" = 2 ] || fail "they were not upgraded"
+    withdraw '*+again_*'
+
+    says 'nothing to do' swell fleet reboot --if-needed
+    before=$(boot_ids)
+    ssh web-5 touch /run/reboot-required
+    eventually says 'needs a reboot' swell status
+    exits 0 swell fleet reboot --if-needed --yes --plan quick.toml --drain 10s
+    [ "$(boot_ids | grep -cF "$before")" = 4 ] || fail "not exactly one machine has rebooted"
+    load_stop
+}
+
+step_off() {
+    local name
+    publish_tool
+    touch "$top/web-5/root/no-boot"
+    ssh web-5 systemctl poweroff || true
+    for name in web-{1,2,3}; do within 60 ssh "$name" 'apt-get update && apt-get upgrade -y -o Dpkg::Options::=--force-confold'; done
+    within 60 has_healthy_fronts 4
+    exits 0 upgrade
+    has_said 'on web-5, there is no answer'
+    rm "$top/web-5/root/no-boot"
+    within 300 is_on "${members[*]}" tool "$version"
+    within 180 has_healthy_fronts 5
+}
+
+step_debian() {
+    local name path suite=debian-security/dists/trixie-security
+    copy_from_debian $suite/InRelease
+    copy_from_debian "$suite/main/binary-$(dpkg --print-architecture)/Packages.xz"
+    for name in "${members[@]}"; do
+        echo 'deb [by-hash=no check-valid-until=no] http://lb:8000/debian-security trixie-security main' \
+            >"$top/$name/root/etc/apt/sources.list.d/debian.list"
+    done
+    within 60 ssh web-1 'apt-get -qq update && apt-get -qq --print-uris --with-new-pkgs upgrade'
+    grep debian-security/pool <<<"$said" >paths || skip "since its last point release, Debian has had no fix for these machines"
+    while read -r path; do copy_from_debian "$path"; done < <(sed -E "s|^'http://lb:8000/([^']*)'.*|\1|; s/%2b/+/g; s/%7e/~/g" paths)
+
+    load_start 2 http://lb/
+    exits 0 upgrade --security
+    has_said 'on 5 of 5 machines'
+    load_stop
+    says 'nothing to do' upgrade --security
+    rm "$top"/web-?/root/etc/apt/sources.list.d/debian.list
+}
+
+step_lost() {
+    local lost
+    publish_library 200 'touch /run/reboot-required /no-boot'
+    # The command needs an agent that stays.
+    quietly ssh web-1 apt-mark hold libgreeting
+    load_start 2 http://lb/
+    exits 1 upgrade
+    lost=$(having libgreeting "$version")
+    [[ $lost == web-? ]] || fail "the bad library is on '$lost'"
+    within 60 status_has "$lost has not come back from an upgrade"
+    swell status
+
+    publish_library 200
+    refuses "has left $lost unhealthy or silent" upgrade
+    quietly upgrade --force --detach
+    { cat plan.toml && echo 'stage_s = 20' && echo 'unavailable.fleet = "1"'; } >budget.toml
+    quietly swell deploy shop --yes --force --plan budget.toml
+    is_on '' libgreeting "$version"
+    swell rollout explain swell.os
+    quietly swell fleet retire "$lost"
+    exits 0 swell rollout wait swell.os
+    [ "$(having libgreeting "$version" | wc -w)" = 3 ] || fail "it has not gone on without the retired machine"
+    load_stop
+}
