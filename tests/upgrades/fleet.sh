@@ -40,7 +40,11 @@ END
 firmware() {
     local init
     while [ -e "$top/has-power" ]; do
-        if init=$(_machine_init "$top/$1"); then tail --pid "$init" --follow /dev/null; fi
+        while init=$(_machine_init "$top/$1"); do
+            # A shutdown stops every process for a moment. nsenter then stops itself, and the machine cannot end.
+            pkill --signal CONT --runstates T --full "^nsenter --target $init " || true
+            sleep 3
+        done
         machine_stop "$top/$1"
         sleep 2
         if [ -e "$top/has-power" ] && [ ! -e "$top/$1/root/no-boot" ]; then machines_boot "$top" "$1" || true; fi
