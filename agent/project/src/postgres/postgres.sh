@@ -65,7 +65,13 @@ END
 }
 
 serve() {
-    [ -d "$PGDATA" ] || create_cluster
+    # An empty database must not take the place of one that was deleted.
+    mark=$(dirname "$PGDATA")/.had-cluster
+    if [ ! -d "$PGDATA" ]; then
+        [ ! -e "$mark" ] || fail "$PGDATA is gone: restore an earlier snapshot, or delete $mark to start empty"
+        create_cluster
+    fi
+    touch "$mark"
     prepare_cluster
     admit_client
     # The socket asks for no password, so only the server's own user may open it.
