@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use groundswell_protocol::failover::{CopyId, Participant, Record, Request, Situation, Stored};
+use groundswell_protocol::failover::{CopyId, LEASE, Participant, Record, Request, Situation, Stored};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::directive::GroupId;
@@ -24,7 +24,8 @@ const FOLDER: &str = "failover";
 pub(super) struct Book {
     data: PathBuf,
     key: KeyPair,
-    is_leaving: bool,
+    /// When the agent began to end in order.
+    leaving_since: Option<Time>,
     fences: Fences,
     pub(super) plan: Arc<Plan>,
     pub(super) entries: BTreeMap<GroupId, Entry>,
@@ -89,7 +90,7 @@ impl Book {
         let mut book = Self {
             data: data.to_owned(),
             key,
-            is_leaving: false,
+            leaving_since: None,
             fences,
             plan: Arc::default(),
             entries: BTreeMap::new(),
@@ -211,7 +212,7 @@ impl Book {
             is_unfit: facts.is_unfit,
             is_data_accepted: facts.is_data_accepted,
             is_stopped: components().all(|component| self.fences.is_stopped(component)),
-            is_leaving: self.is_leaving,
+            is_leaving: self.leaving_since.is_some(),
         };
         let output = input(participant, &situation);
         facts.needs_operator = participant.needs_operator(&situation);
@@ -219,7 +220,7 @@ impl Book {
     }
 
     pub(super) fn leave(&mut self) -> Vec<(GroupId, Request)> {
-        self.is_leaving = true;
+        self.leaving_since = Some(now());
         let mut requests = Vec::new();
         for group in self.groups() {
             if self.entries[&group].participant.is_owner() {
@@ -228,6 +229,13 @@ impl Book {
             }
         }
         requests
+    }
+
+    /// Whether a lease still rests on renewals from before [`Self::leave`]. Later ones tell the grantors of the absence.
+    pub(super) fn is_absence_unannounced(&self) -> bool {
+        let Some(since) = self.leaving_since else { return false };
+        let mut leases = self.entries.values().filter_map(|entry| entry.participant.lease_until());
+        leases.any(|until| now() < until && until < since + LEASE)
     }
 
     pub(super) fn write_leases(&mut self) {

@@ -26,7 +26,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_components::status::Statuses;
@@ -53,7 +52,8 @@ const TICK: Duration = Duration::from_secs(1);
 /// The pause for a service that has had failover. A former standby may still have a copy to remove.
 const IDLE_TICK: Duration = Duration::from_secs(30);
 /// How long an agent that ends waits for the grantors to note that.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(15);
+const FAREWELL_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Failovers {
     data: PathBuf,
@@ -73,7 +73,6 @@ impl Failovers {
         data: &Path,
         key: KeyPair,
         copies: Arc<Copies>,
-
         statuses: Statuses,
         peers: Peers,
         mailbox: Mailbox,
@@ -143,13 +142,22 @@ impl Failovers {
         }
     }
 
-    /// Asks the grantors to wait longer for this machine.
+    /// Asks the grantors to wait longer for this machine, and returns once enough of them know.
     pub(crate) async fn announce_leaving(self: &Arc<Self>) {
         let farewell = async {
             let requests = self.with_book(Book::leave).await.unwrap_or_default();
-            join_all(requests.into_iter().map(|(group, request)| self.call(group, request))).await;
+            let mut calls = FuturesUnordered::from_iter(
+                requests.into_iter().map(|(group, request)| self.call(group, request)),
+            );
+            // `keep_calling` repeats a call that has failed.
+            while self.with_book(|book| book.is_absence_unannounced()).await.unwrap_or(false) {
+                tokio::select! {
+                    Some(()) = calls.next() => {}
+                    () = sleep(FAREWELL_POLL) => {}
+                }
+            }
         };
-        // Those that do not hear of it wait the usual time.
+        // If too few hear of it, the standbys wait the usual time.
         let _ = timeout(FAREWELL_TIMEOUT, farewell).await;
     }
 
