@@ -53,10 +53,10 @@ package_publish() {
     repository_sign
 }
 
-# publish_library STATUS [COMMAND OF ITS postinst]: the site and greeter.service load it.
+# publish_library STATUS [COMMAND OF ITS postinst]: the site and greeter.service load it. STATUS is an expression in C.
 publish_library() {
     package_begin libgreeting "${2:-}"
-    cc -shared -x c -o package/usr/lib/libgreeting.so - <<<"int status(void) { return $1; }"
+    cc -shared -x c -o package/usr/lib/libgreeting.so - <<<"int status(int is_front_page) { return $1; }"
     printf '%s\n' '[Service]' 'Environment=LD_PRELOAD=/usr/lib/libgreeting.so' 'ExecStart=sleep 9d' \
         '[Install]' 'WantedBy=multi-user.target' >package/usr/lib/systemd/system/greeter.service
     package_publish stable-security

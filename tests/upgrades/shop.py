@@ -9,7 +9,7 @@ greeting = ctypes.CDLL("/usr/lib/libgreeting.so")
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        self.send_response_only(greeting.status())
+        self.send_response_only(greeting.status(self.path == "/"))
         self.send_header("Content-Length", "0")
         self.end_headers()
 

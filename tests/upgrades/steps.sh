@@ -46,20 +46,27 @@ step_good() {
     catch_up_by_hand
 }
 
-# Leaves the harmed machine in $canary.
+# break_canary COMMAND...: leaves the harmed machine in $canary.
 break_canary() {
-    exits 1 upgrade
+    exits 1 "$@"
     canary=$(having libgreeting "$version")
     [[ $canary == web-? ]] || fail "the bad library is on '$canary'"
     within 60 status_has "an upgrade has left $canary out of service"
     within 60 status_has "the upgrade has libgreeting $version"
 }
 
+downgrade_canary() {
+    local downgrade
+    downgrade=$(swell status --json | grep -o 'apt-get install --allow-downgrades [^`]*' | sed -n 1p)
+    quietly ssh "$canary" "$downgrade --yes && swell component restart shop"
+    within 180 has_healthy_fronts 5
+}
+
 step_bad() {
-    local requests downgrade
+    local requests
     publish_library 500
     load_start 2 http://lb/
-    break_canary
+    break_canary upgrade
     requests=$(requests_to "$canary")
     swell status
     refuses "has left $canary unhealthy" upgrade
@@ -67,18 +74,29 @@ step_bad() {
     { cat plan.toml && echo 'unavailable.fleet = "1"'; } >budget.toml
     quietly swell deploy db --yes --force --plan budget.toml
     [ "$(requests_to "$canary")" = "$requests" ] || fail "the harmed machine has had clients"
+    downgrade_canary
 
-    downgrade=$(swell status --json | grep -o 'apt-get install --allow-downgrades [^`]*' | sed -n 1p)
-    quietly ssh "$canary" "$downgrade --yes && swell component restart shop"
-    within 180 has_healthy_fronts 5
-
-    break_canary
+    break_canary upgrade
     publish_library 200
     exits 0 upgrade --machine "$canary"
     history_has "$canary" 'restarted greeter.service'
     is_on "$canary" libgreeting "$version"
     has_healthy_fronts 5
     load_stop
+    catch_up_by_hand
+}
+
+step_subtle() {
+    publish_library 'is_front_page ? 200 : 500'
+    load_start 2 http://lb/cart
+    break_canary swell fleet upgrade --yes
+    # By then the failed requests have left the window of the health rule.
+    within 900 status_has 'shop has broken a health rule, and awaits'
+    has_healthy_fronts 4
+    kill "$load"
+    wait "$load" || cat "$top/load.txt"
+    downgrade_canary
+    publish_library 200
     catch_up_by_hand
 }
 
@@ -93,13 +111,14 @@ step_obstacles() {
     quietly ssh web-4 'mount -t tmpfs -o size=3M boot /boot && head -c 2M /dev/zero >/boot/initrd.img-1'
     quietly ssh web-5 "systemd-run --collect --unit lock python3 -c \"import fcntl, time
 lock = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); time.sleep(9999)\""
-    exits 0 upgrade
+    exits 0 upgrade --detach
     has_said 'kept back: tool'
     has_said '/boot has 1 MiB free'
     has_said "holds dpkg's lock"
-    is_on web-1 tool "$signed"
+    within 300 is_on web-1 tool "$signed"
 
     ssh web-4 umount /boot
+    exits 0 swell rollout wait swell.os
     within 240 is_on 'web-1 web-4' tool "$signed"
     withdraw "tool_${signed}_*"
     within 60 ssh web-5 'apt-get update && systemctl stop lock'
@@ -137,6 +156,33 @@ step_scripts() {
     exits 0 swell rollout wait swell.os
     has_working_dpkg web-3
     is_on 'web-2 web-3' tool "$version"
+    catch_up_by_hand
+}
+
+step_units() {
+    local job before preload='--setenv LD_PRELOAD=/usr/lib/libgreeting.so'
+    quietly ssh web-2 "systemd-run --unit job --on-active 1s --timer-property AccuracySec=1s $preload sleep 9d"
+    quietly ssh web-2 'systemd-run --collect --unit blocker systemd-inhibit --what shutdown sleep 9d'
+    within 30 ssh web-2 systemctl is-active job
+    job=$(ssh web-2 systemctl show --property MainPID job)
+    publish_library 200 'systemctl stop greeter'
+    exits 1 upgrade --machine web-2
+    has_said 'a program blocks reboots'
+    is_on '' libgreeting "$version"
+
+    ssh web-2 systemctl stop blocker
+    exits 1 upgrade --machine web-2 --force
+    has_said 'greeter.service is enabled, and runs no more'
+    says "$job" ssh web-2 systemctl show --property MainPID job
+    ssh web-2 'systemctl stop job && systemctl start greeter'
+    within 180 has_healthy_fronts 5
+
+    before=$(boot_ids)
+    quietly ssh web-2 'mkdir -p /run/systemd/system/greeter.service.d && cd /run/systemd/system/greeter.service.d &&
+        printf "[Unit]\nRefuseManualStop=yes\n" >refuse.conf && systemctl daemon-reload'
+    publish_library 200
+    exits 0 upgrade --machine web-2
+    [ "$(boot_ids | grep -cF "$before")" = 4 ] || fail "a service that refuses a restart has caused no reboot"
     catch_up_by_hand
 }
 

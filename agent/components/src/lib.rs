@@ -87,6 +87,7 @@
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | [`custody`] | the record of whose data this machine has |
 //! | | [`upgrades`] | downloads an upgrade of the operating system |
+//! | | `front_page` | whether a service without a probe answers after an upgrade |
 //! | | `fence` | the lease of a service with failover |
 //! | | [`tenants`] | has its ports closed before it starts |
 //! | | `needs` | waits for other components |
@@ -171,6 +172,7 @@ mod fence;
 pub mod file_access;
 pub mod flags;
 mod former_environment;
+mod front_page;
 mod healer;
 pub mod installation;
 pub mod jobs;

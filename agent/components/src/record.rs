@@ -1,6 +1,6 @@
 //! What this machine remembers of a component, in `services/NAME/component.json`. Only its task writes it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -103,6 +103,8 @@ pub(crate) struct UpgradeRecord {
     pub(crate) patience_s: u32,
     pub(crate) baseline: Baseline,
     pub(crate) failure: Option<String>,
+    /// The processes that had broken a health rule by then. Without clients, they would soon pass for healthy.
+    pub(crate) faulty: BTreeMap<ComponentName, BTreeSet<u32>>,
 }
 
 /// What was well before an upgrade, and must be again.
@@ -111,6 +113,8 @@ pub(crate) struct Baseline {
     pub(crate) services: BTreeSet<ComponentName>,
     /// Those of the services that an earlier upgrade has broken.
     pub(crate) broken: BTreeSet<ComponentName>,
+    /// Those of the services that have no readiness probe, and have answered `GET /`.
+    pub(crate) front_pages: BTreeSet<ComponentName>,
     pub(crate) units: BTreeSet<String>,
 }
 
@@ -126,6 +130,12 @@ pub(crate) enum UpgradeStep {
     Passed,
     /// It has failed or was called off, and the machine returns to service once it is healthy.
     Recovering,
+}
+
+impl UpgradeStep {
+    pub(crate) fn is_out_of_service(self) -> bool {
+        !matches!(self, Self::OnTrial | Self::Passed)
+    }
 }
 
 /// While the settings' version is `under`, this version of a reader has `settings` instead.

@@ -20,6 +20,7 @@ use groundswell_running::service::{Overview, ServiceState, ServiceStatus, Watche
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::front_page::FrontPage;
 use crate::jobs::Job;
 use crate::listing::{Interest, Listing};
 use crate::offer::{KeptOffers, Offer, ReaderState};
@@ -86,6 +87,7 @@ pub struct ComponentStatus {
     pub upgrade_harm: Option<String>,
     /// The Debian packages of its current version.
     pub(crate) package_files: Vec<PathBuf>,
+    pub(crate) front_page: FrontPage,
     /// How many other members should have its state.
     pub copies: u8,
     /// Its state folders, as its definition names them.

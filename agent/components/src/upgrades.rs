@@ -13,6 +13,7 @@ use groundswell_release::definition::Upgrade;
 use groundswell_running::service::{package, proc};
 use groundswell_running::upgrade::UpgradeError;
 use groundswell_running::upgrade::apt::{self, Apt};
+use groundswell_running::upgrade::restarts::check_not_inhibited;
 use tokio::time::{Instant, sleep};
 
 use crate::record::{ComponentRecord, parse_definition};
@@ -73,5 +74,10 @@ pub async fn stage(manifest: &Manifest, own: NodeId, statuses: &Statuses) -> Res
     let definition = parse_definition(manifest.definition.as_deref()).ok().flatten().unwrap_or_default();
     let Some(upgrade) = definition.upgrade().filter(|upgrade| upgrade.is_for(&own)) else { return Ok(false) };
     let changes = download(upgrade, statuses).await?;
-    Ok(!changes.is_empty() || proc::boot_id().is_ok_and(|boot| upgrade.ends_boot(&boot)))
+    let must_reboot = proc::boot_id().is_ok_and(|boot| upgrade.ends_boot(&boot));
+    if changes.is_empty() && !must_reboot {
+        return Ok(false);
+    }
+    check_not_inhibited().await?;
+    Ok(true)
 }

@@ -65,7 +65,7 @@ pub mod kept;
 mod ledger;
 pub mod model;
 pub mod process;
-mod readiness;
+pub mod readiness;
 mod redirects;
 mod relay;
 mod repeating;

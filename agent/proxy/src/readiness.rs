@@ -124,10 +124,7 @@ async fn check_start(
     check: ReadyCheck<'_>,
     began: Instant,
 ) -> Result<Start, String> {
-    let asking = async {
-        let asked = timeout(TIMEOUT, run_check(upstream, check)).await;
-        asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
-    };
+    let asking = check_in_time(upstream, check);
     let ReadyCheck::Answers(headers) = check else {
         return asking.await.map(|()| Start::Complete);
     };
@@ -190,6 +187,16 @@ async fn find_listener(target: Target) -> Option<Upstream> {
         }
     }
     None
+}
+
+/// Sends `GET /` to the proxy at `address`, which does not count it. Says why if that fails, or gets a server error.
+pub async fn ask_front_page(address: SocketAddr, headers: &[(String, String)]) -> Result<(), String> {
+    check_in_time(&Upstream::new(address, None), ReadyCheck::Answers(headers)).await
+}
+
+async fn check_in_time(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), String> {
+    let asked = timeout(TIMEOUT, run_check(upstream, check)).await;
+    asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
 }
 
 async fn run_check(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), String> {

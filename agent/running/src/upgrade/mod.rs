@@ -6,6 +6,7 @@
 //! | `apt_output` | reads what apt and dpkg print |
 //! | `room` | whether the disks can take an upgrade |
 //! | [`installer`] | runs apt in a unit that outlives the agent |
+//! | [`units`] | what systemd says of the system's services |
 //! | [`restarts`] | what still uses replaced files, and whether that takes a reboot |
 
 pub mod apt;
@@ -13,6 +14,7 @@ mod apt_output;
 pub mod installer;
 pub mod restarts;
 mod room;
+pub mod units;
 
 use std::time::Duration;
 
@@ -28,6 +30,8 @@ pub enum UpgradeError {
     NoApt,
     #[error("another package manager holds dpkg's lock: wait for it, or end it")]
     Locked,
+    #[error("a program blocks reboots: wait for it, or find it with `systemd-inhibit --list` there")]
+    Inhibited,
     #[error("apt has no package lists: run `apt-get update` there")]
     NoLists,
     #[error("dpkg has not finished with {0}: run `dpkg --configure -a; apt-get --fix-broken install` there")]

@@ -8,6 +8,7 @@ use std::path::Path;
 use groundswell_storage::listing::paths_in;
 
 use super::room::boot_files;
+use super::units::{self, LEFT_ALONE, Unit, is_among};
 use super::{UpgradeError, run};
 use crate::service::tool::{QUICK, SLOW};
 
@@ -27,21 +28,6 @@ const RENEWED_BY_REBOOT: [&str; 11] = [
     "lightdm",
     "sddm",
 ];
-/// The agent restarts its own units, and its package restarts it. The others may hold somebody's work.
-const LEFT_ALONE: [&str; 8] = [
-    "swell-",
-    "groundswell",
-    "getty@",
-    "serial-getty@",
-    "console-getty",
-    "container-getty@",
-    "run-",
-    "rc-local",
-];
-
-fn is_among(unit: &str, beginnings: &[&str]) -> bool {
-    beginnings.iter().any(|beginning| unit.starts_with(beginning))
-}
 
 /// Says why the machine needs a reboot.
 pub async fn reason_to_reboot() -> Option<String> {
@@ -51,8 +37,9 @@ pub async fn reason_to_reboot() -> Option<String> {
     if Path::new(REBOOT_FLAG).exists() {
         return Some("a package asks for it".to_owned());
     }
-    let unit = outdated_units().await.into_iter().find(|unit| is_among(unit, &RENEWED_BY_REBOOT))?;
-    Some(format!("{unit} uses replaced files"))
+    let needs_reboot = |unit: &Unit| unit.refuses_restart || is_among(&unit.name, &RENEWED_BY_REBOOT);
+    let unit = outdated_services().await.ok()?.into_iter().find(needs_reboot)?;
+    Some(format!("{} uses replaced files", unit.name))
 }
 
 /// Debian's kernels create the flag only if unattended-upgrades is installed.
@@ -63,6 +50,13 @@ fn has_new_kernel() -> bool {
     // A container runs on the kernel of its host.
     !Path::new("/run/systemd/container").exists()
         && boot_files("vmlinu").iter().any(|kernel| kernel.ctime() > booted)
+}
+
+/// A timer's job is left to finish. Its next run has the new files.
+async fn outdated_services() -> Result<Vec<Unit>, UpgradeError> {
+    let mut found = units::describe(&Vec::from_iter(outdated_units().await)).await?;
+    found.retain(|unit| unit.is_active && !unit.is_job_of_timer);
+    Ok(found)
 }
 
 async fn outdated_units() -> BTreeSet<String> {
@@ -93,32 +87,26 @@ fn is_replaced_code(mapping: &str) -> bool {
     permissions.contains('x') && is_among(path, &["/usr/", "/lib", "/bin/", "/sbin/", "/opt/"])
 }
 
-async fn units_in_state(state: &str) -> Result<Vec<String>, UpgradeError> {
-    let words =
-        ["systemctl", "list-units", "--type=service", "--plain", "--no-legend", "--full", "--state", state];
-    let table = run(&words, &[], QUICK).await?;
-    let units = table.lines().filter_map(|line| line.split_whitespace().next());
-    Ok(units.filter(|unit| !is_among(unit, &LEFT_ALONE)).map(str::to_owned).collect())
-}
-
-/// A unit that runs once and ends is not among them.
-pub async fn running_units() -> Result<Vec<String>, UpgradeError> {
-    units_in_state("running").await
-}
-
-pub async fn failing_units() -> Result<Vec<String>, UpgradeError> {
-    units_in_state("failed,auto-restart").await
-}
-
 /// Restarts the services that use replaced files, and returns their names.
 pub async fn restart_outdated() -> Result<Vec<String>, UpgradeError> {
-    let outdated = outdated_units().await;
-    let mut units = running_units().await?;
-    units.retain(|unit| outdated.contains(unit));
-    if !units.is_empty() {
-        run(&["systemctl", "try-restart", "--"], &units, SLOW).await?;
+    let names = Vec::from_iter(outdated_services().await?.into_iter().map(|unit| unit.name));
+    if !names.is_empty() {
+        // Not every package tells systemd that it has changed a unit.
+        run(&["systemctl", "daemon-reload"], &[], SLOW).await?;
+        run(&["systemctl", "try-restart", "--"], &names, SLOW).await?;
     }
-    Ok(units)
+    Ok(names)
+}
+
+/// Fails while a program has asked logind to block shutdowns. Without logind, none can.
+pub async fn check_not_inhibited() -> Result<(), UpgradeError> {
+    const MANAGER: [&str; 3] =
+        ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
+    let words = [&["busctl", "get-property"], &MANAGER[..], &["BlockInhibited"]].concat();
+    if run(&words, &[], QUICK).await.is_ok_and(|blocked| blocked.contains("shutdown")) {
+        return Err(UpgradeError::Inhibited);
+    }
+    Ok(())
 }
 
 pub async fn reboot() -> Result<(), UpgradeError> {

@@ -31,6 +31,7 @@ pub(super) use self::failed_routes::FailedRoutes;
 use self::hashed_files::HashedFiles;
 use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
+use crate::front_page::FrontPage;
 use crate::jobs::Release;
 use crate::permission::Permitted;
 use crate::record::{Direction, SwitchRecord, SwitchStep};
@@ -179,6 +180,17 @@ fn client_headers(version: &Version) -> Vec<(String, String)> {
     let here = Select { rings: Vec::from_iter(version.ring.clone()), ..Select::default() };
     let Some(site) = version.definition.sites(&here).into_iter().next() else { return Vec::new() };
     vec![("Host".to_owned(), site.host.name), ("X-Forwarded-Proto".to_owned(), "https".to_owned())]
+}
+
+fn front_page(version: &Version, reports: &[Report]) -> FrontPage {
+    let definition = &version.definition;
+    let first = definition.ports.iter().find(|port| port.opened_by == OpenedBy::Agent);
+    let protocol = first.and_then(|port| Some(passing(definition).get(&port.name)?.protocol));
+    let must_answer = matches!(definition.ready, Ready::Proxy { must_answer: true, .. });
+    if !must_answer || protocol != Some(Protocol::Http) {
+        return FrontPage::NotAsked;
+    }
+    FrontPage::At { addresses: addresses(reports), headers: client_headers(version) }
 }
 
 /// A port with a name speaks HTTP. With `auto`, a client could have its connection pass unread, with any headers.
@@ -347,6 +359,7 @@ impl Observer for Proxy {
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
         let Some(version) = site.running_current() else { return Vec::new() };
         if !has_plain_proxy(&version.definition) {
+            site.installed().outbox().show(|status| &mut status.front_page, FrontPage::NotAsked);
             if is_proven(site) {
                 self.hashed_files.drop_once(version).await;
             }
@@ -358,6 +371,7 @@ impl Observer for Proxy {
         let reports = self.exchange(site, routes(site)).await;
         let is_old = reports.iter().any(|report| !report.checks_users);
         site.installed().outbox().show(|status| &mut status.traits.has_old_proxy, is_old);
+        site.installed().outbox().show(|status| &mut status.front_page, front_page(version, &reports));
 
         let mut served = Served::default();
         for report in reports {

@@ -1,16 +1,19 @@
 //! Compares the machine with how it was before an upgrade, and words what an operator can do if it is worse.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use groundswell_api::output::without_output;
 use groundswell_api::upgrades::PackageUpdate;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_running::upgrade::{UpgradeError, apt, restarts};
+use groundswell_running::service::proc;
+use groundswell_running::upgrade::units::{self, Unit};
+use groundswell_running::upgrade::{UpgradeError, apt};
 use groundswell_units::formatting::{shell_word, truncated_list};
 
 use crate::drivers::services::healthy_services;
+use crate::front_page::Answer;
 use crate::record::{Baseline, StoppedBy, UpgradeRecord};
 use crate::status::{ComponentStatus, Statuses};
 use crate::upgrades::MachineView;
@@ -24,6 +27,10 @@ pub(super) struct Harm {
     pub(super) what: String,
     /// Otherwise a service may only be slow to start, or have missed one probe.
     pub(super) is_certain: bool,
+}
+
+pub(super) fn boot_id() -> String {
+    proc::boot_id().unwrap_or_default()
 }
 
 pub(super) fn are_services_starting(statuses: &Statuses, since_start: Duration) -> bool {
@@ -42,40 +49,116 @@ pub(super) async fn take_baseline(
     healthy.retain(|name| !view.unhealthy.contains_key(name));
     let mut baseline = earlier.map(|record| record.baseline.clone()).unwrap_or_default();
     baseline.broken = &baseline.services - &healthy;
+    for name in &healthy {
+        if matches!(ask_front_page(statuses, name).await, Answer::Passes) {
+            baseline.front_pages.insert(name.clone());
+        }
+    }
     baseline.services.extend(healthy);
-    baseline.units.extend(restarts::running_units().await?);
+    baseline.units.extend(units::running().await?);
     Ok(baseline)
 }
 
-pub(super) async fn find(baseline: &Baseline, statuses: &Statuses, view: &MachineView) -> Option<Harm> {
-    let mut found = Vec::new();
-    match restarts::failing_units().await {
-        Ok(units) => {
-            let unit = units.into_iter().find(|unit| baseline.units.contains(unit));
-            found.extend(unit.map(|unit| Harm { what: format!("{unit} has failed"), is_certain: true }));
+async fn ask_front_page(statuses: &Statuses, name: &ComponentName) -> Answer {
+    let Some(status) = statuses.get(name) else { return Answer::NotAsked };
+    let front_page = status.borrow().front_page.clone();
+    front_page.ask().await
+}
+
+/// Returns the processes of the services that pass their probes, but break a health rule.
+pub(super) fn find_faulty(statuses: &Statuses, view: &MachineView) -> BTreeMap<ComponentName, BTreeSet<u32>> {
+    let mut faulty = BTreeMap::new();
+    for name in view.unhealthy.keys() {
+        let Some(status) = statuses.get(name) else { continue };
+        let status = status.borrow();
+        if status.is_healthy {
+            faulty.insert(name.clone(), processes_of(&status));
         }
+    }
+    faulty
+}
+
+fn processes_of(status: &ComponentStatus) -> BTreeSet<u32> {
+    let Some(overview) = &status.overview else { return BTreeSet::new() };
+    overview.borrow().serving().filter_map(|instance| instance.status.borrow().pid).collect()
+}
+
+pub(super) async fn find(record: &UpgradeRecord, statuses: &Statuses, view: &MachineView) -> Option<Harm> {
+    let baseline = &record.baseline;
+    let mut found = Vec::new();
+    match units::describe(&Vec::from_iter(baseline.units.iter().cloned())).await {
+        Ok(units) => found.extend(units.iter().filter_map(|unit| harm_to_unit(unit, record))),
         Err(error) => found.push(Harm { what: error.to_string(), is_certain: false }),
     }
     if !view.is_linked {
         found.push(Harm { what: "the agent does not reach the fleet".to_owned(), is_certain: false });
     }
     for name in &baseline.services {
-        found.extend(statuses.get(name).and_then(|status| harm_to(name, &status.borrow(), view)));
+        let Some(status) = statuses.get(name) else { continue };
+        let status = status.borrow().clone();
+        if is_excused(&status) {
+            continue;
+        }
+        if let Some(harm) = harm_to(name, &status, view) {
+            found.push(harm);
+        } else if record.step.is_out_of_service() {
+            found.extend(harm_without_clients(name, &status, record).await);
+        }
     }
     found.into_iter().max_by_key(|harm| harm.is_certain)
 }
 
-fn harm_to(name: &ComponentName, status: &ComponentStatus, view: &MachineView) -> Option<Harm> {
-    let has_left = status.is_open && (status.version.is_none() || status.is_removed);
-    if has_left || status.stopped == Some(StoppedBy::Operator) {
+fn harm_to_unit(unit: &Unit, record: &UpgradeRecord) -> Option<Harm> {
+    let name = &unit.name;
+    if unit.has_failed {
+        return Some(Harm { what: format!("{name} has failed"), is_certain: true });
+    }
+    // Once the machine is in service again, somebody may have stopped it on purpose.
+    if unit.is_left_stopped && record.step.is_out_of_service() {
+        return Some(Harm { what: format!("{name} is enabled, and runs no more"), is_certain: true });
+    }
+    None
+}
+
+/// While the machine is out of service, no request shows that a service is broken.
+async fn harm_without_clients(
+    name: &ComponentName,
+    status: &ComponentStatus,
+    record: &UpgradeRecord,
+) -> Option<Harm> {
+    let is_same_boot = record.boot_id == boot_id();
+    if is_same_boot && record.faulty.get(name).is_some_and(|pids| !pids.is_disjoint(&processes_of(status))) {
+        let what = format!("{name} has broken a health rule, and awaits `swell component restart {name}`");
+        return Some(Harm { what, is_certain: true });
+    }
+    if !record.baseline.front_pages.contains(name) {
         return None;
     }
+    match status.front_page.ask().await {
+        Answer::NotAsked | Answer::Passes => None,
+        Answer::NotReady => Some(Harm { what: format!("{name} is not ready"), is_certain: false }),
+        Answer::Fails(why) => {
+            Some(Harm { what: format!("{name} is unhealthy: {why}"), is_certain: !has_own_trial(status) })
+        }
+    }
+}
+
+fn is_excused(status: &ComponentStatus) -> bool {
+    let has_left = status.is_open && (status.version.is_none() || status.is_removed);
+    has_left || status.stopped == Some(StoppedBy::Operator)
+}
+
+/// A release of the service is judged by itself, and says nothing of the upgrade.
+fn has_own_trial(status: &ComponentStatus) -> bool {
+    status.is_switching || status.is_on_trial()
+}
+
+fn harm_to(name: &ComponentName, status: &ComponentStatus, view: &MachineView) -> Option<Harm> {
     let complaint = status.failing.as_ref().or(view.unhealthy.get(name));
     if complaint.is_none() && status.is_up() && status.is_healthy {
         return None;
     }
-    // A release of its own has a trial of its own.
-    let is_certain = complaint.is_some() && !status.is_switching && !status.is_on_trial();
+    let is_certain = complaint.is_some() && !has_own_trial(status);
     let what = match complaint.cloned().or_else(|| status.problem(name)) {
         Some(why) => format!("{name} is unhealthy: {}", without_output(&why).trim_end_matches('.')),
         None => format!("{name} is not ready"),
@@ -127,7 +210,8 @@ mod tests {
         assert_eq!(certainty(ComponentStatus::default()), Some(false));
         assert_eq!(certainty(down()), Some(false));
         assert_eq!(certainty(ComponentStatus { failing: Some("500".to_owned()), ..down() }), Some(true));
-        assert_eq!(certainty(ComponentStatus { version: None, ..down() }), None);
-        assert_eq!(certainty(ComponentStatus { stopped: Some(StoppedBy::Operator), ..down() }), None);
+        assert!(!is_excused(&ComponentStatus::default()) && !is_excused(&down()));
+        assert!(is_excused(&ComponentStatus { version: None, ..down() }));
+        assert!(is_excused(&ComponentStatus { stopped: Some(StoppedBy::Operator), ..down() }));
     }
 }

@@ -11,6 +11,7 @@
 mod harm;
 mod steps;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -20,12 +21,13 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::{Definition, Upgrade};
 use groundswell_running::health::note;
 use groundswell_running::service::ServiceError;
-use groundswell_running::upgrade::check_machine;
+use groundswell_running::upgrade::{check_machine, restarts};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::steps::{Steps, boot_id};
+use self::harm::boot_id;
+use self::steps::Steps;
 use super::{Driver, Flow, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
@@ -72,6 +74,7 @@ impl Upgrader {
         let downloaded = self.shutdown.run_until_cancelled(download(upgrade, statuses)).await;
         let changes =
             downloaded.ok_or(ServiceError::Closed)?.map_err(|error| WorkError::Blocked(error.to_string()))?;
+        restarts::check_not_inhibited().await.map_err(|error| WorkError::Blocked(error.to_string()))?;
         let earlier = site.records().upgrade.as_ref().filter(|record| record.step == UpgradeStep::Recovering);
         let baseline = harm::take_baseline(statuses, &self.steps.view(), earlier).await;
         let record = UpgradeRecord {
@@ -84,6 +87,7 @@ impl Upgrader {
             patience_s: release.manifest.as_ref().map_or(0, |manifest| manifest.plan.stage_s),
             baseline: baseline.map_err(|error| WorkError::Blocked(error.to_string()))?,
             failure: None,
+            faulty: BTreeMap::new(),
         };
         self.steps.begin(site, record).await
     }

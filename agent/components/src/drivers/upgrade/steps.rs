@@ -5,14 +5,13 @@ use std::time::Duration;
 use groundswell_api::components::Action;
 use groundswell_protocol::bounds::{REBOOT_DRAIN_MAX, UPGRADE_INSTALL_MAX};
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_running::service::proc;
 use groundswell_running::upgrade::installer::{Installer, Progress};
 use groundswell_running::upgrade::{apt, restarts};
 use groundswell_units::formatting::truncated_list;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::harm::{self, Harm, PACKAGES_SHOWN, SETTLING_TIME};
+use super::harm::{self, Harm, PACKAGES_SHOWN, SETTLING_TIME, boot_id};
 use crate::drivers::Site;
 use crate::drivers::services::{start_services, stop_services};
 use crate::error::WorkError;
@@ -24,10 +23,6 @@ use crate::upgrades::MachineView;
 const STEADY_TIME: Duration = Duration::from_secs(5);
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
 const INSTALL_STARTS_MAX: u32 = 3;
-
-pub(super) fn boot_id() -> String {
-    proc::boot_id().unwrap_or_default()
-}
 
 fn installer(site: &Site<'_>) -> Installer {
     Installer::within(&site.installed().service_folder())
@@ -169,8 +164,9 @@ impl Steps {
                 let has_stopped_services =
                     matches!(record.step, UpgradeStep::Restarting | UpgradeStep::Rebooting);
                 site.note(ServiceStep::Failure, why.clone()).await;
-                self.enter(site, UpgradeRecord { failure: Some(why), ..record }, UpgradeStep::Recovering)
-                    .await;
+                let faulty = harm::find_faulty(site.installed().statuses(), &self.view());
+                let record = UpgradeRecord { failure: Some(why), faulty, ..record };
+                self.enter(site, record, UpgradeStep::Recovering).await;
                 if has_stopped_services {
                     start_services(site.installed().statuses()).await;
                 }
@@ -242,7 +238,7 @@ impl Steps {
     }
 
     async fn look_for_harm(&mut self, site: &Site<'_>, record: &UpgradeRecord) -> Option<Harm> {
-        let harm = harm::find(&record.baseline, site.installed().statuses(), &self.view()).await;
+        let harm = harm::find(record, site.installed().statuses(), &self.view()).await;
         self.now.doubt = harm.as_ref().map(|harm| harm.what.clone());
         self.now.well_since =
             if harm.is_some() { None } else { self.now.well_since.or(Some(Instant::now())) };
