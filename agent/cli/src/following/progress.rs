@@ -192,6 +192,7 @@ impl Progress {
             }
             let is_unstarted = vote.numbers == HealthNumbers::UNSTARTED;
             let what = match state {
+                VoteState::Skip(_) if is_unstarted && part.component.is_os() => continue,
                 VoteState::Healthy | VoteState::Skip(_) if is_unstarted && self.names_machines(part) => {
                     "takes it without a trial, and does not run it"
                 }

@@ -235,7 +235,7 @@ fn publish(
         screen
             .print(&CommandOutput::new(screen.faint("rolling out; Ctrl-C leaves it running") + "\n", &()))?;
     }
-    let followed = publisher.follow(context.daemon()?, &[rollout])?.without_rules();
+    let followed = publisher.follow(context.daemon()?, &[rollout])?;
     followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
 }
 
