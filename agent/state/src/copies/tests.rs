@@ -181,14 +181,14 @@ async fn the_plain_format_of_a_patched_snapshot_restores_and_sends_only_changed_
 #[tokio::test]
 async fn a_holder_keeps_a_history_in_the_order_of_positions() {
     let fleet = Fleet::new(None);
-    for (number, minute) in [(1, 1), (2, 10), (3, 130), (4, 500), (5, 140), (6, 145)] {
+    for (number, minute) in [(0, 1), (1, 5), (2, 10), (3, 130), (4, 500), (5, 140), (6, 145)] {
         fleet.copy(&[number], minute * 60_000).await;
     }
     let mut kept = Vec::new();
     for copy in fleet.stores[0].list() {
         kept.extend(fleet.restore(&copy).await);
     }
-    assert_eq!(kept, [2, 3, 4, 5, 6]);
+    assert_eq!(kept, [0, 2, 3, 4, 5, 6]);
 }
 
 #[tokio::test]
