@@ -69,7 +69,8 @@ async fn call_until_answered(from: &Link, to: NodeId) {
             println!("a call failed: {error}");
         }
     };
-    timeout(SOON, answered).await.expect("the call is answered");
+    // Each try takes seconds, and the way through a relay may need several.
+    timeout(SOON * 4, answered).await.expect("the call is answered");
 }
 
 /// Repeats frames until each machine has had one from every other.
