@@ -106,7 +106,7 @@ impl Upgrader {
 
     /// On a machine that was off, services that have yet to start would be taken for broken ones, and not judge it.
     async fn wait_for_services(&self, site: &Site<'_>) -> Result<(), WorkError> {
-        while harm::are_services_starting(site.installed().statuses(), self.steps.time_in_step()) {
+        while !self.steps.has_agent_settled(site) {
             self.pause().await?;
         }
         Ok(())

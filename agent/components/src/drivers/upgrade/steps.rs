@@ -22,6 +22,8 @@ use crate::upgrades::MachineView;
 /// The machine must be healthy for so long before it gets clients again, and longer after a failure.
 const STEADY_TIME: Duration = Duration::from_secs(5);
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
+/// A new agent needs so long to take over the units and the leases of the one before.
+const TAKEOVER_TIME: Duration = Duration::from_secs(15);
 const INSTALL_STARTS_MAX: u32 = 3;
 
 fn installer(site: &Site<'_>) -> Installer {
@@ -37,6 +39,7 @@ type Next = Result<Option<UpgradeStep>, String>;
 
 pub(super) struct Steps {
     view: watch::Receiver<MachineView>,
+    agent_started: Instant,
     now: Attempt,
 }
 
@@ -67,15 +70,20 @@ impl Attempt {
 
 impl Steps {
     pub(super) fn new(view: watch::Receiver<MachineView>) -> Self {
-        Self { view, now: Attempt::new() }
+        Self { view, agent_started: Instant::now(), now: Attempt::new() }
     }
 
     pub(super) fn view(&self) -> MachineView {
         self.view.borrow().clone()
     }
 
-    /// Before the first step, this is the time since the agent's start.
-    pub(super) fn time_in_step(&self) -> Duration {
+    /// Until then, services could neither be stopped in order, nor be told from broken ones.
+    pub(super) fn has_agent_settled(&self, site: &Site<'_>) -> bool {
+        let age = self.agent_started.elapsed();
+        age >= TAKEOVER_TIME && !harm::are_services_starting(site.installed().statuses(), age)
+    }
+
+    fn time_in_step(&self) -> Duration {
         self.now.began.elapsed()
     }
 
@@ -151,6 +159,8 @@ impl Steps {
         let next = match record.step {
             UpgradeStep::Draining => Ok(self.is_drained(site, &record).then_some(UpgradeStep::Installing)),
             UpgradeStep::Installing => self.install(site, &record).await,
+            // The upgrade may have replaced the agent.
+            UpgradeStep::Restarting if !self.has_agent_settled(site) => Ok(None),
             UpgradeStep::Restarting => restart(site, &record).await,
             UpgradeStep::Rebooting => self.reboot(site, &record).await,
             UpgradeStep::Starting => self.await_services(site, &record).await,
