@@ -7,10 +7,10 @@ fail() {
     exit 1
 }
 
-# Prints a DATABASE_URL with a new password. This runs on your own computer.
+# Prints a DATABASE_URL with a new password. This runs on your own computer. Some drivers insist on TLS by default.
 new_url() {
     password=$(od -An -N24 -tx1 /dev/urandom | tr -d ' \n')
-    echo "postgresql://@CLIENT@:${password:?}@@NAME@.swell.internal:@PORT@/@CLIENT@"
+    echo "postgresql://@CLIENT@:${password:?}@@NAME@.swell.internal:@PORT@/@CLIENT@?sslmode=disable"
 }
 
 # Debian installs major versions side by side. A cluster stays with its own, and a new one gets the newest.
