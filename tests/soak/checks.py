@@ -7,6 +7,7 @@ from collections import Counter
 from pathlib import Path
 
 import policies
+import upgrades
 from database import DatabaseChecks
 from faults import HARMLESS, HARMLESS_TO_FRONTS
 from fleet import FAULTS, LOSSES, PORTS, Fleet, say
@@ -154,6 +155,8 @@ class Checks:
             return found | {"agents disagree": str(versions)}
         for name in self.fleet.components:
             found |= self.troubles_of(name, next(iter(newest.values())))
+        if self.fleet.has_upgrades:
+            found |= upgrades.troubles(self.fleet, next(iter(newest.values())).get("swell.os"))
         # A rollout may still need a snapshot that is set aside.
         if "rollout stays active" not in found:
             found |= self.database.troubles()

@@ -12,8 +12,8 @@ from operations import PYTHON
 
 # These hit the agent, its disk or its links. Its machine's clients must notice nothing.
 HARMLESS = {"kill", "freeze", "split", "cut", "hup", "full"}
-# A front needs its links to other machines, and api needs no database.
-HARMLESS_TO_FRONTS = (HARMLESS - {"split", "cut"}) | {"outage"}
+# A front needs its links to other machines, api needs no database, and an upgrade drains before it restarts api.
+HARMLESS_TO_FRONTS = (HARMLESS - {"split", "cut"}) | {"outage", "upgrade"}
 
 
 def inject(fleet: Fleet, kind: str, numbers: str, seconds: str) -> None:

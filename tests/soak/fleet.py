@@ -13,7 +13,7 @@ from pathlib import Path
 
 from books import Books
 from clocks import SKEWS_S
-from machines import Machine
+from machines import Machine, SystemdMachine
 
 PORTS = {
     "web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085, "db": 8086, "model": 8087,
@@ -66,7 +66,7 @@ class Round:
 
     def is_calm(self) -> bool:
         """Whether nothing in it gives a good release a reason to fail."""
-        return not any(step.verb in (*FAULTS, *LOSSES, "steer", "overtake") for step in self.steps)
+        return not any(step.verb in (*FAULTS, *LOSSES, "steer", "overtake", "upgrade") for step in self.steps)
 
 
 def say(text: str) -> None:
@@ -79,6 +79,7 @@ class Fleet:
     ) -> None:
         self.program = program
         self.kind = kind
+        self.has_upgrades = kind is SystemdMachine
         self.links_max = links_max
         self.has_only_database = has_only_database
         self.components = ["db"] if has_only_database else list(PORTS)

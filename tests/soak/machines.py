@@ -345,7 +345,7 @@ class SystemdMachine(Machine):
         self.call("machine_stop")
 
     def join(self, token: str, peers: list[str]) -> None:
-        words = ["--name", self.name, "--component", self.components, *JOIN_OPTIONS, *peers]
+        words = ["--name", self.name, "--component", self.components, *JOIN_OPTIONS, "--allow", "upgrades", *peers]
         self.call("machine_run", "swell", "join", token, *words)
 
     def start_agent(self) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import database
 import state
+import upgrades
 from fleet import PORTS, Claim, Fleet
 from machines import HOST, Machine
 from model import ModelFiles
@@ -96,7 +97,7 @@ class Operations:
     def __init__(self, fleet: Fleet, has_whole_waves: bool) -> None:
         self._fleet = fleet
         # One command at a time works in a folder.
-        self._folders = {name: threading.Lock() for name in [*PORTS, "fleet"]}
+        self._folders = {name: threading.Lock() for name in [*PORTS, "fleet", "system"]}
         # Of two imports at once, nobody could say which was the last.
         self._filling = threading.Lock()
         self._serial = itertools.count(1)
@@ -109,6 +110,7 @@ class Operations:
         # A verdict is due within twice the trial, which must leave a probe its timeout of 5 s.
         write_plan("plan.toml", 5, has_whole_waves)
         write_plan("judging.toml", 20, True, 'enough = { requests = 20, after = "2 s" }\n')
+        Path("upgrade.toml").write_text('trial = "5 s"\nbake = "0 s"\nstage = "90 s"\n')
         command = [fleet.program, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
         self._token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
 
@@ -221,6 +223,18 @@ class Operations:
         if machine := self._fleet.machines.get(int(number)):
             machine.change_firewall("flush ruleset")
 
+    def upgrade(self) -> None:
+        """It restarts every service on each machine in turn."""
+        fleet = self._fleet
+        for machine in fleet.all():
+            fleet.round.faults[machine.number].add("upgrade")
+        with self._folders["system"]:
+            upgrades.publish(next(self._serial))
+            code, _ = fleet.swell("fleet", "upgrade", "--yes", "--drain", "2s", "--plan", "upgrade.toml", timeout=600)
+        if code != 0:
+            is_alone = len(fleet.round.steps) == 1
+            fleet.report("violation" if is_alone else "note", "good release fails", f"an upgrade exits with {code}")
+
     def add(self) -> None:
         members = self._fleet.all()
         self._admit(self._plug_in(), members)
@@ -243,6 +257,8 @@ class Operations:
         machine = fleet.kind(next(fleet.machine_numbers), fleet.program)
         if fleet.has_only_database:
             machine.get_own_clock()
+        if fleet.has_upgrades:
+            upgrades.prepare(Path(machine.name, "root").absolute())
         self._connect(machine)
         fleet.logs.append(machine.log)
         fleet.round.faults[machine.number].add("new")

@@ -6,6 +6,8 @@ from fleet import Fleet
 DATABASE = "0:deploy:db:good"
 OTHERS = "0:deploy:web:both " + " ".join(f"0:deploy:{name}:good" for name in ("api", "cron", "jobs", "notes", "model"))
 DATABASE_SHARE = 0.25
+# An upgrade takes as long as several other rounds.
+UPGRADE_SHARE = 0.1
 # With the weights by which they are drawn.
 PARTS = {"web": 4, "api": 2, "cron": 2, "jobs": 3, "notes": 3, "model": 4, "fleet": 1}
 
@@ -16,12 +18,22 @@ def everything(fleet: Fleet) -> str:
 
 def draw(dice: Random, fleet: Fleet) -> str:
     if not fleet.has_only_database and dice.random() >= DATABASE_SHARE:
-        return " ".join(draw_operations(dice, fleet) + draw_faults(dice, fleet, favourite=None))
+        steps = draw_operations(dice, fleet) + draw_faults(dice, fleet, favourite=None)
+        if fleet.has_upgrades and dice.random() < UPGRADE_SHARE:
+            # Its first machine is at work by the time of the other steps.
+            delay_s = dice.randrange(5, 40)
+            steps = ["0:upgrade", *(delayed(step, delay_s) for step in steps)]
+        return " ".join(steps)
     operation = f"{dice.randrange(6)}:{dice.choice(of_database(dice))}"
     if not fleet.database_home:
         # A rollback may have brought a removal back.
         return DATABASE
     return " ".join([operation, *draw_faults(dice, fleet, favourite=fleet.database_home.number)])
+
+
+def delayed(step: str, seconds: int) -> str:
+    second, _, rest = step.partition(":")
+    return f"{int(second) + seconds}:{rest}"
 
 
 def draw_operations(dice: Random, fleet: Fleet) -> list[str]:
