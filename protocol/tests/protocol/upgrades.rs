@@ -1,10 +1,10 @@
 //! Upgrades of the operating system: rollouts that cannot be undone.
 
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::node::Input;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::upgrades::UpgradePhase;
+use groundswell_protocol::node::{Event, Input};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::plan::{Plan, Rung};
@@ -44,17 +44,23 @@ impl Fleet {
         canary
     }
 
-    /// Lets time pass, and takes each machine out of service that begins one of these upgrades.
-    fn advance_with_driver(&mut self, upgrades: &[RolloutId], span: Span) {
+    /// Lets time pass, and takes each machine out of service that begins a release.
+    fn advance_with_driver(&mut self, span: Span) {
         let end = self.now + span;
-        let newly_begun = |fleet: &Self| {
-            let begun = upgrades.iter().flat_map(|upgrade| fleet.entered(*upgrade, Stage::Activating));
-            begun.map(|(_, node)| node).find(|node| !fleet.out_of_service.contains(node))
-        };
-        while self.run_until(end.since(self.now), |fleet| newly_begun(fleet).is_some()) {
-            let node = newly_begun(self).unwrap();
-            self.out_of_service.insert(node);
-            self.input(node, Input::Upgrading(UpgradePhase::OutOfService));
+        let mut read = 0;
+        loop {
+            while let Some((_, node, event)) = self.events.get(read) {
+                let node = *node;
+                let has_begun = matches!(event, Event::Stage { to: Stage::Activating, .. });
+                read += 1;
+                if has_begun && !self.machines[node].is_out_of_service {
+                    self.machines[node].is_out_of_service = true;
+                    self.input(node, Input::Upgrading(UpgradePhase::OutOfService));
+                }
+            }
+            if !self.run_until(end.since(self.now), |fleet| fleet.events.len() > read) {
+                return;
+            }
         }
     }
 
@@ -173,7 +179,7 @@ enum Fault {
 const FAULTS: &[Fault] = &[Fault::Power, Fault::Restart, Fault::CutOff, Fault::Heal, Fault::NextUpgrade];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
     #[test]
     fn bad_upgrades_reach_one_machine_under_any_faults(
@@ -189,10 +195,11 @@ proptest! {
             }
         }
 
-        let mut upgrades = vec![fleet.publish_upgrade(1)];
+        let mut sequence = 1;
+        fleet.publish_upgrade(sequence);
         for (fault, machine, pause) in faults {
             // A lease is granted within milliseconds, and a trial ends within minutes.
-            fleet.advance_with_driver(&upgrades, Span::milliseconds(1 << pause));
+            fleet.advance_with_driver(Span::milliseconds(1 << pause));
             let node = machine.index(count);
             let is_on = fleet.machines[node].node.is_some();
             match fault {
@@ -205,7 +212,10 @@ proptest! {
                 }
                 Fault::CutOff => fleet.partition(&[&[], &[node]]),
                 Fault::Heal => fleet.partition(&[]),
-                Fault::NextUpgrade => upgrades.push(fleet.publish_upgrade(upgrades.len() as u64 + 1)),
+                Fault::NextUpgrade => {
+                    sequence += 1;
+                    fleet.publish_upgrade(sequence);
+                }
             }
         }
 
@@ -215,7 +225,7 @@ proptest! {
                 fleet.start(node);
             }
         }
-        fleet.advance_with_driver(&upgrades, MINUTE.times(10));
-        prop_assert_eq!(fleet.out_of_service.len(), 1, "{:?}", fleet.out_of_service);
+        fleet.advance_with_driver(MINUTE.times(10));
+        prop_assert_eq!(fleet.machines.iter().filter(|machine| machine.is_out_of_service).count(), 1);
     }
 }

@@ -8,6 +8,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::Input;
+use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::node::{Config, Entropy, Node, Record, WriteId};
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
@@ -95,6 +96,8 @@ pub(crate) struct Machine {
     pub(crate) stops: BTreeSet<RolloutId>,
     /// Crash when `write_count` reaches this value.
     pub(crate) crash_at_write: Option<u64>,
+    /// Its driver has recorded that an upgrade has begun here.
+    pub(crate) is_out_of_service: bool,
 }
 
 impl Machine {
@@ -119,6 +122,7 @@ impl Machine {
             slot: BTreeMap::new(),
             stops: BTreeSet::new(),
             crash_at_write: None,
+            is_out_of_service: false,
         }
     }
 
@@ -136,6 +140,9 @@ impl Machine {
         }
         if let Some(line) = self.line {
             node.effects_of(Time(0), Input::Device(line));
+        }
+        if self.is_out_of_service {
+            node.effects_of(Time(0), Input::Upgrading(UpgradePhase::OutOfService));
         }
         self.node = Some(node.as_version(self.version));
     }

@@ -20,7 +20,6 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Installed, SlotRecord};
 use groundswell_protocol::node::status::{RolloutStatus, Signing, Status};
-use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::node::{
     DriverError, Entropy, Event, Input, InputVerdict, Node, Record, Via, WriteId,
 };
@@ -90,8 +89,6 @@ pub(crate) struct Fleet {
     pub(crate) disk_full: BTreeSet<usize>,
     /// The nodes on which upgrades have nothing to do.
     pub(crate) up_to_date: BTreeSet<usize>,
-    /// The nodes whose drivers have recorded that an upgrade has taken them out of service.
-    pub(crate) out_of_service: BTreeSet<usize>,
     /// Releases that nodes refuse to fetch unless they run this tree.
     pub(crate) needs: BTreeMap<RolloutId, Digest>,
     /// Fetch duration by node; the default is 5 ms.
@@ -206,7 +203,6 @@ impl Fleet {
             crashing: BTreeSet::new(),
             disk_full: BTreeSet::new(),
             up_to_date: BTreeSet::new(),
-            out_of_service: BTreeSet::new(),
             needs: BTreeMap::new(),
             fetch_ms: BTreeMap::new(),
             start_ms: 10,
@@ -242,9 +238,6 @@ impl Fleet {
     /// Starts a machine's agent and its links.
     pub(crate) fn start(&mut self, node: usize) {
         self.machines[node].boot(self.fixtures.fleet);
-        if self.out_of_service.contains(&node) {
-            self.input(node, Input::Upgrading(UpgradePhase::OutOfService));
-        }
         self.input(node, Input::Wake);
         if let Some(zero) = self.wall_clocks.get(&node) {
             self.input(node, Input::WallClock(zero + self.now.0 / 1000));
