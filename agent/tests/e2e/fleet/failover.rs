@@ -13,7 +13,7 @@ const FAILOVER: &str = "failover = { after = '30s', lose_at_most = '2m' }";
 /// The service ignores SIGTERM, and logs where it writes in one file for all machines.
 fn write_web(fleet: &Fleet, failover: &str) {
     let plan =
-        "ladder = [{ permille = 1000 }]\nbeacon_ms = 500\nrevert_spread_s = 0\nbake_s = 0\ntrial_s = 1";
+        "ladder = [{ permille = 1000 }]\nbeacon_ms = 500\nrevert_spread_s = 0\nbake_s = 0\ntrial_s = 5";
     fleet.write("plan.toml", plan);
     let log = fleet.path("writes");
     let script = format!(
@@ -170,7 +170,8 @@ fn a_replaced_owner_does_not_get_its_service_back() {
     let second = writers(&fleet)[1];
 
     fleet.new_token("");
-    fleet.join(first, "");
+    // The token's only peer may be the machine that was lost.
+    fleet.join(first, &format!("--peer {}", fleet.machine(second).link));
     let replace = format!("fleet replace {node} --yes @{second}");
     until("the replacement", || fleet.run(&replace).status.success());
     until_ready(&fleet, second);
