@@ -18,7 +18,7 @@ use crate::record::{ComponentRecord, StoppedBy, parse_definition};
 use crate::status::Statuses;
 use crate::version::choose_runner;
 use crate::workers::is_taken_while_stopped;
-use crate::{bare_system, dependencies, drivers, memory, permission, tenants};
+use crate::{bare_system, dependencies, drivers, memory, permission, programs, tenants};
 
 /// Checks that this machine may and can take the release. The error says why not, for operators.
 pub fn admit(
@@ -37,6 +37,7 @@ pub fn admit(
     check_mount(&definition, config, data)?;
     memory::check_total(&definition, manifest.bytes, definition.instances.min)?;
     tenants::admit(&definition)?;
+    programs::check_needed(&definition)?;
     drivers::admit(&definition, manifest, config)?;
     if manifest.rolls_back {
         check_snapshot(manifest, data)?;
@@ -86,10 +87,17 @@ pub async fn would_accept(definition: &str, config: &ComponentConfig, data: &Pat
     check_mount(&definition, config, data)?;
     tenants::check(&config.resolve(Some(&definition))).await?;
     bare_system::check_commands(&config.resolve(Some(&definition)))?;
+    programs::check_needed(&definition)?;
     if definition.image().is_some() {
         Engine::of(config.name.as_str(), data).check().await?;
     }
     Ok(())
+}
+
+/// Checks that this machine could start a release that has passed its trial elsewhere, as a standby must.
+pub async fn could_start(definition: &str, config: &ComponentConfig, data: &Path) -> Result<(), String> {
+    would_accept(definition, config, data).await?;
+    programs::check_command(&config.resolve(parse_definition(Some(definition))?.as_ref()))
 }
 
 /// Loads the image of a release as soon as it is staged. Loading then takes none of its wave's time, and an engine

@@ -73,7 +73,7 @@
 //! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
 //! | | `entering`, [`entrance`] | leads `swell run` and `swell forward` to the version that runs |
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
-//! | the switch | [`admission`], `bare_system`, `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
+//! | the switch | [`admission`], `bare_system`, `dependencies`, `programs`, `preflight` | checks before a release is fetched, and before its switch |
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
 //! | | `live_snapshot`, [`sharers`] | freezes writers for a snapshot; stops those that share a volume for a restore |
 //! | | [`completion`] | tells whether a container has run to its end, and so needs no stop |
@@ -194,6 +194,7 @@ mod permission;
 mod preflight;
 mod probes;
 mod processes;
+mod programs;
 pub mod record;
 mod reload;
 mod ring_check;

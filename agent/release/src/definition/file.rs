@@ -125,6 +125,9 @@ pub(super) struct DefinitionFile {
     retry_on_old_version: bool,
     /// Other components that must be on the same machine, each with its minimum version, as in `db = "1.4"`.
     needs: NeedsFile,
+    /// Programs that the machine must have: names in `PATH`, or absolute paths, in which `*` stands for any one directory.
+    /// A machine without one refuses the release, and is not ready as a standby. Needs agent 0.5.0.
+    needs_programs: Vec<String>,
     /// The components whose files it reads, usually its settings. It needs them as if they were in `[needs]`.
     config: Vec<ComponentName>,
     /// The names of secrets that it gets as files in `$CREDENTIALS_DIRECTORY`, or in a container in `/run/secrets`. They
@@ -338,6 +341,7 @@ impl DefinitionFile {
             switch: self.switch,
             retries_on_old: self.retry_on_old_version,
             needs: self.needs.into_needs(),
+            needs_programs: self.needs_programs,
             config: self.config,
             secrets: self.secrets,
             reload: self.reload,

@@ -18,7 +18,7 @@ pub const WORKER_GRACE: &str = "60s";
 /// A bundle has room for so many, the removals of as many, the main process and settings.
 const PROCESSES_MAX: usize = 12;
 
-const INHERITED: [&str; 19] = [
+const INHERITED: [&str; 20] = [
     "build",
     "image",
     "container",
@@ -30,6 +30,7 @@ const INHERITED: [&str; 19] = [
     "read_only_root",
     "writable",
     "needs",
+    "needs_programs",
     "config",
     "secrets",
     "resources",

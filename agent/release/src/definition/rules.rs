@@ -145,6 +145,11 @@ impl Definition {
                 "a port's name has only letters, digits, _ and -",
             ),
             (
+                !self.needs_programs.iter().all(|program| is_name_or_absolute(program)),
+                "needs_programs",
+                "write names like \"ffmpeg\", or paths that begin with /",
+            ),
+            (
                 !self.all_secrets().into_iter().all(is_secret_name),
                 "secrets",
                 "write names like \"db-password\", and no paths or values",
@@ -350,4 +355,8 @@ pub(crate) fn check_ring_programs(plan: &Plan, tree: &Path) -> Result<(), Proble
         })?;
     }
     Ok(())
+}
+
+fn is_name_or_absolute(program: &str) -> bool {
+    program.starts_with('/') || (!program.is_empty() && !program.contains(['/', '*', ' ']))
 }

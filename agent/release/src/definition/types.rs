@@ -67,6 +67,8 @@ pub struct Definition {
     /// In a trial, requests that only read and that fail are given to the old version.
     pub retries_on_old: bool,
     pub needs: Vec<Need>,
+    /// Names in `PATH`, or absolute paths, of programs that the machine must have.
+    pub needs_programs: Vec<String>,
     /// Components whose files it reads. Each is a required need too.
     pub config: Vec<ComponentName>,
     /// Names of secrets, which the machine or one of `config` supplies.
@@ -131,7 +133,7 @@ impl Definition {
         if self.https.has_load_balancer() || self.failover().is_some() || self.replayed_log().is_some() {
             return AgentVersion::UNRELEASED;
         }
-        if self.model().is_some_and(super::Model::has_newer_keys) {
+        if self.model().is_some_and(super::Model::has_newer_keys) || !self.needs_programs.is_empty() {
             return AgentVersion::UNRELEASED;
         }
         let has_headers =
