@@ -55,6 +55,7 @@ pub(super) struct Service {
 pub(super) struct Part {
     pub(super) component: ComponentName,
     pub(super) version: String,
+    pub(super) definition: String,
     pub(super) rules: Replicas,
     /// Its rollout has done nothing to the data that a start would not do again.
     pub(super) takes_earlier_data: bool,
@@ -153,6 +154,7 @@ fn read_service(
         service.parts.push(Part {
             component: one.group.component().clone(),
             version: one.group.manifest.version.clone(),
+            definition: one.group.manifest.definition.clone().unwrap_or_default(),
             rules,
             takes_earlier_data: !one.definition.migrates() && !one.group.manifest.rolls_back,
             has_state: one.definition.state.is_some(),

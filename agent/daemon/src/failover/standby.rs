@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
+use groundswell_components::admission::could_start;
 use groundswell_explain::replicas::describe_obstacle_on;
 use groundswell_protocol::failover::{CopyId, Participant};
 use groundswell_protocol::trust::directive::GroupId;
@@ -25,6 +26,8 @@ use crate::mailbox::Request;
 /// A copy shares most of its content with earlier ones, and would inherit what the disk has damaged there.
 const VERIFY_EVERY: Duration = Duration::from_secs(3_600);
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// This asks the container engine, so it is done less often while nothing is lacking.
+const INSPECT_EVERY: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 pub(super) struct Standby {
@@ -35,6 +38,9 @@ pub(super) struct Standby {
     verified: Option<CopyId>,
     verify_at: Instant,
     check_at: Instant,
+    inspect_at: Instant,
+    /// What this machine lacks to start the service.
+    lack: Option<String>,
     may_have_copy: bool,
 }
 
@@ -47,12 +53,14 @@ impl Standby {
             verified: None,
             verify_at: Instant::now() + VERIFY_EVERY,
             check_at: Instant::now(),
+            inspect_at: Instant::now(),
+            lack: None,
             may_have_copy: true,
         }
     }
 
     pub(super) async fn work(&mut self, role: &Role) -> io::Result<()> {
-        self.check_fitness_if_due(&role.service).await?;
+        self.check_fitness_if_due(role).await?;
         let is_standing_by = matches!(role.duty, Duty::Fetch(_) | Duty::Prepare);
         self.may_have_copy |= is_standing_by;
         let outcome = match role.duty {
@@ -84,15 +92,35 @@ impl Standby {
     }
 
     /// Lets the owner prefer other machines if this one could not run the service.
-    async fn check_fitness_if_due(&mut self, service: &Service) -> io::Result<()> {
+    async fn check_fitness_if_due(&mut self, role: &Role) -> io::Result<()> {
+        let service = &role.service;
         if !service.is_for_this_machine || Instant::now() < self.check_at {
             return Ok(());
         }
         self.check_at = Instant::now() + CHECK_EVERY;
         let Ok(Some(offer)) = self.failovers.mailbox.ask(Request::Offer).await else { return Ok(()) };
-        let is_unfit = service.parts.iter().any(|part| offer.check(&part.component, &part.rules).is_err());
+        // A machine that was passed over for a lack must find out when that is mended.
+        let is_due = matches!(role.duty, Duty::Fetch(_)) && Instant::now() >= self.inspect_at;
+        if is_due || self.lack.is_some() {
+            self.inspect_at = Instant::now() + INSPECT_EVERY;
+            self.lack = self.find_lack(service).await?;
+        }
+        let has_obstacle =
+            service.parts.iter().any(|part| offer.check(&part.component, &part.rules).is_err());
+        let is_unfit = has_obstacle || self.lack.is_some();
         let group = self.group;
         self.failovers.with_book(move |book| book.note(group, |facts| facts.is_unfit = is_unfit)).await
+    }
+
+    async fn find_lack(&self, service: &Service) -> io::Result<Option<String>> {
+        let config = self.failovers.mailbox.ask(Request::Config).await?;
+        for part in &service.parts {
+            let Some(settings) = config.component(&part.component) else { continue };
+            if let Err(why) = could_start(&part.definition, &settings, &self.failovers.data).await {
+                return Ok(Some(format!("for {}, {why}", part.component)));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the snapshot of each component, or nothing if one is missing or does not fit the done release.
@@ -119,6 +147,13 @@ impl Standby {
     /// Fails if this machine could not run the service.
     async fn usable_copy(&mut self, service: &Service) -> io::Result<Option<CopyId>> {
         let Some(mut offer) = self.failovers.mailbox.ask(Request::Offer).await? else { return Ok(None) };
+        // That is planned, and the owner says so if no other standby is ready.
+        if offer.is_drained {
+            return Ok(None);
+        }
+        if let Some(lack) = &self.lack {
+            return Err(io::Error::other(lack.clone()));
+        }
         for part in &service.parts {
             if let Err(obstacle) = offer.check(&part.component, &part.rules) {
                 let why = describe_obstacle_on("this machine", obstacle, &part.rules);
