@@ -40,7 +40,7 @@ deploy_template() {
 }
 
 try_template() {
-    local first second third old_url began saved
+    local first second third old_url began
     deploy_template "$1"
     within 120 as_shop 'create table orders (n int)'
     ! machine_run "$top/web-2" setpriv --reuid nobody "$postgres_programs/pg_isready" -h web-1 -p 5433 ||
@@ -78,12 +78,13 @@ try_template() {
     expect_orders '1 2 3'
     swell run db --agent ssh://web-2 -- "$postgres_programs/pg_amcheck" --install-missing --heapallindexed </dev/null
 
-    saved=$(ssh web-2 swell snapshot create db --json | json 'it["snapshot"]')
+    ssh web-2 swell snapshot create db
     # shellcheck disable=SC2016
     swell run db --agent ssh://web-2 -- sh -c 'rm -rf "$PGDATA"' </dev/null
     ! ssh web-2 swell component restart db || fail "it has started on an empty database"
-    says 'is gone: restore an earlier snapshot' ssh web-2 swell logs db
-    ssh web-2 swell snapshot restore db "$saved" --yes
+    says 'its data is missing' ssh web-2 swell component list
+    ! ssh web-2 swell snapshot create db || fail "it has made a snapshot of nothing"
+    ssh web-2 swell snapshot restore db --at now --yes
     expect_orders '1 2 3'
 }
 

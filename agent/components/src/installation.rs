@@ -205,17 +205,22 @@ impl Installation {
 
     /// Returns its dataset, which is in `folders`, or without any in all of its state directory.
     pub(crate) async fn custody(&self, folders: Vec<PathBuf>) -> io::Result<Custody> {
-        let component = self.config.name.clone();
-        let current = self.current().and_then(|tree| self.record.released(tree));
-        let bounds = bounds_of(&self.config, current.as_ref(), self.data());
         Ok(Custody {
             has_version: self.current().is_some() || !folders.is_empty(),
-            directories: Directories::new(self.data(), &component, folders, bounds),
+            directories: self.directories(folders),
             data: self.data().to_owned(),
             snapshots: self.snapshots(),
             fleet: self.fleet().await?,
-            component,
+            component: self.config.name.clone(),
         })
+    }
+
+    /// Returns these directories of its state, or all of `$STATE_DIRECTORY`.
+    pub(crate) fn directories(&self, folders: Vec<PathBuf>) -> Directories {
+        let current = self.current().and_then(|tree| self.record.released(tree));
+        let bounds = bounds_of(&self.config, current.as_ref(), self.data());
+        let log = current.as_ref().and_then(Definition::replayed_log);
+        Directories::new(self.data(), &self.config.name, folders, bounds).with_log(log)
     }
 
     /// Returns the dataset of a component whose volume this one mounts.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::state::Claim;
+use groundswell_protocol::state::ownership::Files;
+use groundswell_running::service::Folders;
 use groundswell_state::dataset::DatasetRecord;
 use groundswell_state::snapshots::{Limits, Reason, SetAside, Snapshot, SnapshotError, Snapshots};
 use tokio::time::Instant;
@@ -12,6 +14,7 @@ use tokio::time::Instant;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::lifecycle::Lifecycle;
+use crate::version::state_folders_of;
 
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 /// How long the state may be compared with the snapshot that its successor began from.
@@ -41,6 +44,7 @@ impl StateWatch {
         self.revision = revision;
         self.due = Some(Instant::now() + LOOK_EVERY);
 
+        look_for_data(component.installed()).await;
         component.stop_if_held().await;
         let is_running = component.processes().supervisor().current().is_some();
         let installed = component.installed_mut();
@@ -69,37 +73,77 @@ impl StateWatch {
     }
 }
 
+/// Shows whether the current version's data is gone or replaced. It needs neither a lease nor the fleet.
+pub(crate) async fn look_for_data(installed: &Installation) {
+    let mut is_lost = false;
+    if let Some(definition) = installed.current().map(|tree| installed.definition_of(tree))
+        && definition.state.is_some()
+    {
+        let root = Folders::of(installed.data(), installed.name()).state;
+        let directories = installed.directories(state_folders_of(&definition, &root));
+        let data = installed.data().to_owned();
+        let name = installed.config().name.clone();
+        let inspected = blocking(move || {
+            let record = DatasetRecord::read(&data, &name).unwrap_or_default();
+            record.is_in_force() && record.inspect(&directories) != Files::Recorded
+        });
+        is_lost = inspected.await.unwrap_or(false);
+    }
+    installed.outbox().show(|status| &mut status.has_lost_data, Some(is_lost));
+}
+
+/// What has become of data that another machine has taken over.
+enum Superseded {
+    /// That machine, or an earlier snapshot, has all of it.
+    Complete,
+    SetAside(u64),
+    /// Its disk may return with writes that the other machine lacks.
+    Missing,
+}
+
 /// Saves the data once another machine has taken it over, unless that has all of it.
 async fn set_aside_if_superseded(installed: &mut Installation) -> Result<(), WorkError> {
     let custody = installed.custody(Vec::new()).await?;
     let Some((record, successor)) = custody.find_successor().await? else { return Ok(()) };
     let snapshots = custody.snapshots.clone();
-    let default_folders = custody.directories.folders().to_vec();
-    let saved = blocking(move || -> Result<Option<Snapshot>, SnapshotError> {
+    let default_directories = custody.directories.clone();
+    let saved = blocking(move || -> Result<Superseded, SnapshotError> {
         let mut own = snapshots.list()?;
         own.retain(|snapshot| !snapshot.is_temporary());
         if has_all_writes(&successor, &record, &own, &snapshots) {
-            return Ok(None);
+            return Ok(Superseded::Complete);
         }
         let newest = own.last();
-        let folders =
-            newest.and_then(|newest| snapshots.folders_of(newest.id).ok()).unwrap_or(default_folders);
+        let directories = match newest.and_then(|newest| snapshots.folders_of(newest.id).ok()) {
+            Some(folders) => default_directories.with_folders(folders),
+            None => default_directories,
+        };
+        if record.inspect(&directories) == Files::Empty {
+            return Ok(Superseded::Missing);
+        }
         let mut draft = snapshots.draft(
-            &folders,
+            directories.folders(),
             newest.map_or("none", |newest| &newest.version),
             Reason::BeforeRestore,
         )?;
         draft.set_aside(Some(SetAside::Superseded));
         let limits = Limits { spares_disk: true, ..Limits::default() };
         draft.capture(&limits)?;
-        draft.finish(&limits).map(Some)
+        let snapshot = draft.finish(&limits)?;
+        Ok(if snapshot.set_aside.is_some() {
+            Superseded::SetAside(snapshot.id)
+        } else {
+            Superseded::Complete
+        })
     });
-    if let Some(snapshot) = saved.await??.filter(|snapshot| snapshot.set_aside.is_some()) {
-        let what = format!(
-            "another machine has taken its data over; what that lacks is in snapshot {}",
-            snapshot.id
-        );
-        installed.note(ServiceStep::Snapshot, what).await;
+    match saved.await?? {
+        Superseded::Missing => return Ok(()),
+        Superseded::Complete => {}
+        Superseded::SetAside(id) => {
+            let what =
+                format!("another machine has taken its data over; what that lacks is in snapshot {id}");
+            installed.note(ServiceStep::Snapshot, what).await;
+        }
     }
     Ok(custody.note_settled().await?)
 }

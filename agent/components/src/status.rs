@@ -71,6 +71,8 @@ pub struct ComponentStatus {
     pub blocked_by: Option<String>,
     /// Why it may not use its data, and what an operator can do.
     pub held: Option<String>,
+    /// Whether the data that it had here is gone or replaced. This is `None` until its task has looked.
+    pub has_lost_data: Option<bool>,
     /// The snapshots with data that a rollback or another machine has replaced.
     pub set_aside: Vec<(u64, SetAside)>,
     /// The size of its state at the latest snapshot.

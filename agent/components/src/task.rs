@@ -40,7 +40,7 @@ use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
-use crate::state_watch::StateWatch;
+use crate::state_watch::{StateWatch, look_for_data};
 use crate::upgrades::MachineView;
 use crate::version::Copies;
 use crate::visitors::copy_to_memory;
@@ -214,6 +214,7 @@ impl Task {
         let mut service = self.component.processes().supervisor().status();
         let mut look_at = Instant::now();
         self.component.installed_mut().publish();
+        look_for_data(self.component.installed()).await;
         loop {
             let share_at = self.component.next_share_at();
             let drivers_at = self.component.next_look_at();

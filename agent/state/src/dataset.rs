@@ -4,6 +4,8 @@
 //! mount point beneath it. Its inode and time of birth can. A copy of it is another directory, since nothing shows that
 //! the copy is complete. An extended attribute, whose number rises with each start and snapshot, gives away an earlier
 //! image of its disk.
+//!
+//! Only a service with a `log` may not empty its directory: once that is there, the data is missing without it.
 
 #![cfg(target_os = "linux")]
 
@@ -38,6 +40,9 @@ pub struct DatasetRecord {
     /// It is part of the attribute's name, since components may share a directory.
     token: u64,
     marks: Vec<Mark>,
+    /// The definition's `state.log`, if that was there when the directories were marked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log: Option<PathBuf>,
 }
 
 /// A directory as it was when the record was written.
@@ -59,6 +64,8 @@ pub struct Directories {
     root: PathBuf,
     /// The absolute paths that its snapshots have.
     folders: Vec<PathBuf>,
+    /// Its `state.log`, as the definition names it.
+    log: Option<PathBuf>,
     bounds: Bounds,
 }
 
@@ -117,6 +124,9 @@ impl DatasetRecord {
                 return if directories.has_files(&path) { Files::Unknown } else { Files::Empty };
             }
         }
+        if self.log.is_some() && self.log == directories.log && directories.present_log().is_none() {
+            return Files::Empty;
+        }
         Files::Recorded
     }
 
@@ -143,6 +153,7 @@ impl DatasetRecord {
             });
         }
         self.marks = marks;
+        self.log = directories.present_log().cloned();
         Ok(())
     }
 
@@ -166,7 +177,21 @@ impl Directories {
         if folders.is_empty() {
             folders.push(root.clone());
         }
-        Self { data, root, folders, bounds: bounds.without_users_links() }
+        Self { data, root, folders, log: None, bounds: bounds.without_users_links() }
+    }
+
+    #[must_use]
+    pub fn with_folders(self, folders: Vec<PathBuf>) -> Self {
+        Self { folders, ..self }
+    }
+
+    #[must_use]
+    pub fn with_log(self, log: Option<&Path>) -> Self {
+        Self { log: log.map(Path::to_owned), ..self }
+    }
+
+    fn present_log(&self) -> Option<&PathBuf> {
+        self.log.as_ref().filter(|log| self.open(&self.root.join(log)).is_some())
     }
 
     pub fn folders(&self) -> &[PathBuf] {
@@ -233,23 +258,54 @@ mod tests {
 
     use super::*;
 
+    fn directories_of_db(data: &Path) -> Directories {
+        let name = ComponentName::new("db").unwrap();
+        Directories::new(data, &name, Vec::new(), Bounds::of_component(data, "db"))
+    }
+
+    fn consent() -> Consent {
+        Consent {
+            dataset: DatasetId(1),
+            began_from: None,
+            restored_from: None,
+            replaces: Position::default(),
+        }
+    }
+
+    #[test]
+    fn data_is_missing_once_its_log_has_come_and_gone() {
+        let data = tempfile::tempdir().unwrap();
+        let cluster = data.path().join("state/db/cluster");
+        let with_log = |log: &str| directories_of_db(data.path()).with_log(Some(Path::new(log)));
+        let directories = with_log("cluster/wal");
+        let mut record = DatasetRecord::default();
+        record.holding.consent = Some(consent());
+        fs::create_dir_all(&cluster).unwrap();
+        record.mark(&directories, 7).unwrap();
+        assert_eq!(record.inspect(&directories), Files::Recorded);
+
+        fs::create_dir(cluster.join("wal")).unwrap();
+        record.mark(&directories, 7).unwrap();
+        fs::remove_dir_all(&cluster).unwrap();
+        assert_eq!(record.inspect(&directories), Files::Empty);
+        assert_eq!(record.inspect(&with_log("other/wal")), Files::Recorded);
+
+        // An operator accepts it as it is.
+        record.mark(&directories, 7).unwrap();
+        assert_eq!(record.inspect(&directories), Files::Recorded);
+    }
+
     #[test]
     fn a_directory_is_known_however_empty_and_no_other_passes_for_it() {
         let data = tempfile::tempdir().unwrap();
         let state = data.path().join("state/db");
         let name = ComponentName::new("db").unwrap();
-        let directories =
-            Directories::new(data.path(), &name, Vec::new(), Bounds::of_component(data.path(), "db"));
+        let directories = directories_of_db(data.path());
         let mut record = DatasetRecord::default();
         fs::create_dir_all(state.join("volumes/rows")).unwrap();
         assert_eq!(record.inspect(&directories), Files::Empty);
 
-        record.holding.consent = Some(Consent {
-            dataset: DatasetId(1),
-            began_from: None,
-            restored_from: None,
-            replaces: Position::default(),
-        });
+        record.holding.consent = Some(consent());
         record.mark(&directories, 7).unwrap();
         record.write(data.path(), &name).unwrap();
         let record = DatasetRecord::read(data.path(), &name).unwrap();

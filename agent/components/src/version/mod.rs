@@ -152,11 +152,7 @@ impl Version {
 
     /// Returns the folders that hold its state, which are none without `[state]`.
     pub(crate) fn state_folders(&self) -> Vec<PathBuf> {
-        match &self.definition.state {
-            None => Vec::new(),
-            Some(state) if state.folders.is_empty() => vec![self.folders.state.clone()],
-            Some(state) => state.folders.iter().map(|folder| self.folders.state.join(folder)).collect(),
-        }
+        state_folders_of(&self.definition, &self.folders.state)
     }
 
     /// Returns what an operator's or a job's snapshot covers, even without `[state]`.
@@ -381,4 +377,13 @@ fn check_executable(path: &Path) -> io::Result<()> {
         return Err(io::Error::other("it is not an executable file"));
     }
     Ok(())
+}
+
+/// Returns the folders that hold a definition's state, given its `$STATE_DIRECTORY`.
+pub(crate) fn state_folders_of(definition: &Definition, root: &Path) -> Vec<PathBuf> {
+    match &definition.state {
+        None => Vec::new(),
+        Some(state) if state.folders.is_empty() => vec![root.to_owned()],
+        Some(state) => state.folders.iter().map(|folder| root.join(folder)).collect(),
+    }
 }
