@@ -53,6 +53,8 @@ pub(super) struct Facts {
     pub(super) owner_problem: Option<String>,
     /// Why this standby could not take over.
     pub(super) standby_problem: Option<String>,
+    /// The owner has lost the data of this part, and so leaves the service to a standby.
+    pub(super) lost_part: Option<ComponentName>,
     pub(super) troubled_since: Option<Time>,
     pub(super) took_over_at: Option<Time>,
 }
@@ -140,10 +142,8 @@ impl Book {
         self.entries.keys().copied().collect()
     }
 
-    /// A successor's own core hears of it last, since it would start the service at once.
     pub(super) fn records(&self) -> Vec<Record> {
-        let settled = self.entries.values().filter(|entry| !entry.participant.is_taking_over());
-        settled.filter_map(|entry| entry.participant.record().cloned()).collect()
+        self.entries.values().filter_map(Entry::record_for_core).collect()
     }
 
     /// Whether the service has no failover any more, and this machine has no lease to keep.
@@ -219,13 +219,37 @@ impl Book {
         Some(output)
     }
 
+    /// Returns the calls that are due. An owner that has lost its data makes none, so that a ready standby takes over.
+    pub(super) fn tick(&mut self, group: GroupId) -> Vec<Request> {
+        let Some(Entry { participant, service, facts, .. }) = self.entries.get_mut(&group) else {
+            return Vec::new();
+        };
+        facts.lost_part = None;
+        let has_successor = participant.is_owner()
+            && service.terms.is_some()
+            && participant.record().is_some_and(|record| !record.ready.is_empty());
+        if has_successor {
+            for part in service.parts_with_state() {
+                match self.fences.has_lost_data(&part.component) {
+                    Some(true) => {
+                        facts.lost_part = Some(part.component.clone());
+                        return Vec::new();
+                    }
+                    // After a boot, its first renewal would say that no standby is ready.
+                    None if !self.fences.is_open(&part.component) => return Vec::new(),
+                    Some(false) | None => {}
+                }
+            }
+        }
+        self.drive(group, Participant::tick).unwrap_or_default()
+    }
+
     pub(super) fn leave(&mut self) -> Vec<(GroupId, Request)> {
         self.leaving_since = Some(now());
         let mut requests = Vec::new();
         for group in self.groups() {
             if self.entries[&group].participant.is_owner() {
-                let due = self.drive(group, Participant::tick).unwrap_or_default();
-                requests.extend(due.into_iter().map(|request| (group, request)));
+                requests.extend(self.tick(group).into_iter().map(|request| (group, request)));
             }
         }
         requests
@@ -257,6 +281,17 @@ impl Book {
 }
 
 impl Entry {
+    /// A successor's own core would start the service at once, so it counts as a standby there until its copy is in
+    /// place. Without any record, the core would go by the release, which may name this machine too.
+    fn record_for_core(&self) -> Option<Record> {
+        let mut record = self.participant.record()?.clone();
+        if self.participant.is_taking_over() {
+            record.standbys.push(record.owner.node);
+            record.owner.node = record.takeover.take()?.from;
+        }
+        Some(record)
+    }
+
     fn fence(&self) -> Option<Fence> {
         let Self { participant, service, .. } = self;
         let is_open = participant.record().is_some() && !participant.is_closed();

@@ -43,6 +43,16 @@ impl Fences {
         self.statuses.get(component).is_none_or(|status| status.borrow().is_down())
     }
 
+    pub(super) fn has_lost_data(&self, component: &ComponentName) -> Option<bool> {
+        self.statuses.get(component)?.borrow().has_lost_data
+    }
+
+    /// Whether a lease is left, which may be that of an earlier agent.
+    pub(super) fn is_open(&self, component: &ComponentName) -> bool {
+        let deadline = LeaseFile::of_failover(&self.data, component.as_str()).deadline();
+        deadline.is_some_and(|deadline| !deadline.has_passed())
+    }
+
     pub(super) fn apply(&mut self, wanted: &BTreeMap<ComponentName, Fence>) {
         let mut components = self.statuses.names();
         components.extend(wanted.keys().chain(self.written.keys()).cloned());

@@ -83,6 +83,11 @@ fn weakness(entry: &Entry) -> Option<String> {
     if let Some(problem) = &facts.standby_problem {
         return Some(format!("this standby is not ready: {problem}"));
     }
+    if let Some(part) = &facts.lost_part {
+        return Some(format!(
+            "the data of {part} is gone from this machine, so it leaves the service to a standby"
+        ));
+    }
     if facts.needs_operator {
         return Some(format!(
             "the machines that could have taken over were retired or reinstalled: if the data here is the latest, run \
@@ -103,7 +108,8 @@ fn weakness(entry: &Entry) -> Option<String> {
     if !record.ready.is_empty() {
         return None;
     }
-    let usual = "the service is stopped, or snapshots take too long to make and send";
+    let usual =
+        "the service is stopped, its standbys are drained, or snapshots take too long to make and send";
     let cause = without_output(facts.owner_problem.as_deref().unwrap_or(usual));
     Some(format!("no standby has a copy within `lose_at_most`, so none would take over: {cause}"))
 }

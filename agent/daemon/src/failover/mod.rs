@@ -29,7 +29,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_components::status::Statuses;
-use groundswell_protocol::failover::{Answer, Participant, Question, Record, Request};
+use groundswell_protocol::failover::{Answer, Question, Record, Request};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::directive::GroupId;
@@ -164,8 +164,8 @@ impl Failovers {
     async fn keep_calling(self: Arc<Self>, group: GroupId) -> io::Result<()> {
         let mut calls = FuturesUnordered::new();
         loop {
-            let requests = self.with_book(move |book| book.drive(group, Participant::tick)).await?;
-            calls.extend(requests.into_iter().flatten().map(|request| self.call(group, request)));
+            let requests = self.with_book(move |book| book.tick(group)).await?;
+            calls.extend(requests.into_iter().map(|request| self.call(group, request)));
             tokio::select! {
                 Some(()) = calls.next() => {}
                 () = self.pause(group) => {}
