@@ -24,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use groundswell_components::jobs::Report;
 use groundswell_config::{Config, logging};
 use groundswell_network::link::{CheckIn, LinkEvent};
@@ -179,7 +179,7 @@ impl Agent {
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut health_review = interval(health::REVIEW_EVERY);
         health_review.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut withdrawal = None;
+        let mut ending = None;
 
         loop {
             self.follow_move();
@@ -194,15 +194,14 @@ impl Agent {
             tokio::select! {
                 // The agent's end
                 Some(shutdown) = signals.recv() => {
-                    if shutdown == Shutdown::KeepServices {
-                        return shutdown;
+                    if ending.is_none() || shutdown == Shutdown::KeepServices {
+                        ending = Some(self.begin_ending(shutdown));
                     }
-                    self.fronts.withdraw_all();
-                    // Leases are renewed and lookups answered meanwhile.
-                    withdrawal.get_or_insert_with(|| Box::pin(self.shared.discovery.clone().withdraw_all()));
                 }
-                Some(()) = OptionFuture::from(withdrawal.as_mut()) => return Shutdown::StopServices,
-                () = until(self.process.handover_at()) => return Shutdown::KeepServices,
+                () = until(self.process.handover_at()), if ending.is_none() => {
+                    ending = Some(self.begin_ending(Shutdown::KeepServices));
+                }
+                Some(shutdown) = OptionFuture::from(ending.as_mut()) => return shutdown,
 
                 // News from the parts
                 outcome = inboxes.journal.next() => match outcome {
@@ -247,6 +246,21 @@ impl Agent {
         }
     }
 
+    /// Tells other machines what they must know before the agent ends. The loop goes on meanwhile, since it passes on their
+    /// answers, renews leases and answers lookups.
+    fn begin_ending(&mut self, shutdown: Shutdown) -> BoxFuture<'static, Shutdown> {
+        let mut withdrawal = None;
+        if shutdown == Shutdown::StopServices {
+            self.fronts.withdraw_all();
+            withdrawal = Some(self.shared.discovery.clone().withdraw_all());
+        }
+        let failovers = Arc::clone(&self.shared.failovers);
+        Box::pin(async move {
+            tokio::join!(OptionFuture::from(withdrawal), failovers.announce_leaving());
+            shutdown
+        })
+    }
+
     fn send_heartbeat(&self) {
         if let Some(launcher) = &self.process.launcher {
             launcher.report(self.links.is_connected(&self.node));
@@ -259,7 +273,6 @@ impl Agent {
         }
         tracing::info!(leave = shutdown == Shutdown::KeepServices, "The agent is shutting down.");
         self.process.report_stopping();
-        self.shared.failovers.announce_leaving().await;
         self.announce_leaving().await;
         self.links.link.close().await;
         tasks.stop.cancel();
