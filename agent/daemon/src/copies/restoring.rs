@@ -31,10 +31,14 @@ impl Copies {
     pub(crate) async fn may_get_replica(&self, copy: &StateCopy) -> bool {
         let component = &copy.head.component;
         let placement = self.mailbox.ask(Request::Placement).await.unwrap_or_default();
-        let is_of_replica = placement.groups.iter().any(|group| {
-            group.component == *component && group.fixed.iter().flatten().any(|node| *node == copy.head.owner)
-        });
-        if !is_of_replica {
+        let mut owners = Vec::new();
+        for group in placement.groups.iter().filter(|group| group.component == *component) {
+            owners.extend(group.fixed.iter().flatten().copied());
+            // A standby that has taken over may have made no copy of its own.
+            let takeover = group.failover.as_ref().and_then(|record| record.takeover);
+            owners.extend(takeover.map(|takeover| takeover.from));
+        }
+        if !owners.contains(&copy.head.owner) {
             return false;
         }
         let Ok(Some(offer)) = self.mailbox.ask(Request::Offer).await else { return false };

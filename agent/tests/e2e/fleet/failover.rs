@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use groundswell_protocol::failover::Record;
+use rustix::process::Signal;
 
-use crate::support::{Fleet, SWELL, assert_holds_for, until};
+use crate::support::{Fleet, SWELL, assert_holds_for, is_running, signal, until};
 
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const DEPLOY: &str = "deploy web --yes --plan plan.toml @a";
@@ -17,13 +18,17 @@ fn write_web(fleet: &Fleet, failover: &str) {
     fleet.write("plan.toml", plan);
     let log = fleet.path("writes");
     let script = format!(
-        "trap '' TERM; cd $STATE_DIRECTORY; while sleep 0.2; do echo >>rows; pwd >>{}; done",
+        "trap '' TERM; cd $STATE_DIRECTORY; [ -e ../../../broken ] && exit 1; while sleep 0.2; do echo >>rows; pwd >>{}; done",
         log.display()
     );
     fleet.write("web/run.sh", script);
+    fleet.write("programs/1/server", "");
+    let needs = format!("needs_programs = ['{}/*/server']", fleet.path("programs").display());
     fleet.write(
         "web/component.toml",
-        format!("name = 'web'\nrun = ['sh', 'run.sh']\ngrace = '1s'\n[state]\nevery = '3s'\n{failover}"),
+        format!(
+            "name = 'web'\nrun = ['sh', 'run.sh']\n{needs}\ngrace = '1s'\n[state]\nevery = '3s'\n{failover}"
+        ),
     );
 }
 
@@ -101,6 +106,85 @@ fn a_standby_takes_over_from_a_dead_agent_and_keeps_the_service() {
     assert_holds_for(Duration::from_secs(25), "one takeover", || writers(&fleet) == [first, second]);
     let written = fleet.read("writes").len();
     until("more writes", || fleet.read("writes").len() > written);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_owner_whose_disk_is_gone_leaves_the_service_to_a_standby() {
+    let mut fleet = deployed();
+    let first = writers(&fleet)[0];
+    let state = fleet.machine(first).data("state/web");
+    let disk = fleet.path("disk");
+    std::fs::rename(&state, &disk).unwrap();
+    fleet.until_prints(&format!("status --json @{first}"), "leaves the service to a standby");
+    until("a takeover", || writers(&fleet).len() > 1);
+    let second = writers(&fleet)[1];
+    until_ready(&fleet, second);
+
+    // It returns with the writes that the standby lacks.
+    std::fs::rename(&disk, &state).unwrap();
+    until("the lost writes", || fleet.ok(&format!("snapshot list web @{first}")).contains("set aside"));
+
+    // The next owner loses its disk in a crash.
+    fleet.kill(second);
+    std::fs::rename(fleet.machine(second).data("state/web"), &disk).unwrap();
+    fleet.start(second);
+    until("another takeover", || writers(&fleet).len() > 2);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_standby_is_not_ready_while_it_lacks_a_program() {
+    let fleet = deployed();
+    std::fs::remove_file(fleet.path("programs/1/server")).unwrap();
+    fleet.until_prints("status --json @a", "this standby is not ready: for web, it needs the program");
+    fleet.says("component move web --yes @a", 6, &["no standby is ready"]);
+
+    fleet.write("programs/2/server", "");
+    until_ready(&fleet, writers(&fleet)[0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_service_moves_away_from_a_successor_that_cannot_start_it() {
+    let mut fleet = deployed();
+    let first = writers(&fleet)[0];
+    let others = Vec::from_iter(MACHINES.into_iter().filter(|name| *name != first));
+    for name in &others {
+        fleet.write(&format!("{name}/broken"), "");
+    }
+    fleet.until_status(first, "a copy", |status| {
+        status.membership.copies.iter().any(|copy| !copy.holders.is_empty())
+    });
+    fleet.kill(first);
+    fleet.until_prints(&format!("status --json @{}", others[0]), "has taken over from");
+    fleet.start(first);
+
+    let written = fleet.read("writes").len();
+    let move_back = format!("component move web --to {first} --yes @{first}");
+    until("the move", || fleet.run(&move_back).status.success());
+    until("more writes", || fleet.read("writes").len() > written);
+    assert_eq!(writers(&fleet), [first]);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_agent_that_ends_in_order_waits_for_slow_standbys_to_hear_of_it() {
+    let mut fleet = deployed();
+    let owner = writers(&fleet)[0];
+    let others = MACHINES.into_iter().filter(|name| *name != owner);
+    let standbys = Vec::from_iter(others.map(|name| fleet.status(name).pid));
+    let agent = fleet.status(owner).pid;
+    for pid in &standbys {
+        signal(*pid, Signal::STOP);
+    }
+    signal(agent, Signal::TERM);
+    assert_holds_for(Duration::from_secs(6), "the agent waits", || is_running(agent));
+    for pid in &standbys {
+        signal(*pid, Signal::CONT);
+    }
+    fleet.stop(owner, Signal::TERM);
+    assert_holds_for(Duration::from_secs(60), "no takeover", || writers(&fleet) == [owner]);
 }
 
 #[test]

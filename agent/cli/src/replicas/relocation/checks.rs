@@ -202,13 +202,14 @@ impl Relocation<'_> {
             Whereabouts::Elsewhere(owner) => return Err(request.not_the_owner(one.group, from.node, owner)),
         }
 
-        if is_source_on && self.is_to_standby() {
+        let is_live = is_source_on && !self.has_failed_to_take_over(one)?;
+        if is_live && self.is_to_standby() {
             return Ok(Cargo::Live);
         }
         // A rehearsal must never lose writes, even with --yes.
         if request.args.to.is_none() {
             return Err(
-                request.refusal(&format!("{from} does not answer"), "wait for its standby to take over")
+                request.refusal(&format!("{from} does not run it"), "wait for its standby to take over")
             );
         }
         let newest = self.newest_copy(one.name());
@@ -216,19 +217,30 @@ impl Relocation<'_> {
             // This finds a missing or wrong recovery key before anything is stopped.
             request.recovery.secret(&found.copy.head)?;
         }
-        if is_source_on && !one.is_copied() {
+        if is_live && !one.is_copied() {
             let why = format!("the state of {} is not copied to other machines", one.name());
             return Err(request.refusal(&why, "remove copies = 0 from [state], and deploy that"));
         }
-        if is_source_on {
+        if is_live {
             return Ok(Cargo::Live);
         }
         let Some(found) = newest else {
-            let why = format!("{from} does not answer, and no member that does has a copy of {}", one.name());
+            let why = format!(
+                "{from} cannot send its state, and no member that answers has a copy of {}",
+                one.name()
+            );
             let todo = "bring it back, or see `swell fleet replace --backup`";
             return Err(CliError::new(Code::NotFound, &request.what, why, todo));
         };
         Ok(Cargo::Copy(Box::new(found)))
+    }
+
+    /// Whether the old machine was elected, but has no version with which it could make a snapshot.
+    fn has_failed_to_take_over(&self, one: &Bound<'_>) -> Result<bool, CliError> {
+        if self.former_owner().is_none() {
+            return Ok(false);
+        }
+        Ok(self.report_of_source()?.component(one.name()).is_none())
     }
 
     /// Fails if a container that cannot move would go on writing to a volume that has.

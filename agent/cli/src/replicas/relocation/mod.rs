@@ -109,7 +109,7 @@ enum Cargo {
     Stateless,
     /// The old machine answers, and will make a new copy.
     Live,
-    /// The old machine does not answer, and this is the newest copy that others keep.
+    /// The old machine does not answer or could not take over, and this is the newest copy that others keep.
     Copy(Box<FoundCopy>),
     /// The new machine owns it.
     AtTarget,
@@ -352,7 +352,7 @@ impl Relocation<'_> {
                 }
                 Cargo::Copy(found) => {
                     text += &format!(
-                        "{from} does not answer, so {} gets its state of {}, and loses what came later. ",
+                        "{from} cannot send its state, so {} gets its state of {}, and loses what came later. ",
                         one.name(),
                         context.wording(agent.node).time(found.copy.head.unix_ms / 1000)
                     );

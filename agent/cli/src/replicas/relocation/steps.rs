@@ -7,6 +7,7 @@ use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::request::{self, Obey};
 use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_api::reports::{ComponentReport, MachineReport};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_state::copies::holders_for;
@@ -177,7 +178,7 @@ impl Relocation<'_> {
 
         // A scheduled snapshot may have followed, so the view need not show this one.
         if !view.holders.is_empty() {
-            let mut copies = self.copies_of(component).into_iter();
+            let mut copies = self.copies_of(component, from.node).into_iter();
             if let Some(found) = copies.find(|found| found.copy.head.unix_ms == snapshot_ms) {
                 return Ok(Some(found));
             }
@@ -191,19 +192,27 @@ impl Relocation<'_> {
         }
     }
 
-    /// Asks the members that keep the old machine's copies for those of the component.
-    fn copies_of(&self, component: &ComponentName) -> Vec<FoundCopy> {
+    /// Asks the members that keep a machine's copies for those of the component.
+    fn copies_of(&self, component: &ComponentName, owner: NodeId) -> Vec<FoundCopy> {
         let Request { agent, fleet, .. } = self.request;
-        let holders = fleet.census().into_iter().flat_map(|census| holders_for(self.from.node, census));
+        let holders = fleet.census().into_iter().flat_map(|census| holders_for(owner, census));
         let mut copies = Survey::of(agent.daemon, &holders.take(HOLDERS_ASKED).collect::<Vec<_>>()).copies;
-        copies.retain(|found| {
-            found.copy.head.owner == self.from.node && found.copy.head.component == *component
-        });
+        copies.retain(|found| found.copy.head.owner == owner && found.copy.head.component == *component);
         copies
     }
 
+    /// Until a machine that has taken over sends its first copy, the newest is that of the owner before it.
     pub(super) fn newest_copy(&self, component: &ComponentName) -> Option<FoundCopy> {
-        newest(self.copies_of(component)).pop()
+        let mut owners = vec![self.from.node];
+        owners.extend(self.former_owner());
+        let copies = owners.into_iter().flat_map(|owner| newest(self.copies_of(component, owner)));
+        copies.max_by_key(|found| found.copy.head.position)
+    }
+
+    /// Returns the machine from which the old one has taken over in a failover.
+    pub(super) fn former_owner(&self) -> Option<NodeId> {
+        let record = self.request.group.failover.as_ref()?;
+        record.takeover.filter(|_| record.owner.node == self.from.node).map(|takeover| takeover.from)
     }
 
     /// Has the new machine fetch the copy, and returns the time of its snapshot.
