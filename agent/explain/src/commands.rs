@@ -100,6 +100,9 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
 }
 
 pub fn abort(rollout: &RolloutStatus) -> String {
+    if rollout.component.is_os() {
+        return "no further machine begins; those that have keep what they have installed".to_owned();
+    }
     let mut text =
         "every machine on it rolls back, the failing ones at once; a fix needs a higher sequence".to_owned();
     let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);

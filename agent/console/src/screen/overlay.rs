@@ -99,6 +99,12 @@ fn approval_prompt(question: &[String], area: Rect, palette: Palette) -> Popup {
 }
 
 fn abort_prompt(model: &Model, rollout: RolloutId, palette: Palette) -> Popup {
+    let is_upgrade = model.rollouts().iter().any(|known| known.rollout == rollout && known.component.is_os());
+    let effect = if is_upgrade {
+        "No further node begins, none is downgraded, and"
+    } else {
+        "Every node on it rolls back to the prior version, and"
+    };
     let lines = vec![
         Line::from(vec![
             Span::raw("Abort "),
@@ -107,7 +113,7 @@ fn abort_prompt(model: &Model, rollout: RolloutId, palette: Palette) -> Popup {
             Span::raw("?"),
         ]),
         Line::default(),
-        Line::from("Every node on it rolls back to the prior version, and"),
+        Line::from(effect),
         Line::from("this is permanent: a fix needs a new release."),
         Line::default(),
         Line::from(vec![Span::styled("y", palette.bad()), Span::raw(" aborts, any other key does nothing")]),

@@ -124,3 +124,22 @@ pub(super) fn downtime(work: &Work, agent: &AgentStatus, wording: &Wording) -> V
     }
     warnings
 }
+
+/// Names the services that a standby has taken over, as when a reboot has outlasted its patience.
+pub(super) fn failovers_between(before: &Status, after: &Status, wording: &Wording) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for record in after.placement.groups.iter().flat_map(|group| &group.failover) {
+        let Some(takeover) = record.takeover else { continue };
+        let mut earlier = before.placement.groups.iter().flat_map(|group| &group.failover);
+        if earlier.any(|known| known.group == record.group && known.takeover == record.takeover) {
+            continue;
+        }
+        warnings.push(format!(
+            "{} has failed over from {} to {}, without its latest writes: see `swell status`",
+            record.component,
+            wording.machine(&takeover.from),
+            wording.machine(&record.owner.node)
+        ));
+    }
+    warnings
+}

@@ -3,7 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `survey` | asks the machines, and works out what to sign |
-//! | `hazards` | what must be mended first, and what will be down |
+//! | `hazards` | what must be mended first, what will be down, and what has failed over |
 
 mod hazards;
 mod survey;
@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -191,7 +192,7 @@ fn run(wanted: Wanted, args: &WaveArgs, context: &Context) -> Result<ExitCode, C
     let publication = publisher.check(release.into(), &session.daemon, &status, UNCHANGED)?;
     report.warnings.extend(publication.warnings().concat());
     let overview = overview + &render_warnings(&report.warnings, context.screen);
-    publish(publisher, publication, overview, report, args)
+    publish(publisher, publication, overview, report, args, &status.node)
 }
 
 fn publish(
@@ -200,6 +201,7 @@ fn publish(
     overview: String,
     mut report: Report<'_>,
     args: &WaveArgs,
+    before: &Status,
 ) -> Result<ExitCode, CliError> {
     let context = publisher.context;
     let screen = context.screen;
@@ -236,7 +238,14 @@ fn publish(
             .print(&CommandOutput::new(screen.faint("rolling out; Ctrl-C leaves it running") + "\n", &()))?;
     }
     let followed = publisher.follow(context.daemon()?, &[rollout])?;
-    followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
+    let mut failovers = Vec::new();
+    // The outcome matters more than these warnings, which `swell status` has too.
+    if let Ok(after) = context.daemon().and_then(|daemon| daemon.status()) {
+        failovers = hazards::failovers_between(before, &after.node, &context.wording(&after.node));
+    }
+    let text = render_warnings(&failovers, screen);
+    report.warnings.extend(failovers);
+    followed.print(text, &Report { result: Some(&followed), ..report }, context)
 }
 
 impl WaveArgs {

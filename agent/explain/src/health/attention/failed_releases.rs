@@ -65,12 +65,9 @@ impl Survey<'_> {
         })
     }
 
-    /// A harmed machine that still answers tells of that itself.
+    /// A machine that has come back harmed has voted, and tells of that itself.
     fn lost_in_upgrade(&self, rollout: &RolloutStatus) -> Option<Item> {
-        let mut begun = rollout
-            .votes
-            .iter()
-            .filter(|vote| matches!(vote.state, Some(VoteState::Trying | VoteState::Failed(_))));
+        let mut begun = rollout.votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Trying)));
         let node = begun.find(|vote| self.agent.health.is_unanswered(&vote.node))?.node;
         let title = format!("{} has not come back from an upgrade", self.wording.machine(&node));
         let advice = "no other machine takes its place in upgrades until it is healthy, or you retire it";
