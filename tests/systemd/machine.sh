@@ -98,7 +98,7 @@ machine_remove() {
 
 _machine_name() { echo "swell-test-$(cksum <<<"$1" | cut -d' ' -f1)"; }
 _machine_lives() { [ -f "$1/pid" ] && [[ $(ps -o state= -p "$(<"$1/pid")") == [^Z] ]]; }
-_machine_init() { pgrep --parent "$(<"$1/pid")" --exact systemd; }
+_machine_init() { [ -f "$1/pid" ] && pgrep --parent "$(<"$1/pid")" --exact systemd; }
 
 _machine_bootstrap() {
     local root=$machine_cache/$1 mirror
