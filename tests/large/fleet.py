@@ -18,7 +18,7 @@ from clock import Clock, Load
 from figures import Usage
 from machines import Failure, Machine, OneProcess, Processes
 
-COMPONENTS = "web,pool,store,assets,local,jobs,site,closed,shop,shop.test.certificate"
+COMPONENTS = "web,pool,store,ledger,assets,local,jobs,site,closed,shop,shop.test.certificate"
 T = TypeVar("T")
 # Progress goes by the real clock, for whoever watches.
 PROGRESS_SECONDS = 30
