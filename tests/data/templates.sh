@@ -84,7 +84,7 @@ try_template() {
     ! ssh web-2 swell component restart db || fail "it has started on an empty database"
     says 'its data is missing' ssh web-2 swell component list
     ! ssh web-2 swell snapshot create db || fail "it has made a snapshot of nothing"
-    ssh web-2 swell snapshot restore db --at now --yes
+    restore_to now
     expect_orders '1 2 3'
 }
 
