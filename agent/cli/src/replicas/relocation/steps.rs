@@ -212,7 +212,10 @@ impl Relocation<'_> {
     /// Returns the machine from which the old one has taken over in a failover.
     pub(super) fn former_owner(&self) -> Option<NodeId> {
         let record = self.request.group.failover.as_ref()?;
-        record.takeover.filter(|_| record.owner.node == self.from.node).map(|takeover| takeover.from)
+        if record.owner.node != self.from.node {
+            return None;
+        }
+        record.takeover.map(|takeover| takeover.from)
     }
 
     /// Has the new machine fetch the copy, and returns the time of its snapshot.
