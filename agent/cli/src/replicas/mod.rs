@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_api::calls::request;
+use groundswell_api::causes::Obstacle;
+use groundswell_api::reports::Trouble;
 use groundswell_application::single_process;
 use groundswell_explain::replicas::{is_superseded, name, problems};
 use groundswell_protocol::identity::NodeId;
@@ -31,6 +33,7 @@ use groundswell_release::audiences;
 use groundswell_release::nearest::nearest;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::literal;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -147,6 +150,21 @@ fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
     offers
 }
 
+/// Finds a machine of the group that may not start it on the data that it has. Only that machine knows why.
+fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
+    let is_held = |trouble: &Trouble| {
+        trouble.obstacle == Some(Obstacle::DataHeld) && trouble.component.as_ref() == Some(&group.component)
+    };
+    for (_, answer) in daemon.ask_each(group.fixed.as_deref()?, &request::Report) {
+        if let Ok((_, troubles)) = answer
+            && let Some(trouble) = troubles.all.into_iter().find(is_held)
+        {
+            return Some(trouble);
+        }
+    }
+    None
+}
+
 /// Shows a spinner with `label` while any group is pending, and returns the status after that. Gives up on a problem
 /// that lasts; what was ordered stays in force then.
 fn wait_while(
@@ -172,6 +190,14 @@ fn wait_while(
             last_without_problem = Instant::now();
         }
         if last_without_problem.elapsed() >= PROBLEM_TIMEOUT || began.elapsed() >= WAIT_MAX {
+            for group in &pending {
+                if let Some(held) = find_held(daemon, group) {
+                    let machine = wording.machine(&held.node);
+                    let why = format!("{} stays down on {machine}: {}", name(group), literal(&held.why));
+                    let todo = "do what that reason says; repeating this command will not start it";
+                    return Err(CliError::new(Code::Waiting, what, why, todo));
+                }
+            }
             let mut why = problems(placement, pending.iter().copied(), &wording).join("; ");
             if why.is_empty() {
                 why = format!("{} is not ready after half an hour", name(first));

@@ -79,3 +79,27 @@ fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
     fleet.ok(&moving);
     until("the copy of its state", || fleet.read(&state(first, "found")) == "two");
 }
+
+#[test]
+#[ignore = "long"]
+fn a_move_says_why_the_new_machine_will_not_start_on_its_data() {
+    let fleet = Fleet::joined(&["a", "b", "c"]);
+    fleet.ok("fleet enrol a --labels reserved=desk @a");
+    write_web(&fleet, 1, 2);
+    fleet.ok(DEPLOY);
+    let target = if fleet.path(&state("b", "found")).exists() { "c" } else { "b" };
+    let moving = format!("component move web --to {target} --yes @a");
+    fleet.ok(&moving);
+    fleet.until_status(target, "the end of its trial", |status| {
+        status.node.components.iter().all(|component| component.installed.trial.is_none())
+    });
+
+    fleet.ok(&format!("component stop web @{target}"));
+    std::fs::remove_dir_all(fleet.path(&state(target, ""))).unwrap();
+    fleet.says(&format!("component start web @{target}"), 1, &["its data is missing"]);
+    fleet.until_prints("status @a", "its data is missing");
+    let remedy = format!("snapshot restore web --at now --machine {target}");
+    fleet.says(&moving, 8, &[&format!("web stays down on {target}"), &remedy]);
+    fleet.ok(&format!("{remedy} --yes @a"));
+    until("its start", || fleet.run(&moving).status.success());
+}

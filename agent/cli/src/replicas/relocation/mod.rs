@@ -34,7 +34,7 @@ use serde::Serialize;
 
 use self::party::{Bound, gather};
 use super::homes::all_holders;
-use super::{GroupArgs, informed_status, wait_while};
+use super::{GroupArgs, find_held, informed_status, wait_while};
 use crate::catalog::Agent;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey};
@@ -152,7 +152,8 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
         awaited.extend(relocation.party.iter().map(|one| one.group));
     }
     // An operator may have stopped what was there already, so only a replica that has yet to start is waited for.
-    if !has_started_on(request.group, request.to.node) {
+    let is_held = || find_held(daemon, group).is_some_and(|held| held.node == request.to.node);
+    if !has_started_on(group, request.to.node) || is_held() {
         awaited.push(request.group);
     }
 
