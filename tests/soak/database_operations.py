@@ -4,6 +4,7 @@ A round has at most one of them. A command that a fault has hit is repeated, and
 """
 import json
 import random
+import re
 import subprocess
 import time
 from collections.abc import Callable
@@ -216,8 +217,24 @@ class DatabaseOperations(Operations):
             return any(group["component"] == "db" and group.get("fixed") == [target.node()] for group in groups)
 
         words = ["component", "move", "db", "--to", target.name, "--yes"]
-        if self._insist("move", *words, avoiding=avoiding, is_done=is_placed) is not None or is_placed():
+        if self._insist("move", *words, avoiding=avoiding, is_done=is_placed) is not None:
             self._fleet.database_home = target
+        elif is_placed():
+            self._fleet.database_home = target
+            self._follow_data(target)
+
+    def _follow_data(self, target: Machine) -> None:
+        """An owner that returns during a move from its copy has later data, and the status says to move back."""
+        fleet = self._fleet
+
+        def advised_owner() -> Machine | None:
+            names = re.findall(r"swell component move db --to ([\w-]+)", json.dumps(database.attention(fleet)))
+            return next((one for one in fleet.all() if one.name in names and one is not target), None)
+
+        wait_for(lambda: database.read(target) is not None or advised_owner())
+        if owner := advised_owner():
+            fleet.report("note", "owner has returned during a move", owner.name)
+            self._move_to(owner)
 
     def _copies(self) -> Json:
         code, output = self._fleet.swell("snapshot", "copies", "--json")
