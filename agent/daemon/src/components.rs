@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
+use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView, RunnerKind};
 use groundswell_api::messages::ServiceView;
 use groundswell_application::Role;
 use groundswell_components::admission::admit;
@@ -471,6 +471,12 @@ impl Components {
     /// The supervised processes and blocked components, for status output.
     pub(crate) fn views(&self) -> Vec<ServiceView> {
         self.statuses().all().iter().filter_map(|(name, status)| view(name, &status.borrow())).collect()
+    }
+
+    /// Whether any service runs without a unit of its own.
+    pub(crate) fn runs_services_itself(&self) -> bool {
+        let statuses = self.statuses().all();
+        statuses.iter().any(|(name, status)| status.borrow().view(name).runner == Some(RunnerKind::Agent))
     }
 
     /// Stops all tasks, and waits for them.

@@ -11,16 +11,19 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_running::notify;
 use groundswell_running::self_update::SWITCH_EXIT;
 use groundswell_running::self_update::channel::Launched;
+use groundswell_running::service::systemd;
 use groundswell_units::clock::unix_ms;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::startup::AgentOptions;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// How long clients that are connected have to get their answers, before this agent ends for another.
 const HANDOVER_DELAY: Duration = Duration::from_millis(300);
+/// How long work on units may hold up the machine's shutdown.
+const UNITS_PATIENCE: Duration = Duration::from_secs(10);
 
 /// What becomes of the components' processes when the agent ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +87,17 @@ impl Process {
 
     pub(crate) fn exit_code(&self) -> u8 {
         if self.handover_at.is_some() { SWITCH_EXIT } else { 0 }
+    }
+}
+
+/// Returns once the agent should stop waiting for units. While the machine shuts down, systemd starts no service and
+/// closes no socket before the agent has ended, so each would wait for the other.
+pub(crate) async fn until_holding_up_shutdown() {
+    loop {
+        sleep(UNITS_PATIENCE).await;
+        if systemd::is_shutting_down().await {
+            return;
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, OptionFuture, join};
 use groundswell_components::jobs::Report;
 use groundswell_config::{Config, logging};
 use groundswell_network::link::{CheckIn, LinkEvent};
@@ -59,7 +59,7 @@ use crate::maintenance::{self, Maintenance};
 use crate::membership::Membership;
 use crate::migrations::Migrations;
 use crate::node::LocalNode;
-use crate::process::{Process, Shutdown, stop_signals};
+use crate::process::{Process, Shutdown, stop_signals, until_holding_up_shutdown};
 use crate::replicas::MachineCapacity;
 use crate::reporting::Reporting;
 use crate::retention::Retention;
@@ -281,7 +281,14 @@ impl Agent {
         self.uplink.close().await;
         self.reporting.close().await;
         self.maintenance.shut_down().await;
-        tokio::join!(self.fronts.shut_down(shutdown), self.components.shut_down(shutdown));
+        // systemd gives each unit its grace, and only the agent can do that for the other services.
+        let has_only_units = !self.components.runs_services_itself();
+        tokio::select! {
+            _ = join(self.fronts.shut_down(shutdown), self.components.shut_down(shutdown)) => {}
+            () = until_holding_up_shutdown(), if has_only_units => {
+                tracing::info!("The machine is shutting down, so the next agent will finish what is under way.");
+            }
+        }
         // Their facts may still reach the disk, so their clients must not hear of a refusal.
         let _open_submissions = self.journal.close();
         if let Err(panic) = tasks.server.await {

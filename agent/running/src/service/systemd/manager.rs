@@ -136,10 +136,15 @@ impl Manager {
 
     /// Returns systemd's version, such as 257, or 0 if it cannot be told.
     pub(super) async fn version(&self) -> Result<u32, CallError> {
-        let call = Message::method_call(PATH, "Get").interface(PROPERTIES).build(&(INTERFACE, "Version"))?;
+        Ok(super::version::parse(&self.text_property("Version").await?).unwrap_or(0))
+    }
+
+    /// Reads a property of the manager. One that is not text counts as empty.
+    pub(super) async fn text_property(&self, name: &str) -> Result<String, CallError> {
+        let call = Message::method_call(PATH, "Get").interface(PROPERTIES).build(&(INTERFACE, name))?;
         let body = self.send(call).await?.body();
-        let Variant::Str(text) = body.deserialize()? else { return Ok(0) };
-        Ok(super::version::parse(text.as_str()).unwrap_or(0))
+        let Variant::Str(text) = body.deserialize()? else { return Ok(String::new()) };
+        Ok(text.as_str().to_owned())
     }
 }
 

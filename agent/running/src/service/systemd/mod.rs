@@ -46,6 +46,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::instance::WatchedUnit;
 pub use self::leftovers::AgentUnits;
+use self::manager::Manager;
 pub(super) use self::names::slice_of;
 use self::names::{Label, Names};
 use self::runs::RunTracker;
@@ -68,6 +69,14 @@ pub fn is_available() -> Result<(), String> {
     rustix::fs::access(UNIT_FOLDER, rustix::fs::Access::WRITE_OK).map_err(|error| {
         format!("the agent cannot write to {UNIT_FOLDER}: {error}; add that to ReadWritePaths= in its unit")
     })
+}
+
+/// Whether systemd is rebooting the machine, or powering it off.
+pub async fn is_shutting_down() -> bool {
+    if is_available().is_err() {
+        return false;
+    }
+    Manager::shared().text_property("SystemState").await.is_ok_and(|state| state == "stopping")
 }
 
 /// Returns the arguments for `journalctl` that select the output of the component's instances and hooks, but not of an
