@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::finding::Finding;
 
-/// A look costs three calls of `stat`. apt is asked only after a change.
+/// A look costs a few calls of `stat`. apt is asked only after a change.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const REFRESH_EVERY: Duration = Duration::from_secs(12 * 3_600);
 const REFRESH_RETRY: Duration = Duration::from_secs(1_800);
@@ -61,7 +61,7 @@ impl Upgrades {
             }
             counted = state;
             let outcome = self.count(refreshes).await;
-            if refreshes {
+            if refreshes || outcome.is_err() {
                 refresh_at = Instant::now() + if outcome.is_ok() { REFRESH_EVERY } else { REFRESH_RETRY };
             }
             if outcome.is_err() {

@@ -40,11 +40,17 @@ pub fn is_present() -> bool {
 }
 
 /// Returns something else whenever the installed or the available packages have changed.
-pub fn changed_at() -> [Option<SystemTime>; 2] {
-    [
-        package::database_changed_at(),
-        fs::metadata("/var/lib/apt/lists").and_then(|lists| lists.modified()).ok(),
-    ]
+pub fn changed_at() -> Vec<Option<SystemTime>> {
+    let mut paths =
+        Vec::from(["/var/lib/apt/lists", "/etc/apt/sources.list", "/etc/apt/preferences"].map(PathBuf::from));
+    for folder in ["/etc/apt/sources.list.d", "/etc/apt/preferences.d"] {
+        paths.extend(paths_in(Path::new(folder)));
+    }
+    let mut times = vec![package::database_changed_at()];
+    for path in paths {
+        times.push(fs::metadata(path).and_then(|found| found.modified()).ok());
+    }
+    times
 }
 
 impl Apt {
