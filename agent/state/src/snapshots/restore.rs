@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, symlink};
 use std::path::{Component, Path, PathBuf};
+use std::{io, panic, thread};
 
 use groundswell_release::disk::{parent, sync_directory};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
@@ -19,7 +19,7 @@ use super::content::Content;
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
 use super::folder::{self, FOREIGN_LINK_OWNER, STAGE, check_replaceable, remove_stage, state_names};
-use super::index::{self, Kind, Part, Record, to_path};
+use super::index::{self, Kind, Part, Record, Segment, to_path};
 use super::{Reason, Snapshot, Snapshots};
 use groundswell_storage::beneath::Handle;
 use groundswell_storage::listing::sorted_names;
@@ -28,6 +28,9 @@ use groundswell_storage::listing::sorted_names;
 const NEW: &str = "new";
 /// The folder in a stage to which the present state is moved.
 const OLD: &str = "old";
+/// Each thread has one segment in memory.
+const THREADS_MAX: usize = 4;
+const SEGMENTS_AT_ONCE: usize = 64;
 
 /// Restores all state folders of a snapshot. If one cannot be swapped, the renames so far are undone.
 /// The caller removes the mark of an unfinished restore.
@@ -76,6 +79,7 @@ fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -
     let id = snapshot.id;
     let content = Content::of(snapshots, id);
     let damaged = || SnapshotError::Damaged { id, path: snapshots.folder(id) };
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
     let mut records = index::read(snapshots, id)?.peekable();
     while let Some(record) = records.next() {
         match (record?, stages.last_mut()) {
@@ -109,13 +113,48 @@ fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -
                 content.unpack_reflink(&part, file, shown)?;
             }
             (record, Some(Stage { file: Some(file), shown, .. })) => {
-                let segment = record.segment().ok_or_else(damaged)?;
-                file.write_all_at(&content.read_segment(&segment)?, segment.offset).at(shown)?;
+                let mut segments = vec![record.segment().ok_or_else(damaged)?];
+                while segments.len() < SEGMENTS_AT_ONCE
+                    && let Some(next) = records.peek().and_then(|next| next.as_ref().ok()?.segment())
+                {
+                    segments.push(next);
+                    records.next();
+                }
+                write_segments(&content, &segments, threads, file, shown)?;
             }
             _ => return Err(damaged()),
         }
     }
     stages.iter_mut().try_for_each(Stage::seal)
+}
+
+/// Unpacks segments of one file side by side, since its service is down meanwhile.
+fn write_segments(
+    content: &Content,
+    segments: &[Segment],
+    threads: usize,
+    file: &File,
+    shown: &Path,
+) -> Result<(), SnapshotError> {
+    let write = |share: &[Segment]| -> Result<(), SnapshotError> {
+        for segment in share {
+            file.write_all_at(&content.read_segment(segment)?, segment.offset).at(shown)?;
+        }
+        Ok(())
+    };
+    let per_thread = segments.len().div_ceil(threads);
+    let (own, others) = segments.split_at(per_thread);
+    thread::scope(|scope| {
+        let mut workers = Vec::new();
+        for share in others.chunks(per_thread) {
+            workers.push(thread::Builder::new().spawn_scoped(scope, move || write(share)).at(shown)?);
+        }
+        write(own)?;
+        for worker in workers {
+            worker.join().unwrap_or_else(|payload| panic::resume_unwind(payload))?;
+        }
+        Ok(())
+    })
 }
 
 /// Whether an entry is a link that can lead out of its directory, and that the agent would follow for its owner's sake.
