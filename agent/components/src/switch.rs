@@ -448,6 +448,10 @@ impl<'a> Switch<'a> {
 
     async fn note_done(&mut self, version: &Version, switch: SwitchRecord) {
         let is_back = switch.is_revert || switch.direction == Some(Direction::Back);
+        // No package goes back, and the driver has noted what became of the machine.
+        if is_back && version.definition.upgrade().is_some() {
+            return;
+        }
         let versions = match switch.from.map(|from| self.installed.record().version_name(from)) {
             Some(from) if is_back => format!("from {from} to version {}", version.name),
             Some(from) => format!("from version {from} to {}", version.name),
