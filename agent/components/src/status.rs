@@ -82,6 +82,8 @@ pub struct ComponentStatus {
     pub runs_unfenced: bool,
     /// It is in a job, each of whose steps has a time limit.
     pub is_switching: bool,
+    /// That job begins a trial. The old version stays current while it prepares, which can take many minutes.
+    pub is_beginning_trial: bool,
     /// It has taken the machine out of service for a reboot, and has not put it back yet.
     pub drains_machine: bool,
     pub(crate) upgrade_phase: UpgradePhase,

@@ -467,6 +467,8 @@ impl Task {
                 | Job::TakeFiles(..)
                 | Job::StandAside { .. }
         );
+        let is_beginning_trial = matches!(job, Job::Activate { release } if release.is_trial);
+        self.outbox.show(|status| &mut status.is_beginning_trial, is_beginning_trial);
         self.outbox.show(|status| &mut status.is_switching, is_switching);
         if is_switching || matches!(job, Job::Configure(_)) {
             self.outbox.show(|status| &mut status.recommendation, None);
@@ -479,6 +481,7 @@ impl Task {
         self.component.installed_mut().publish();
         self.state_watch.look_soon();
         self.outbox.show(|status| &mut status.is_switching, false);
+        self.outbox.show(|status| &mut status.is_beginning_trial, false);
     }
 
     async fn follow_environment(&mut self) -> Result<(), WorkError> {

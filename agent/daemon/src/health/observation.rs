@@ -85,6 +85,7 @@ pub(crate) struct ObservedComponent {
     pub(crate) history: Vec<HistoryEntry>,
     pub(crate) snapshot_interval: Option<Duration>,
     pub(crate) is_with_compose: bool,
+    pub(crate) is_beginning_trial: bool,
     /// Why it may not use its data.
     pub(crate) held: Option<String>,
     pub(crate) set_aside: Vec<(u64, SetAside)>,
@@ -101,6 +102,7 @@ impl ObservedComponent {
             history: task.history.clone(),
             snapshot_interval: task.snapshot_interval,
             is_with_compose: task.is_with_compose,
+            is_beginning_trial: task.is_beginning_trial,
             held: task.held.clone(),
             set_aside: task.set_aside.clone(),
             status,

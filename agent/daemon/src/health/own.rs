@@ -273,6 +273,7 @@ mod tests {
             traits: Traits::default(),
             snapshot_interval: None,
             is_with_compose: false,
+            is_beginning_trial: false,
             needs: vec![ComponentName::new("site").unwrap()],
             history: history.iter().map(entry).collect(),
             held: None,
@@ -324,6 +325,26 @@ mod tests {
         assert_eq!((change.component.as_str(), change.unix_ms), ("site", 80_000));
         assert_eq!(after(Health::Unknown, "starting"), troubles);
         assert_eq!(after(Health::Healthy, ""), []);
+    }
+
+    #[test]
+    fn a_long_preparation_is_no_trouble_but_a_long_way_back_is() {
+        let troubles = |is_beginning_trial| {
+            let mut system = seen("swell.os", &[]);
+            system.is_beginning_trial = is_beginning_trial;
+            system.status.installed.trial = sample::component("swell.os", "2").installed.active;
+            system.view.tree = system.status.installed.active.as_ref().map(|active| active.tree);
+            system.view.state = ComponentState::Switching;
+            system.view.note = Some("the machine is draining".to_owned());
+            let mut look = look(vec![system]);
+            let mut own = OwnHealth::default();
+            own.review(&look);
+            look.running_s += 600;
+            own.review(&look);
+            own.troubles().len()
+        };
+        assert_eq!(troubles(true), 0);
+        assert_eq!(troubles(false), 1);
     }
 
     #[test]

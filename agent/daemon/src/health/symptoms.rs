@@ -64,9 +64,10 @@ pub(super) fn malfunction(observed: &ObservedComponent, ongoing: Option<&Trouble
     let outage = ongoing.filter(|trouble| trouble.kind == TroubleKind::Unhealthy);
     let is_on_trial = status.installed.trial.is_some();
     // The core holds a trial for as long as the way back from it fails.
-    let is_going_back = is_on_trial && view.tree == Some(active.tree);
+    let has_old_version = is_on_trial && view.tree == Some(active.tree);
+    let is_going_back = has_old_version && !observed.is_beginning_trial;
     // A version on trial is its rollout's matter, but has not mended anything before it is healthy.
-    if is_on_trial && !is_going_back && outage.is_none() {
+    if is_on_trial && !has_old_version && outage.is_none() {
         return None;
     }
 
