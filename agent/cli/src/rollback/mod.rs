@@ -249,6 +249,13 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
 
 impl<'a> Choice<'a> {
     fn make(args: &'a RollbackArgs, fleet: &'a Fleet) -> Result<Self, Problem> {
+        if args.component.is_os() {
+            return Err(Problem::refused(
+                format!("cannot roll back {}", args.component),
+                "an upgrade of the operating system cannot be undone",
+                "on a machine that it has harmed, `swell status` shows the command for a downgrade",
+            ));
+        }
         let request = rollback::Request {
             name: &args.component,
             version: args.target.as_deref(),

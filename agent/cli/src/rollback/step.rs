@@ -81,10 +81,6 @@ impl<'a> Step<'a> {
     pub(super) fn check_target(&self) -> Result<(), Problem> {
         let Self { component, target, .. } = self;
         let what = format!("cannot roll back to {self}");
-        if target.manifest.is_upgrade() {
-            let todo = "on a machine that it has harmed, `swell status` shows the command for a downgrade";
-            return Err(Problem::refused(what, "an upgrade of the operating system cannot be undone", todo));
-        }
         if target.withdrawn && !component.args.trust_removed_keys {
             let why = "keys that signed it were removed since, and no policy lists it as completed";
             let todo =

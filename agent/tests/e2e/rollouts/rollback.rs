@@ -43,6 +43,7 @@ fn a_retired_release_comes_back_at_once_even_to_a_machine_that_never_had_it() {
     for (arguments, code, expected) in [
         ("files 1.1", 4, "knows 2.0, 1.0"),
         ("flies 1.0", 4, "did you mean `files`"),
+        ("swell.os", 6, "cannot be undone"),
         ("files 2.0", 0, "already"),
         ("files", 2, "--yes"),
         ("files 1.0 --key keys/operator.key", 3, "role operator"),
