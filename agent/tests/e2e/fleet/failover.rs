@@ -110,6 +110,26 @@ fn a_standby_takes_over_from_a_dead_agent_and_keeps_the_service() {
 
 #[test]
 #[ignore = "long"]
+fn failover_goes_on_in_an_environment_with_a_new_name() {
+    let mut fleet = deployed();
+    fleet.ok("component move web --yes @a");
+    until("the standby's writes", || writers(&fleet).len() == 2);
+    let owner = writers(&fleet)[1];
+    fleet.ok("fleet enrol a b c --labels ring=production @a");
+    fleet.until_output("status @a", |text| {
+        text.lines().any(|line| line.contains("production") && line.matches("(ready)").count() == 2)
+    });
+    assert_eq!(writers(&fleet).len(), 2);
+
+    fleet.kill(owner);
+    until("a takeover", || writers(&fleet).len() > 2);
+    fleet.start(owner);
+    until_ready(&fleet, writers(&fleet)[2]);
+    assert_eq!(writers(&fleet).len(), 3);
+}
+
+#[test]
+#[ignore = "long"]
 fn an_owner_whose_disk_is_gone_leaves_the_service_to_a_standby() {
     let mut fleet = deployed();
     let first = writers(&fleet)[0];
