@@ -157,6 +157,28 @@ fn a_machine_that_is_off_holds_it_only_if_the_majority_depends_on_that() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_hundred_machines_go_one_at_a_time_and_a_lost_one_stops_the_next_upgrade() {
+    let mut fleet = fleet(100);
+    let good = fleet.publish_upgrade(1);
+    let have_all_begun = |fleet: &Fleet| fleet.tried(good).len() == 100;
+    let deadline = fleet.now + MINUTE.times(60);
+    while !have_all_begun(&fleet) && fleet.now < deadline {
+        fleet.advance(MINUTE);
+    }
+    assert!(have_all_begun(&fleet), "tried by {:?}", fleet.tried(good));
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.most_on_trial(|_| true), 1);
+
+    let bad = fleet.publish_upgrade(2);
+    let canary = fleet.await_canary(bad);
+    fleet.crash(canary);
+    fleet.advance(MINUTE.times(5));
+    fleet.await_ending(bad, Ending::Stopped);
+    assert_eq!(fleet.tried(bad).len(), 1);
+}
+
+#[test]
 fn the_smallest_fleets_are_upgraded_too() {
     for count in 1..=2 {
         let mut fleet = fleet(count);
