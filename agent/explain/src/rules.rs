@@ -105,6 +105,10 @@ pub fn without_data(condition: &Condition) -> Option<String> {
 
 /// Lists what cannot be checked on the machines that have a release.
 pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
+    // An upgrade is judged by the rules of the machine's applications.
+    if rollout.component.is_os() {
+        return None;
+    }
     let Some(summary) = rollout.measured.as_ref().filter(|summary| !summary.rules.is_empty()) else {
         return Some("errors, latency and memory (its plan has no rules)".to_owned());
     };

@@ -50,6 +50,18 @@ An operator can wait, pause it, abort it, or promote it without a vote."
 }
 
 #[test]
+fn an_upgrade_that_has_ended_promises_no_rollback() {
+    for (ending, stage) in [(Ending::Done, Stage::Confirmed), (Ending::Stopped, Stage::Reverted)] {
+        let mut upgrade = opened(rollout("swell.os", 2), 1, &[HEALTHY]);
+        upgrade.ending = Some(ending);
+        upgrade.my_rank = Some(0);
+        upgrade.my_stage = stage;
+        let text = explanation(&upgrade);
+        assert!(!text.contains("back") && !text.contains("Not watched"), "{text}");
+    }
+}
+
+#[test]
 fn a_rollback_lists_no_conditions_that_cannot_stop_it() {
     let rollback =
         RolloutStatus { note: "rollback to sequence 1".to_owned(), ..held(Hold::WaitingForHealth) };

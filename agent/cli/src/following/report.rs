@@ -171,12 +171,7 @@ impl Followed {
             exceptions,
             last_lines: Vec::new(),
             unread: None,
-            // The applications' own rules judge an upgrade.
-            unwatched: if outcome == Outcome::Done && !part.component.is_os() {
-                unwatched_in(part)
-            } else {
-                None
-            },
+            unwatched: if outcome == Outcome::Done { unwatched_in(part) } else { None },
             has_probes: !lacks_everywhere(part, Missing::NoProbe),
             has_version_before: has_version_before(part, status),
             is_final: !matches!(outcome, Outcome::Failed | Outcome::Waiting),

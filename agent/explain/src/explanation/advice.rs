@@ -122,6 +122,9 @@ impl Gates<'_> {
 pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: Ending) -> String {
     let advice = match ending {
         Ending::Done => return after_done(status, rollout),
+        Ending::Stopped if rollout.component.is_os() => {
+            "Machines keep what they have installed: `swell status` names those that it has harmed, and what to do."
+        }
         Ending::Stopped if rollout.my_stage == Stage::Stuck => {
             "This machine has no version to roll back to, so it keeps running it, unless it is an application's \
              further process: release a fix with a higher sequence."
@@ -153,6 +156,8 @@ fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
         "This machine does not run it yet: remove the cause of the error, and the next try installs it."
     } else if !is_settled_here {
         "It is done in the fleet, but has not passed a trial on this machine: `swell status` shows what runs here."
+    } else if rollout.component.is_os() {
+        "Nothing is left to do."
     } else {
         return format!(
             "Nothing is left to do; `swell rollback {}{}` rolls back to an older version.",

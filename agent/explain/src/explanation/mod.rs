@@ -185,6 +185,9 @@ fn describe_ending(rollout: &RolloutStatus) -> String {
                     rollout.needs_agent
                 ),
             };
+            if rollout.component.is_os() {
+                return format!("{name} is done: all of its {members} were opened.{left_out}");
+            }
             format!(
                 "{name} is done: all of its {members} were opened, and machines keep it as the version to roll back \
                  to.{left_out}"
@@ -237,7 +240,7 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
                 .to_owned();
         }
         if rollout.ending == Some(Ending::Done) && rollout.my_stage != Stage::NotMine {
-            let stage = describe_stage(rollout.my_stage);
+            let stage = describe_own_stage(rollout);
             return format!("This machine was enrolled later, and takes it outside the waves: {stage}.");
         }
         return "This machine is not among its members.".to_owned();
@@ -246,12 +249,12 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
         let waits = matches!(rollout.my_stage, Stage::Known | Stage::Staged)
             && rollout.ending != Some(Ending::Stopped);
         let turn = if waits { "; it begins when its hub has room" } else { "" };
-        return format!("On this device: {}{turn}.", describe_stage(rollout.my_stage));
+        return format!("On this device: {}{turn}.", describe_own_stage(rollout));
     }
     let wave = wave_of(rollout, rank);
     let target = wave.checked_sub(1).and_then(|index| rollout.targets.get(index)).copied();
     let target = target.unwrap_or(rollout.members);
-    let stage = describe_stage(rollout.my_stage);
+    let stage = describe_own_stage(rollout);
     let left = match (rollout.my_stage, rollout.trial_left_ms) {
         (Stage::Trial, Some(ms)) => format!(", {} left", span(ms)),
         _ => String::new(),
@@ -283,4 +286,12 @@ fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
         measured::stop_condition(rollout),
         count(rollout.quorum.faulty + 1, "voter")
     )
+}
+
+fn describe_own_stage(rollout: &RolloutStatus) -> &'static str {
+    let has_given_up = matches!(rollout.my_stage, Stage::Reverting | Stage::Reverted | Stage::Stuck);
+    if has_given_up && rollout.component.is_os() {
+        return "stopped, with what it has installed";
+    }
+    describe_stage(rollout.my_stage)
 }

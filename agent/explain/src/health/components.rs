@@ -558,7 +558,9 @@ impl Row {
         if self.runs {
             operations.push(new(Verb::Logs).on("all"));
         }
-        operations.push(new(Verb::Rollback));
+        if !self.component.is_os() {
+            operations.push(new(Verb::Rollback));
+        }
         if self.runs && can_name_machines {
             operations.push(new(Verb::Restart).on("all"));
         }

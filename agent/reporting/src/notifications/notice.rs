@@ -167,7 +167,9 @@ impl Notice {
                     Some(rollout) => explanation(status, rollout),
                     None => past::explain(record, &Admitted::default().with_names_in(status)),
                 };
-                Self::about(release, EventKind::RolledBack, Severity::Critical, "was rolled back", text)
+                // An upgrade of the operating system cannot be undone.
+                let what = if release.component.is_os() { "was stopped" } else { "was rolled back" };
+                Self::about(release, EventKind::RolledBack, Severity::Critical, what, text)
             }
             Some(Ending::Superseded) => return None,
         };
