@@ -129,6 +129,18 @@ fn machines_change_their_agent_in_both_directions_and_one_that_was_off_catches_u
 
 #[test]
 #[ignore = "needs a released program"]
+fn upgrades_and_failover_name_the_agents_that_are_too_old() {
+    let fleet = mixed_fleet();
+    for agent in ["a", "b"] {
+        fleet.says(&format!("fleet upgrade --yes @{agent}"), 6, &["too old for upgrades"]);
+    }
+    let failover = "state.failover = { after = '1m', lose_at_most = '2m' }";
+    fleet.write("web/component.toml", format!("name = 'web'\nrun = ['sleep', '600']\n{failover}"));
+    fleet.says(&format!("{DEPLOY} --class default @a"), 6, &["too old"]);
+}
+
+#[test]
+#[ignore = "needs a released program"]
 fn a_migration_runs_once_and_replicas_move_between_agents_of_both_versions() {
     let fleet = mixed_fleet();
     let migrate =
