@@ -5,9 +5,14 @@ source tests/replicas/fleet.sh
 
 members=("${names[@]:1}")
 host_curl=$(command -v curl)
+# Docker needs these two.
+export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
+boot_options=(--capability=all '--system-call-filter=add_key keyctl bpf pidfd_getfd')
+engine_units=(containerd.service docker.socket docker.service)
 
 machine_prepare() {
-    local name
+    local name unit
+    for unit in "${engine_units[@]}"; do ln -sf /dev/null "$1/etc/systemd/system/$unit"; done
     echo 'nameserver 127.0.0.1' >"$1/etc/resolv.conf"
     echo 'Acquire::Languages "none";' >"$1/etc/apt/apt.conf.d/90test"
     printf 'deb [signed-by=/etc/apt/test.gpg] http://lb:8000/test %s main\n' stable stable-security >"$1/etc/apt/sources.list"
@@ -41,9 +46,9 @@ firmware() {
     local init
     while [ -e "$top/has-power" ]; do
         while init=$(_machine_init "$top/$1"); do
+            sleep 3
             # A shutdown stops every process for a moment. nsenter then stops itself, and the machine cannot end.
             pkill --signal CONT --runstates T --full "^nsenter --target $init " || true
-            sleep 3
         done
         machine_stop "$top/$1"
         sleep 2
@@ -55,7 +60,7 @@ firmware() {
 fleet_create() {
     local name token
     mkdir -p "$top/work"
-    machines_start "$top" "$1" haproxy
+    machines_start "$top" "$1" haproxy docker.io docker-cli busybox-static
     touch "$top/has-power"
     cd "$top/work" || return
     repository_create
@@ -105,7 +110,8 @@ deploy_services() {
     write_plan 2
     # Just after their admission, the agents do not know each other's versions.
     within 60 swell deploy shop --dry-run --plan plan.toml
-    for name in shop worker db; do quietly swell deploy "$name" --yes --plan plan.toml; done
+    quietly swell deploy shop --yes --plan plan.toml --everywhere
+    for name in worker db; do quietly swell deploy "$name" --yes --plan plan.toml; done
     within 120 has_healthy_fronts 5
 }
 
@@ -132,6 +138,9 @@ balancer() { curl -sS 'http://lb:8404/;csv' | grep '^shop,web-'; }
 has_healthy_fronts() { [ "$(balancer | grep -c ',UP,')" = "$1" ]; }
 requests_to() { balancer | awk -F, -v name="$1" '$2 == name { print $8 }'; }
 boot_ids() { for name in "${members[@]}"; do ssh "$name" cat /proc/sys/kernel/random/boot_id; done; }
+
+# Prints a machine that has neither the database nor the agent that commands talk to.
+spare_machine() { if [ "$(holders db)" = web-3 ]; then echo web-2; else echo web-3; fi; }
 
 # having PACKAGE VERSION: prints the machines on which that is installed, even if they are off.
 having() {

@@ -40,6 +40,11 @@ step_good() {
     within 60 settled worker 1
     says 'nothing to do' as_ci fleet upgrade --security
     swell status
+    # The count follows apt's own settings too.
+    within 60 metrics_have 'os_updates_pending.* 1'
+    printf '%s\n' 'Package: tool' 'Pin: release o=Test' 'Pin-Priority: -1' >"$top/web-1/root/etc/apt/preferences.d/tool"
+    within 60 metrics_have 'os_updates_pending.* 0'
+    rm "$top/web-1/root/etc/apt/preferences.d/tool"
     withdraw "tool_$((version - 1))_*"
     # Later steps install this one by hand, which should ask for no reboot.
     publish_library 200
@@ -204,6 +209,77 @@ step_own() {
     exits 0 swell fleet reboot --if-needed --yes --plan quick.toml --drain 10s
     [ "$(boot_ids | grep -cF "$before")" = 4 ] || fail "not exactly one machine has rebooted"
     load_stop
+}
+
+has_left_boot() { ssh "$1" cat /proc/sys/kernel/random/boot_id | grep -vF "$2"; }
+
+step_early() {
+    local name boot
+    name=$(spare_machine)
+    boot=$(ssh "$name" cat /proc/sys/kernel/random/boot_id)
+    # With another time it counts as a new program, which replaces the front.
+    ssh "$name" 'touch /usr/bin/swell && systemctl restart groundswell && systemctl reboot' || true
+    # systemd would kill the agent after 120 s.
+    within 75 has_left_boot "$name" "$boot"
+    within 120 has_healthy_fronts 5
+}
+
+step_docker() {
+    local name engine
+    name=$(spare_machine)
+    quietly ssh "$name" "systemctl unmask ${engine_units[*]} && systemctl enable --now docker && swell join --allow containers"
+    quietly swell fleet enrol "$name" --labels class=docker
+    mkdir -p boxed
+    ssh "$name" 'tar -C /usr -c bin/busybox | docker import - boxed >/dev/null && docker save boxed' >boxed/image.tar
+    printf '%s\n' "name = 'boxed'" "image = 'image.tar'" "run = ['/bin/busybox', 'httpd', '-f', '-p', '8080', '-h', '/etc']" \
+        "user = 'swell-boxed'" "ports.http = 8080" "live.http = '/hosts'" "grace = '1s'" >boxed/component.toml
+    within 60 swell deploy boxed --dry-run --plan plan.toml --class docker
+    quietly swell deploy boxed --yes --plan plan.toml --class docker
+
+    engine=$(ssh "$name" systemctl show --property MainPID docker)
+    republish "$top"/lb/root/var/cache/apt/archives/docker.io_*.deb
+    load_start 2 http://lb/
+    exits 0 upgrade --machine "$name"
+    says +again ssh "$name" dpkg-query -W docker.io
+    [ "$(ssh "$name" systemctl show --property MainPID docker)" != "$engine" ] || fail "the old Docker still runs"
+    quietly curl -fsS "http://$name:8080/hosts"
+
+    # Docker reads this only when it starts.
+    ssh "$name" 'mkdir -p /etc/docker && echo broken >/etc/docker/daemon.json'
+    republish "$(mirror)"/test/pool/stable/docker.io_*.deb
+    exits 1 upgrade --machine "$name"
+    has_said docker
+    has_working_dpkg "$name"
+    within 60 has_healthy_fronts 4
+    quietly ssh "$name" 'rm /etc/docker/daemon.json && systemctl reset-failed && systemctl restart docker'
+    within 240 has_healthy_fronts 5
+    quietly curl -fsS "http://$name:8080/hosts"
+    load_stop
+
+    withdraw 'docker.io_*'
+    quietly swell component remove boxed --yes --plan plan.toml --class docker
+}
+
+step_staging() {
+    local name
+    name=$(spare_machine)
+    quietly swell fleet enrol "$name" --labels ring=staging --applications leave
+    within 120 has_healthy_fronts 5
+    publish_library 500
+    refuses 'name them with --ring' upgrade
+    break_canary upgrade --ring staging --ring default
+    [ "$canary" = "$name" ] || fail "the bad library has reached $canary, which is not in staging"
+
+    publish_library 200
+    exits 0 upgrade --ring staging
+    is_on "$name" libgreeting "$version"
+
+    publish_library 200
+    exits 0 upgrade --ring staging --ring default
+    [[ $(grep -m1 'tries it' <<<"$said") == *"$name"* ]] || fail "staging has not gone first"
+    is_on "${members[*]}" libgreeting "$version"
+    quietly swell fleet enrol "$name" --labels ring=default --applications leave
+    within 120 has_healthy_fronts 5
 }
 
 step_off() {
