@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::unavailable::Unavailable;
 
@@ -23,6 +25,18 @@ impl Checkers {
     pub(super) fn track_trial(&mut self, machine: u32, rollout: RolloutId, stage: Stage) {
         if !matches!(stage, Stage::Activating | Stage::Trial | Stage::Reverting) {
             self.on_trial.remove(&(machine, rollout));
+        }
+    }
+
+    /// A machine that has lost its disk starts another version without reporting the end of its trial.
+    pub fn end_forgotten_trials(&mut self, machine: u32, component: &ComponentName, started: Digest) {
+        if !self.lost_disks.contains_key(&machine) {
+            return;
+        }
+        for (rollout, model) in &self.releases {
+            if model.component == *component && model.tree != started {
+                self.on_trial.remove(&(machine, *rollout));
+            }
         }
     }
 

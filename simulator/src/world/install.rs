@@ -55,6 +55,7 @@ impl World {
     pub(super) fn activate(&mut self, node: u32, component: ComponentName, tree: Digest) {
         let current = self.machines[node as usize].slots_of(&component).active;
         self.checkers.check_activation(self.now, node, current, tree);
+        self.checkers.end_forgotten_trials(node, &component, tree);
         let slots = &self.machines[node as usize].slots;
         self.checkers.check_gates(self.now, node, tree, &|of| slots.get(of)?.active);
         self.switch_later(node, component, Some(tree));
