@@ -96,6 +96,16 @@ async fn a_failed_instance_restarts_even_if_it_ignores_the_signal() {
 }
 
 #[tokio::test]
+async fn a_program_shows_its_pid_before_it_is_ready() {
+    let fixture = Fixture::new();
+    let notify_within = Some(Duration::from_secs(600));
+    let instance = fixture.start(Program { notify_within, ..fixture.script(STAY) }).await;
+    let status = until_status(&instance, |status| status.pid.is_some()).await;
+    assert_eq!(status.state, InstanceState::Starting);
+    stop(instance).await;
+}
+
+#[tokio::test]
 async fn silence_and_going_into_the_background_are_explained() {
     let fixture = Fixture::new();
     for (program, words) in [

@@ -106,6 +106,7 @@ impl InstanceTask {
         let Program { notify_within, grace, .. } = self.program;
         let within = notify_within.unwrap_or(Duration::MAX);
         let mut is_starting = true;
+        let mut has_pid = false;
         let why = loop {
             tokio::select! {
                 biased;
@@ -132,6 +133,11 @@ impl InstanceTask {
                         status.state = InstanceState::Running;
                         status.pid = process.pid();
                     });
+                }
+                // A proxy waits for the firewall before it can be ready, and that finds it by this id.
+                () = process.running(false), if is_starting && !has_pid => {
+                    has_pid = true;
+                    self.status.send_modify(|status| status.pid = process.pid());
                 }
                 () = sleep(within), if is_starting => {
                     break format!("it was not ready within {within:?}; if it needs longer, raise `within` in [ready]");
