@@ -1,11 +1,9 @@
 # What `tests/tutorial/run --rented` adds: ssh, ufw and needrestart on each machine, and a stranger who tries all ports.
-# shellcheck shell=bash
-# shellcheck disable=SC2154
 
 turn_on_ufw() {
     local name
     for name in web-{1,2,3}; do
-        quietly ssh "$name" 'for port in 22/tcp 80/tcp 443/tcp 7946; do ufw allow $port; done; ufw --force enable'
+        quietly ssh "$name" "for port in 22/tcp 80/tcp 443/tcp 7946; do ufw allow \$port; done; ufw --force enable"
     done
     # Only the policy keeps strangers from the database.
     quietly ssh web-1 ufw allow 6380/tcp
@@ -47,26 +45,19 @@ check_rented() {
         mkdir "idle-$name"
         printf '%s\n' "name = '$name'" "user = 'swell-$name'" "run = ['sleep', 'infinity']" >"idle-$name/component.toml"
     done
-    quietly swell deploy idle-blog --release-version 1 --yes --plan plan.toml
-    quietly ssh stranger swell join "$token" --labels ring=staging
+    quietly deploy idle-blog --release-version 1
+    join_machine stranger "$token" --labels ring=staging
     quietly swell fleet admit --all
-    quietly swell deploy idle-web --ring staging --release-version 4 --yes --plan plan.toml
+    quietly deploy idle-web --ring staging --release-version 4
     check_database
 
     step "an update, needrestart and a reload of ufw lose no request"
     sed -i '/^@app.after_request/,$d' web/app.py
-    while [ ! -e enough ]; do
-        for name in web-{1,2,3}; do
-            curl -sS --max-time 30 --cacert fleet/roots/shop.test.crt --connect-to "::$name:" 'https://shop.test/visit?[1-5]' || true
-        done
-        sleep 0.1
-    done &>answers &
+    load_start 6 --host shop.test --root "$PWD/fleet/roots/shop.test.crt" --expect 'You are visitor' --timeout 30 \
+        https://web-{1,2,3}/visit
     quietly swell deploy web --ring default --release-version 5 --yes
     for name in web-{1,2,3}; do quietly ssh "$name" 'needrestart -r a && ufw reload'; done
-    touch enough
-    wait $!
-    ! grep -v "You are visitor" answers || fail "requests were lost"
-    echo "$(wc -l <answers) requests were answered"
+    load_stop
     check_database
 
     step "the same after all rules were flushed"
@@ -74,10 +65,7 @@ check_rented() {
     check_database
 
     step "the same after a reboot"
-    for name in web-{2,1}; do
-        machine_stop "$top/$name"
-        machines_boot "$top" "$name"
-    done
+    for name in web-{2,1}; do reboot "$name"; done
     check_database
     eventually says "You are visitor" curl --cacert fleet/roots/shop.test.crt --connect-to ::web-1: https://shop.test/visit
     eventually check_open_ports
