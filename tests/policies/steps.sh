@@ -1,17 +1,15 @@
 # The steps of tests/policies/run. `db` runs on web-1, which has Docker. test-1 is in staging, and the desk is no member.
-# shellcheck shell=bash
-# shellcheck disable=SC2154
 
 db4=10.9.0.2:7000
 db6='[fd09::2]:7000'
 
-deploy() { swell deploy --yes --plan plan.toml --release-version "$SECONDS" "$@"; }
+deploy_anew() { deploy --release-version "$SECONDS" "$@"; }
 
 # as MACHINE USER ADDRESS
 as() { ssh "$1" "runuser -u $2 -- curl --fail --silent --show-error --connect-timeout 2 http://$3/"; }
 
-# within MACHINE COMPONENT ADDRESS: connects from a container.
-within() { ssh "$1" "$(engine_of "$1") exec $(container_of "$1" "$2") timeout 4 wget -O- http://$3/"; }
+# from_container MACHINE COMPONENT ADDRESS: connects from a container.
+from_container() { ssh "$1" "$(engine_of "$1") exec $(container_of "$1" "$2") timeout 4 wget -O- http://$3/"; }
 engine_of() { if [[ $1 == pod-* ]]; then echo podman; else echo docker; fi; }
 container_of() { ssh "$1" "$(engine_of "$1") ps --quiet --latest --filter label=swell.serves --filter name=swell-$2-"; }
 
@@ -36,17 +34,17 @@ container() {
 database() {
     program db "run = ['busybox', 'httpd', '-f', '-p', '\${PORT}']" "environment.RELEASED = '$SECONDS'" \
         "ports.sql = { address = '[::]:7000', opened_by = 'proxy', protocol = 'tcp', from = '$1' }"
-    quietly deploy db --ring production --class db
+    quietly deploy_anew db --ring production --class db
 }
 
 set_up() {
     local token index tool
     for index in "${!names[@]}"; do ssh "${names[index]}" ip address add "fd09::$((index + 1))/64" dev eth0 nodad; done
-    token=$(swell fleet init --name shop --peer web-1 --json </dev/null | json 'it["token"]')
-    quietly ssh web-1 swell join "$token" --labels ring=production,class=db --allow containers
-    quietly ssh pod-1 swell join "$token" --labels ring=production --allow containers
-    quietly ssh test-1 swell join "$token" --labels ring=staging --allow containers
-    quietly swell fleet admit --all --agent ssh://web-1
+    token=$(found_fleet --peer web-1)
+    join_machine web-1 "$token" --labels ring=production,class=db --allow containers
+    join_machine pod-1 "$token" --labels ring=production --allow containers
+    join_machine test-1 "$token" --labels ring=staging --allow containers
+    admit_all web-1
     eventually says "3 of 3 members heard, 2 linked" swell status
     write_plan 3
 
@@ -60,14 +58,14 @@ set_up() {
     step "a client's first migration reaches a database that was closed before"
     database 'web, box'
     program web "run = ['sleep', 'infinity']"
-    quietly deploy web --ring staging
+    quietly deploy_anew web --ring staging
     program web "run = ['sleep', 'infinity']" "hooks.migrate = ['curl', '--fail', 'http://$db4/']"
-    quietly deploy web --ring production
+    quietly deploy_anew web --ring production
     program blog "run = ['sleep', 'infinity']"
-    quietly deploy blog --ring production
+    quietly deploy_anew blog --ring production
 }
 
-check_programs() {
+step_programs() {
     local address machine port
     step "only production's web connects"
     for address in $db4 "$db6"; do
@@ -83,6 +81,7 @@ check_programs() {
 
     step "no way leads past the proxy"
     says :2 ssh web-1 "ss -Hltn 'sport >= 20000 and sport < 30000'"
+    # shellcheck disable=SC2013
     for port in $(grep -oP ':\K2\d{4}' <<<"$said"); do
         admits as web-1 root "127.0.0.1:$port"
         rejects as web-1 swell-blog "127.0.0.1:$port"
@@ -105,12 +104,12 @@ check_programs() {
     step "a program binds more addresses than it was meant to"
     program wide "run = ['busybox', 'httpd', '-f', '-p', '7001']" \
         "ports.http = { address = '127.0.0.1:7001', opened_by = 'program', from = ['web'] }"
-    quietly deploy wide --ring production --class db
+    quietly deploy_anew wide --ring production --class db
     admits as web-1 swell-web 127.0.0.1:7001
     rejects as web-1 swell-blog '[::1]:7001'
     rejects as desk root 10.9.0.2:7001
     sed -i "s/, from = .* }/ }/" wide/component.toml
-    quietly deploy wide --ring production --class db
+    quietly deploy_anew wide --ring production --class db
     admits as web-1 swell-blog '[::1]:7001'
     rejects as desk root 10.9.0.2:7001
 
@@ -120,7 +119,7 @@ check_programs() {
     eventually admits as desk root 10.9.0.2:7001
 }
 
-check_firewall() {
+step_firewall() {
     local machine
     step "the rules return after a flush"
     for machine in web-1 pod-1; do
@@ -141,23 +140,23 @@ check_firewall() {
     step "a machine without nftables refuses a policy, and is named as a client"
     ssh pod-1 'mv /usr/sbin/nft /usr/sbin/nft.away; systemctl start groundswell'
     eventually says "every program on pod-1" swell status
-    refuses nftables deploy db --ring production --class default
+    refuses nftables deploy_anew db --ring production --class default
     [[ $said != *"rolling out"* ]] || fail "it was signed: $said"
     ssh pod-1 mv /usr/sbin/nft.away /usr/sbin/nft
     eventually refuses "did not say" says "every program" swell status
 }
 
-check_containers() {
+step_containers() {
     local machine inner
     step "containers are told apart, and so is a migration's"
     container box "hooks.migrate = ['wget', '-O-', 'http://$db4/']" "ports.http = { address = 7002, inside = 80, from = 'web' }" \
         "ports.direct = { address = 7003, inside = 80, opened_by = 'program', from = 'web' }"
-    quietly deploy box --ring production
+    quietly deploy_anew box --ring production
     container stranger
-    quietly deploy stranger --ring production
+    quietly deploy_anew stranger --ring production
     for machine in web-1 pod-1; do
-        admits within $machine box $db4
-        rejects within $machine stranger $db4
+        admits from_container $machine box $db4
+        rejects from_container $machine stranger $db4
     done
 
     step "a container's port is closed behind the proxy, behind NAT, and at its own address"
@@ -165,7 +164,7 @@ check_containers() {
         for machine in web-1 pod-1; do
             admits as $machine swell-web "$address"
             rejects as $machine swell-blog "$address"
-            rejects within $machine stranger "$address"
+            rejects from_container $machine stranger "$address"
         done
         rejects as desk root "$address"
     done
@@ -174,11 +173,11 @@ check_containers() {
             json '[*it[0]["NetworkSettings"]["Networks"].values()][0]["IPAddress"]')
         admits as $machine root "$inner"
         rejects as $machine swell-blog "$inner"
-        rejects within $machine stranger "$inner"
+        rejects from_container $machine stranger "$inner"
     done
 }
 
-check_compose() {
+step_compose() {
     step "a service of Compose is closed to all but web and its own project"
     mkdir -p shop
     cat >shop/compose.yaml <<'END'
@@ -187,8 +186,8 @@ services:
   cache: { image: app, restart: always, ports: ["7004:80"], x-swell: { from: [web] } }
   front: { image: app, restart: always }
 END
-    quietly deploy shop --ring production --class db
-    admits within web-1 shop-front cache
+    quietly deploy_anew shop --ring production --class db
+    admits from_container web-1 shop-front cache
     for address in 10.9.0.2:7004 '[fd09::2]:7004'; do
         admits as pod-1 swell-web "$address"
         rejects as pod-1 swell-blog "$address"
@@ -196,7 +195,7 @@ END
     done
 }
 
-check_firewalld() {
+step_firewalld() {
     local machine action address fix
     step "firewalld shuts the clients out, until the doctor's command has run"
     for machine in web-1 pod-1; do
@@ -205,6 +204,7 @@ check_firewalld() {
     done
     eventually rejects as pod-1 swell-web $db4
     says firewall-cmd ssh web-1 'swell doctor --json || true'
+    # shellcheck disable=SC2016
     fix=$(grep -oP 'firewall-cmd [^`]*7000[^`]*' <<<"$said") || fail "no command opens the port: $said"
     quietly ssh web-1 "$fix"
     admits as pod-1 swell-web $db4
@@ -222,7 +222,7 @@ check_firewalld() {
     done
 }
 
-check_unit() {
+step_unit() {
     step "a unit that starts without the agent is closed from boot on"
     printf '[Service]\nExecStart=busybox httpd -f -p 7005 -h %s\n[Install]\nWantedBy=multi-user.target\n' "$PWD/db" \
         >"$top/web-1/root/etc/systemd/system/legacy.service"
@@ -231,7 +231,7 @@ check_unit() {
     quietly ssh web-1 systemctl restart groundswell
     mkdir -p legacy
     printf '%s\n' "name = 'legacy'" "unit = 'legacy'" "ports.http = { address = 7005, from = 'web' }" >legacy/component.toml
-    quietly deploy legacy --ring production --class db
+    quietly deploy_anew legacy --ring production --class db
     ssh web-1 mv /etc/groundswell/agent.toml /root/
     reboot web-1
     eventually admits as pod-1 swell-web 10.9.0.2:7005
@@ -244,7 +244,7 @@ check_unit() {
     rejects as desk root $db4
 }
 
-check_members() {
+step_members() {
     step "the rules follow new addresses"
     ssh web-1 ip address add 10.8.0.2/24 dev eth0
     ssh pod-1 ip address add 10.8.0.3/24 dev eth0
