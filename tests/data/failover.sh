@@ -1,5 +1,4 @@
 # The shop with `failover` for its database. The desk is the third voter, and runs none of it.
-# shellcheck shell=bash
 
 runs_database() { ssh "$1" docker ps --format '{{.Names}}' | grep -qx shop-database; }
 lacks_database() { ! runs_database "$1"; }
@@ -7,13 +6,13 @@ has_ready_standby() { ssh desk swell status | grep "standby for shop-db .* on $1
 
 deploy_with_failover() {
     new_fleet
-    quietly ssh desk swell join "$(swell fleet token --peer web-1 --json </dev/null | json 'it["token"]')"
+    join_machine desk "$(new_token --peer web-1)"
     eventually admitted 3
     quietly swell fleet enrol web-2 --labels class=db
     shop_write
     sed -i -e 's/^  media: .*/  media:/' -e 's|\./invoices|invoices|' -e '$a\  invoices:' \
         -e '/container_name/a\    x-swell: { state: { failover: { after: 30s, lose_at_most: 1m } } }' shop/compose.yaml
-    deploy shop --plan plan.toml
+    deploy_to_db shop --plan plan.toml
 }
 
 step_failover() {

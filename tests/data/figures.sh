@@ -1,5 +1,4 @@
 # Measurements. A pause is the longest time between two answers to a client that asks again and again.
-# shellcheck shell=bash
 
 figure() { echo "figure: $1 (load $(cut -d ' ' -f 1 /proc/loadavg))"; }
 
@@ -13,7 +12,7 @@ new_shop() {
 step_loss() {
     local shop_url=$shop_url first second arrived destroyed began served kept
     new_shop
-    deploy shop
+    deploy_to_db shop
     quietly shop migrate
     shop_fill
     visits_start
@@ -26,7 +25,7 @@ step_loss() {
 
     destroyed=$(now_ms)
     destroy web-1
-    client_kill
+    load_stop_with_failures >/dev/null
     began=$SECONDS
     swell fleet replace web-1 web-2 --yes --agent ssh://web-2
     shop_url=${shop_url/web-1/web-2}
@@ -83,7 +82,7 @@ write_store() {
 update_store() {
     write_store "$@"
     client_start "http://web-1:$2/" 0.05
-    quietly deploy "$1" --plan plan.toml
+    quietly deploy_to_db "$1" --plan plan.toml
     client_stop
 }
 
@@ -99,14 +98,14 @@ step_large_files() {
     image_push web:1
     large_begin
     write_store bare 8001
-    quietly deploy bare --plan plan.toml
+    quietly deploy_to_db bare --plan plan.toml
     update_store bare 8001
     without=$pause_ms
     update_store bare 8001 'switch = "in_turn"'
     figure "without state an update pauses for $without ms, or $pause_ms ms if the old version stops first"
 
     write_store "${files[@]}"
-    quietly deploy files --plan plan.toml
+    quietly deploy_to_db files --plan plan.toml
     in_store "for n in \$(seq $megabytes); do dd if=/dev/urandom of=\$n bs=1000000 count=1; done; sync -f ."
     for which in first second; do
         # It writes until its container stops, so these files change after any copy ahead.
@@ -133,7 +132,7 @@ END
 update_database() {
     shop_set REVISION "$EPOCHSECONDS"
     visits_start 0.1
-    quietly deploy shop --plan plan.toml
+    quietly deploy_to_db shop --plan plan.toml
     client_stop
 }
 
@@ -145,7 +144,7 @@ step_large_rows() {
     new_shop
     large_begin
     write_schedule 0s
-    quietly deploy shop --plan plan.toml
+    quietly deploy_to_db shop --plan plan.toml
     quietly shop migrate
     shop_fill
     update_database

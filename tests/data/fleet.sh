@@ -1,66 +1,35 @@
 # Two machines in the folder $top, and a desk with a registry and SeaweedFS. None has a way out.
-# shellcheck shell=bash
 
-source tests/containers/engines.sh
-
-here=$PWD/tests/data
 members=(web-1 web-2)
 names=(desk "${members[@]}")
 storage=http://10.9.0.1:8333
 export AWS_ACCESS_KEY_ID=shop AWS_SECRET_ACCESS_KEY=secret-of-the-test
 unset AWS_SESSION_TOKEN
-# The process that sends requests in the background, if there is one.
-client=''
+pause_s=2
 
-# fleet_start BINARIES
 fleet_start() {
     local name
-    engines_start "$top" "$1" "${members[@]}" || machine_skip "Debian does not boot here"
-    docker version >/dev/null || machine_skip "Docker does not run here"
+    engines_start_or_skip "${members[@]}"
     rm -f "$top"/*/root/{,var/cache/apt/archives/}*.deb "$top"/*/root/var/cache/apt/*.bin
     for name in "${members[@]}"; do
         machine_stop "$top/$name"
         tar -C "$top/$name/root" --numeric-owner --exclude 'var/log/journal/*' -cf "$top/$name/new.tar" etc root srv var
     done
-    # Like the real one, it should just fail for a machine that is off.
-    sed -i "/^machine_run/i _machine_lives \"$top/\$1\" || exit 255" "$top/bin/ssh"
     log_in
     write_plan 2
-    printf '%s\n' "${boot_options[@]}" >"$top/boot-options"
-    touch "$top/is-ready"
 }
 
-# fleet_resume BINARIES
-fleet_resume() {
-    local name
-    mapfile -t boot_options <"$top/boot-options"
-    export PATH=$top/bin:$PATH DOCKER_CONFIG=$top/work/.docker
-    cd "$top/work" || return
-    for name in "${members[@]}"; do _machine_lives "$top/$name" || reboot "$name"; done
-    [ "$1/swell" -nt "$top/bin/swell.real" ] || return 0
-    strip -o "$top/bin/swell.real" "$1/swell"
-    for name in "${members[@]}"; do
-        install "$top/bin/swell.real" "$top/$name/root/usr/bin/swell"
-        ssh "$name" systemctl try-restart groundswell
-    done
-}
+fleet_resume() { engines_resume try-restart; }
+
+stop_jobs() { rm -f "$top/work/writing"; }
 
 # The stage says what the machines have, so that a later run can go on with it.
 set_stage() { echo "$1" >"$top/stage"; }
 has_stage() { grep -qsxE "$1" "$top/stage"; }
 
-# Every process ends at once. What they have written without a sync survives, unlike on real hardware.
-cut_power() {
-    _machine_lives "$top/$1" || return 0
-    # The cable goes first, or the kernel would close every connection politely.
-    nsenter --target "$(_machine_init "$top/desk")" --net ip link set "$1" down
-    kill -KILL "$(_machine_init "$top/$1")"
-    machine_stop "$top/$1"
-}
-
 # destroy MACHINE: leaves it off, with a newly installed system.
 destroy() {
-    cut_power "$1"
+    if machine_lives "$top/$1"; then cut_power "$1"; fi
     rm -rf --one-file-system "${top:?}/$1"/root/{etc,root,srv,var}
     tar -C "$top/$1/root" --numeric-owner -xf "$top/$1/new.tar"
     : >"$top/$1/root/etc/machine-id"
@@ -80,19 +49,8 @@ new_fleet() {
     join_all --allow containers
 }
 
-# deploy FOLDER [OPTION]...: to web-1.
-deploy() { timeout --foreground 900 swell deploy "$1" --yes --class db "${@:2}" </dev/null; }
-
-# within SECONDS COMMAND...
-within() {
-    local deadline=$((SECONDS + $1))
-    until said=$("${@:2}" 2>&1 </dev/null); do
-        [ $SECONDS -lt $deadline ] || fail "waited $1 s in vain for ${*:2}: $said"
-        sleep 2
-    done
-}
-
-now_ms() { date +%s%3N; }
+# deploy_to_db FOLDER [OPTION]...: that class is web-1's.
+deploy_to_db() { timeout --foreground 900 swell deploy "$1" --yes --class db "${@:2}" </dev/null; }
 
 # inside CONTAINER COMMAND...: on web-1.
 inside() { machine_run "$top/web-1" docker exec --interactive "$@"; }
@@ -115,23 +73,16 @@ copied_since() {
 # client_start URL PAUSE_S: adds to the file `answers`.
 client_start() {
     client_began_ms=$(now_ms)
-    nsenter --target "$(_machine_init "$top/desk")" --net --mount /usr/bin/python3 - "$@" <"$here/client.py" >>answers &
-    client=$!
+    load_start 1 --pause "$2" --timeout 10 --answers "$PWD/answers" "$1"
     eventually is_answered_since "$client_began_ms"
 }
 
 is_answered_since() { [ "$(tail -n 1 answers | cut -d ' ' -f 1)" -gt "$1" ]; }
 
-client_kill() {
-    kill "$client"
-    wait "$client"
-    client=''
-}
-
 # Waits for one more answer, so that a pause has an end. Leaves the longest time between two answers in $pause_ms.
 client_stop() {
     eventually is_answered_since "$(now_ms)"
-    client_kill
+    load_stop_with_failures >/dev/null
     pause_ms=$(awk -v since="$client_began_ms" '
         $1 > since { if (last && $2 - last > longest) longest = $2 - last; last = $2 }
         END { print longest + 0 }' answers)
@@ -169,7 +120,7 @@ print_evidence() {
     local name
     for name in "${members[@]}"; do
         echo "-- $name; its whole log is $top/$name.log"
-        _machine_lives "$top/$name" || continue
+        machine_lives "$top/$name" || continue
         ssh "$name" journalctl --quiet >"$top/$name.log"
         ssh "$name" 'for words in status "snapshot list" "snapshot copies"; do timeout 30 swell $words; done'
         ssh "$name" "timeout 30 docker ps --all --format '{{.Names}}: {{.Status}}'"

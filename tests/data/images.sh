@@ -1,7 +1,4 @@
 # Small images from Debian's packages. They have the official ones' variables, users, volumes and stop signals.
-# shellcheck shell=bash
-
-source tests/containers/debian.sh
 
 # What each image has of Debian, besides the libraries that those programs need.
 declare -A image_paths=(
@@ -12,7 +9,7 @@ declare -A image_paths=(
     [notes]='usr/bin/sqlite3'
     [web]='usr/lib/postgresql/17/bin/psql'
 )
-image_cache=$machine_cache/data-images-$(cksum <tests/data/images.sh | cut -d ' ' -f 1)
+image_cache=$machine_cache/data-images-$(cksum <"$here/images.sh" | cut -d ' ' -f 1)
 
 # Only the first call needs the network.
 images_download() {

@@ -1,5 +1,4 @@
 # The shop's Compose project, and what it should have. That is kept at the desk, in `expected` and `answers`.
-# shellcheck shell=bash
 
 shop_url=http://web-1/cgi-bin/shop
 

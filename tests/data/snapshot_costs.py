@@ -34,10 +34,16 @@ from dataclasses import asdict, dataclass
 from itertools import pairwise
 from pathlib import Path
 from statistics import mean
-from typing import Any
 
-Json = Any
-UNIT = Path(__file__).resolve().parents[2] / "deploy/groundswell.service"
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.agents import Machine
+from harness.checks import REPOSITORY, Failure, Json, last_lines, number_after, run
+from harness.fleet import Fleet
+from harness.network import enter_namespaces, has_namespaces, hide, in_namespaces
+from harness.waiting import eventually
+
+UNIT = REPOSITORY / "deploy/groundswell.service"
 STATE = Path("owner/data/state/db")
 # Five minutes at 20 a second.
 TRANSACTIONS = 6_000
@@ -50,10 +56,6 @@ with open(sys.argv[1], "a", buffering=1) as beats:
         print(time.monotonic(), file=beats)
         time.sleep(0.005)
 """
-
-
-class Failure(Exception):
-    """The benchmark cannot go on."""
 
 
 @dataclass
@@ -74,26 +76,6 @@ class Cost:
     stored: int
     sent: int
     restic: int
-
-
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise Failure(f"{' '.join(map(str, command))} exits with {done.returncode}:\n{done.stdout}{done.stderr}")
-    return done.stdout
-
-
-def wait_for(what: str, is_met: Callable[[], object], seconds: float = 120) -> None:
-    deadline = time.monotonic() + seconds
-    why = ""
-    while time.monotonic() < deadline:
-        try:
-            if is_met():
-                return
-        except Failure as failure:
-            why = f": {failure}"
-        time.sleep(0.2)
-    raise Failure(f"waited {seconds} s in vain for {what}{why}")
 
 
 def timed(work: Callable[[], object]) -> float:
@@ -158,53 +140,35 @@ class Restic:
         self.command("backup", "--quiet", STATE)
 
 
-class Fleet:
+class OwnerAndHolder(Fleet):
     """Two agents in the current directory. The owner runs the component `db`."""
 
     def __init__(self, program: str) -> None:
-        self.program = program
+        super().__init__(program)
         self.memory_before = self.memory_peak = 0
-        run(program, "fleet", "init", "--name", "costs", "--agent", "none")
-        recovery_key = run(program, "fleet", "key", "fleet/keys/recovery.key").strip()
-        bootstrap = []
-        for port, name in enumerate(["owner", "holder"], 7001):
-            Path(name, "data").mkdir(parents=True)
-            identity = json.loads(run(program, "identity", "--data", f"{name}/data", "--json"))
-            labels = ["--name", name, "--labels", f"class={name}"]
-            run(program, "fleet", "enrol", identity["node"], *labels, "--agent", "none")
-            address = f"/ip4/127.0.0.1/udp/{port}/quic-v1"
-            Path(name, "agent.toml").write_text(f"""data = "data"
-fleet = "../fleet/fleet.bundle"
-listen = ["{address}"]
-bootstrap = {json.dumps(bootstrap)}
-recovery_key = "{recovery_key}"
+        self.found("--agent", "none")
+        recovery_key = self.swell("fleet", "key", "fleet/keys/recovery.key").strip()
+        config = f'recovery_key = "{recovery_key}"\n[[component]]\nname = "db"\nrunner = "agent"\n'
+        environment = os.environ | unit_environment()
+        self.owner = Machine("owner", program, environment=environment)
+        holder = Machine("holder", program, environment=environment)
+        for machine in (self.owner, holder):
+            self.enrol([machine], "--name", machine.name, "--labels", f"class={machine.name}", "--agent", "none")
+        self.owner.configure(7001, [], config)
+        holder.configure(7002, [self.owner.peer(7001)], config)
+        self.owner.start_agent()
+        holder.start_agent()
+        self.desk = self.owner
+        eventually("the agents", lambda: not self.json("snapshot", "copies")["silent"])
 
-[[component]]
-name = "db"
-runner = "agent"
-""")
-            bootstrap.append(f"{address}/p2p/{identity['peer']}")
-        self.launcher = self.start("owner")
-        self.start("holder")
-        wait_for("the agents", lambda: not self.swell("snapshot", "copies")["silent"])
-
-    def start(self, name: str) -> int:
-        with Path(name, "log").open("ab") as log:
-            command = [self.program, "agent", "--config", f"{name}/agent.toml"]
-            environment = os.environ | unit_environment()
-            return subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log).pid
-
-    def swell(self, *words: str) -> Json:
-        return json.loads(run(self.program, *words, "--json", "--agent", "owner/data/agent.sock"))
-
-    def deploy(self, definition: str, copies: int) -> None:
+    def deploy_db(self, definition: str, copies: int) -> None:
         Path("app").mkdir(exist_ok=True)
         Path("app/component.toml").write_text(f'name = "db"\n{definition}[state]\nevery = "0s"\ncopies = {copies}\n')
         Path("plan.toml").write_text(PLAN)
-        self.swell("deploy", "app", "--yes", "--class", "owner", "--plan", "plan.toml", "--release-version", "1")
+        self.deploy("app", "--class", "owner", "--release-version", "1")
 
     def snapshot(self) -> Json:
-        return self.swell("snapshot", "create", "db")
+        return self.json("snapshot", "create", "db")
 
     def cost(self, restic: Restic) -> Cost:
         """Makes a snapshot, waits for its copy, and has restic save the same files."""
@@ -212,20 +176,20 @@ runner = "agent"
         stored, sent, of_restic = Growth(*kept[0]), Growth(*kept[1]), Growth(restic.folder)
         with self.watching_memory():
             unix_ms = self.snapshot()["snapshot_unix_ms"]
-            wait_for("the copy", lambda: self.has_copy(unix_ms), 3600)
+            eventually("the copy", lambda: self.has_copy(unix_ms), 3600)
         restic.back_up()
         return Cost(stored.bytes(), sent.bytes(), of_restic.bytes())
 
     def has_copy(self, unix_ms: int) -> bool:
-        return any(copy["unix_ms"] >= unix_ms for copy in self.swell("snapshot", "copies")["copies"])
+        return any(copy["unix_ms"] >= unix_ms for copy in self.json("snapshot", "copies")["copies"])
 
     def agent(self) -> Path:
         """The owner's process, which its launcher has started."""
-        for children in Path(f"/proc/{self.launcher}/task").glob("*/children"):
+        for children in Path(f"/proc/{self.owner.agent.pid}/task").glob("*/children"):
             for pid in children.read_text().split():
                 if "--launched" in Path(f"/proc/{pid}/cmdline").read_text():
                     return Path(f"/proc/{pid}")
-        return Path(f"/proc/{self.launcher}")
+        return Path(f"/proc/{self.owner.agent.pid}")
 
     @contextmanager
     def watching_memory(self) -> Iterator[None]:
@@ -234,7 +198,7 @@ runner = "agent"
         is_over = threading.Event()
 
         def anonymous() -> int:
-            return int(re.findall(r"RssAnon:\s*(\d+)", status.read_text())[0]) * 1024
+            return number_after("RssAnon:", status) * 1024
 
         def watch() -> None:
             while not is_over.wait(0.01):
@@ -294,10 +258,10 @@ class Postgres:
         return int(self.sql("select pg_current_wal_lsn() - '0/0'"))
 
 
-def pgbench(fleet: Fleet, options: argparse.Namespace, is_random: bool) -> Row:
+def pgbench(fleet: OwnerAndHolder, options: argparse.Namespace, is_random: bool) -> Row:
     scale = options.scale[0]
     postgres, restic = Postgres(), Restic()
-    fleet.deploy(postgres.definition(), copies=1)
+    fleet.deploy_db(postgres.definition(), copies=1)
     postgres.fill(scale, is_random)
     size = int(postgres.sql("select pg_database_size('postgres')"))
     positions = [postgres.checkpoint()]
@@ -307,7 +271,7 @@ def pgbench(fleet: Fleet, options: argparse.Namespace, is_random: bool) -> Row:
     costs = []
     for number in range(1, options.rounds + 1):
         # A snapshot that cannot freeze the service stops it.
-        wait_for("PostgreSQL", lambda: postgres.sql("select 1"))
+        eventually("PostgreSQL", lambda: postgres.sql("select 1"))
         postgres.client("pgbench", "--no-vacuum", f"--transactions={TRANSACTIONS}", f"--random-seed={number}")
         positions.append(postgres.checkpoint())
         costs.append(fleet.cost(restic))
@@ -359,8 +323,8 @@ class Sqlite:
         return hashlib.sha256(self.path.read_bytes()).hexdigest()
 
 
-def sqlite(fleet: Fleet, options: argparse.Namespace) -> Row:
-    fleet.deploy(IDLE, copies=1)
+def sqlite(fleet: OwnerAndHolder, options: argparse.Namespace) -> Row:
+    fleet.deploy_db(IDLE, copies=1)
     database, restic = Sqlite(), Restic()
     first = fleet.cost(restic)
     costs = []
@@ -380,7 +344,7 @@ def sqlite(fleet: Fleet, options: argparse.Namespace) -> Row:
     )
 
 
-def pause_of_snapshot(fleet: Fleet, beats: Path) -> float:
+def pause_of_snapshot(fleet: OwnerAndHolder, beats: Path) -> float:
     """The longest time between two heartbeats, from before a snapshot until after it."""
 
     def read() -> list[float]:
@@ -390,15 +354,15 @@ def pause_of_snapshot(fleet: Fleet, beats: Path) -> float:
     last_before = len(read()) - 1
     fleet.snapshot()
     ended = time.monotonic()
-    wait_for("a heartbeat", lambda: read()[-1] > ended)
+    eventually("a heartbeat", lambda: read()[-1] > ended)
     return max(after - before for before, after in pairwise(read()[last_before:]))
 
 
-def files(fleet: Fleet, options: argparse.Namespace) -> Row:
+def files(fleet: OwnerAndHolder, options: argparse.Namespace) -> Row:
     beats = Path("beats").absolute()
     Path("app").mkdir()
     Path("app/heartbeat.py").write_text(HEARTBEAT)
-    fleet.deploy(f"run = {json.dumps([sys.executable, '-IS', 'heartbeat.py', str(beats)])}\n", copies=0)
+    fleet.deploy_db(f"run = {json.dumps([sys.executable, '-IS', 'heartbeat.py', str(beats)])}\n", copies=0)
     for number in range(options.files):
         folder = STATE / str(number // 1000)
         if number % 1000 == 0:
@@ -421,11 +385,11 @@ def files(fleet: Fleet, options: argparse.Namespace) -> Row:
     )
 
 
-def restore(fleet: Fleet, options: argparse.Namespace) -> Row:
+def restore(fleet: OwnerAndHolder, options: argparse.Namespace) -> Row:
     """Restic takes no part, since its 200 backups would take far longer than all else."""
-    fleet.deploy(IDLE, copies=0)
+    fleet.deploy_db(IDLE, copies=0)
     # Stopping and starting the service would add the same to both times, and flatter their ratio.
-    fleet.swell("component", "stop", "db", "--yes")
+    fleet.json("component", "stop", "db", "--yes")
     database = Sqlite()
     first = fleet.snapshot()["snapshot"]
     digests = {first: database.digest()}
@@ -442,7 +406,7 @@ def restore(fleet: Fleet, options: argparse.Namespace) -> Row:
         # A restore first saves the files that it replaces. With those in a snapshot already, that costs both the same.
         fleet.snapshot()
         os.sync()
-        times[snapshot].append(timed(lambda: fleet.swell("snapshot", "restore", "db", str(snapshot), "--yes")))
+        times[snapshot].append(timed(lambda: fleet.json("snapshot", "restore", "db", str(snapshot), "--yes")))
         if database.digest() != digests[snapshot]:
             raise Failure(f"snapshot {snapshot} has restored other bytes than it was given")
     ratio = min(times[last]) / min(times[first])
@@ -456,7 +420,7 @@ def restore(fleet: Fleet, options: argparse.Namespace) -> Row:
     )
 
 
-CASES: dict[str, Callable[[Fleet, argparse.Namespace], Row]] = {
+CASES: dict[str, Callable[[OwnerAndHolder, argparse.Namespace], Row]] = {
     "pgbench": lambda fleet, options: pgbench(fleet, options, is_random=False),
     "pgbench-random": lambda fleet, options: pgbench(fleet, options, is_random=True),
     "sqlite": sqlite,
@@ -470,12 +434,13 @@ def measure_here(options: argparse.Namespace) -> int:
     os.umask(0o022)
     os.environ["XDG_CACHE_HOME"] = os.path.abspath("cache")
     try:
-        run("sh", "-ec", "mount -t tmpfs run /run; mount -t tmpfs shm /dev/shm; ip link set lo up")
-        row = CASES[options.cases[0]](Fleet(options.swell), options)
+        enter_namespaces()
+        hide("/run", "/dev/shm")
+        row = CASES[options.cases[0]](OwnerAndHolder(options.swell), options)
     except Failure as failure:
         progress(str(failure))
         for log in Path().glob("*/log"):
-            print(f"## {log}", *log.read_text(errors="replace").splitlines()[-15:], sep="\n", file=sys.stderr)
+            print(f"## {log}", last_lines(log, 15), sep="\n", file=sys.stderr)
         return 2
     print(json.dumps(asdict(row)))
     return 0
@@ -484,11 +449,7 @@ def measure_here(options: argparse.Namespace) -> int:
 def measure(case: str, scale: int, options: argparse.Namespace) -> Row | None:
     progress(f"{case}, scale {scale}" if case.startswith("pgbench") else case)
     sizes = {"scale": scale, "rounds": options.rounds, "files": options.files, "snapshots": options.snapshots}
-    again = [sys.executable, "-B", os.path.abspath(__file__), options.swell, case, "--here"]
-    again += [f"--{name}={value}" for name, value in sizes.items()]
-    # The shell is their first process, and reaps orphans. All others end with it.
-    unshare = ["unshare", "--net", "--mount", "--ipc", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    command = [*unshare, "sh", "-c", '"$@"; exit $?', "sh", *again]
+    command = in_namespaces(__file__, options.swell, case, *(f"--{name}={value}" for name, value in sizes.items()))
     folder = tempfile.mkdtemp(prefix="costs.", dir=options.folder)
     try:
         # PostgreSQL's user must reach its data.
@@ -512,7 +473,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--snapshots", type=int, default=200, help="for the case restore")
     parser.add_argument("--folder", default="/var/tmp", help="where to work; scale 200 needs 30 GB (default: /var/tmp)")
     parser.add_argument("--json", action="store_true", help="print a line of JSON for each case, with every round")
-    parser.add_argument("--here", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_intermixed_args()
     if unknown := set(options.cases) - set(CASES):
         parser.error(f"there is no case {min(unknown)}: choose from {', '.join(CASES)}")
@@ -531,7 +491,7 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> int:
     options = parse_options()
-    if options.here:
+    if has_namespaces():
         return measure_here(options)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     if not options.json:

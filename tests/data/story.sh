@@ -1,5 +1,4 @@
 # The shop's way from Compose to S3 and back.
-# shellcheck shell=bash
 
 compose_runs() { [ "$(ssh web-1 docker ps --quiet --filter label=com.docker.compose.config-hash | wc -l)" = "$1" ]; }
 only_compose_runs() { compose_runs 2 && [ "$(ssh web-1 docker ps --quiet | wc -l)" = 2 ]; }
@@ -65,25 +64,25 @@ step_failure() {
     life=$(life_of shop-database)
     shop_set VERSION bad
     visits_start
-    deploy shop --take-over || code=$?
+    deploy_to_db shop --take-over || code=$?
     [[ $code != 0 && $code != 124 ]] || fail "the deployment of a version that cannot start ended with $code"
     compose_is_back
     [ "$(life_of shop-database)" != "$life" ] || fail "the takeover never began"
     echo "clients waited for $pause_ms ms"
 }
 
+has_phase_or_refusal() { has_phase "$1" || [ -e refused ]; }
+
 # cut_in_phase PATTERN
 cut_in_phase() {
-    local deployment deadline=$((SECONDS + 600))
+    local deployment
     need_compose
     rm -f refused
     visits_start
-    (deploy shop --take-over --detach || touch refused) &
+    (deploy_to_db shop --take-over --detach || touch refused) &
     deployment=$!
-    until has_phase "$1"; do
-        [[ $SECONDS -lt $deadline && ! -e refused ]] || fail "the takeover was not seen in the phase $1"
-        sleep 0.05
-    done
+    pause_s=0.05 within 600 has_phase_or_refusal "$1"
+    [ ! -e refused ] || fail "the takeover was not seen in the phase $1"
     cut_power web-1
     wait "$deployment"
     has_phase "$1" || fail "the power cut came too late: repeat this step"
@@ -113,12 +112,12 @@ step_takeover() {
     local name
     need_compose
     shop_set VERSION 2
-    refuses --take-over deploy shop
+    refuses --take-over deploy_to_db shop
     for name in shop_rows shop_uploads media /srv/shop/invoices; do [[ $said == *"$name"* ]] || fail "$name is not named: $said"; done
     only_compose_runs || fail "a refused deployment has changed what runs"
 
     visits_start
-    deploy shop --take-over
+    deploy_to_db shop --take-over
     client_stop
     echo "clients waited for $pause_ms ms"
     says "version 2" shop version
@@ -143,7 +142,7 @@ step_update() {
     shop_set VERSION "$version"
     shop_set REVISION "$version"
     visits_start
-    deploy shop
+    deploy_to_db shop
     client_stop
     echo "clients waited for $pause_ms ms"
     says "version $version" shop version
@@ -218,8 +217,8 @@ step_restore() {
     began=$SECONDS
     swell fleet restore "$(<address)" --recovery-key safe/keys/recovery.key </dev/null
     cp -a safe/* fleet/
-    token=$(swell fleet token --peer web-1 --json | json 'it["token"]')
-    for name in "${members[@]}"; do quietly ssh "$name" swell join "$token" --allow containers; done
+    token=$(new_token --peer web-1)
+    for name in "${members[@]}"; do join_machine "$name" "$token" --allow containers; done
     within 60 says "by web-2" swell fleet restore "$(<address)" --agent ssh://web-1 --dry-run
     swell fleet restore "$(<address)" --agent ssh://web-1 --yes
     shop_compare

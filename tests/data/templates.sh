@@ -1,5 +1,4 @@
 # The PostgreSQL that `swell init` writes, on web-1. Its application is `shop`, and connects from web-2.
-# shellcheck shell=bash
 
 postgres_programs=/usr/lib/postgresql/17/bin
 
@@ -35,7 +34,7 @@ deploy_template() {
     swell init db --use "$1" --for shop
     sed -i "s|^image = \"|&$registry/|" db/component.toml
     set_password
-    deploy db --plan plan.toml
+    deploy_to_db db --plan plan.toml
     swell deploy client --yes --plan plan.toml
 }
 

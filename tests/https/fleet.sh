@@ -1,9 +1,5 @@
 # Three machines in the folder $top, and a desk with Pebble and the balancer that all names lead to. None has a way out.
-# shellcheck shell=bash
 
-source tests/containers/engines.sh
-
-here=$PWD/tests/https
 names=(desk web-1 web-2 web-3)
 # Those that should be serving.
 fronts=(web-1 web-2 web-3)
@@ -14,32 +10,17 @@ lifetime_s=180
 # The process that asks the fronts in the background, if there is one.
 watcher=''
 
-# fleet_start BINARIES
 fleet_start() {
     local name
-    engines_start "$top" "$1" "${fronts[@]}" || machine_skip "Debian does not boot here"
-    docker version >/dev/null || machine_skip "Docker does not run here"
+    engines_start_or_skip "${fronts[@]}"
     for name in "${names[@]}"; do echo "$desk_address shop.test blog.test pebble.test" >>"$top/$name/root/etc/hosts"; done
     pebble_start
     join_all --allow containers
-    printf '%s\n' "${boot_options[@]}" >"$top/boot-options"
-    touch "$top/is-ready"
 }
 
-# fleet_resume BINARIES
-fleet_resume() {
-    local name
-    mapfile -t boot_options <"$top/boot-options"
-    export PATH=$top/bin:$PATH DOCKER_CONFIG=$top/work/.docker
-    cd "$top/work" || return
-    for name in "${fronts[@]}"; do _machine_lives "$top/$name" || reboot "$name"; done
-    [ "$1/swell" -nt "$top/bin/swell.real" ] || return 0
-    strip -o "$top/bin/swell.real" "$1/swell"
-    for name in "${fronts[@]}"; do
-        install "$top/bin/swell.real" "$top/$name/root/usr/bin/swell"
-        ssh "$name" systemctl restart groundswell
-    done
-}
+fleet_resume() { engines_resume restart; }
+
+stop_jobs() { [ -z "$watcher" ] || kill "$watcher"; }
 
 # desk_unit NAME COMMAND...
 desk_unit() { quietly machine_run "$top/desk" systemd-run --unit "$1" --working-directory "$PWD" "${@:2}"; }
@@ -88,15 +69,6 @@ last_orderer() {
     done | sort -n | tail -n 1 | cut -d ' ' -f 2 | grep .
 }
 
-# within SECONDS COMMAND...
-within() {
-    local deadline=$((SECONDS + $1))
-    until said=$("${@:2}" 2>&1 </dev/null); do
-        [ $SECONDS -lt $deadline ] || fail "waited $1 s in vain for ${*:2}: $said"
-        sleep 0.5
-    done
-}
-
 # ask MACHINE URL [OPTION OF curl]...
 ask() { curl -fsS --max-time 20 --cacert root.pem --connect-to "::$1:" "${@:2}"; }
 
@@ -118,36 +90,21 @@ common_serial() {
 
 # browse URL: prints the page once its scripts have run.
 browse() {
-    HOME=$PWD/browser nsenter --target "$(_machine_init "$top/desk")" --net timeout 120 chromium --headless --no-sandbox \
+    HOME=$PWD/browser at "$(first_init)" timeout 120 chromium --headless --no-sandbox \
         --incognito --disable-gpu --no-first-run --disable-background-networking --disable-component-update --no-proxy-server \
         --host-resolver-rules="MAP *.test $desk_address, MAP * ~NOTFOUND" --virtual-time-budget=10000 --dump-dom "$1" 2>browser/log
 }
 
+# Each front gets two clients, which go straight to it, since the balancer would hide a refusal. No front repeats a POST.
 clients_start() {
-    : >clients.txt
-    nsenter --target "$(_machine_init "$top/desk")" --net --mount /usr/bin/python3 -u - "$PWD/root.pem" "${fronts[@]}" \
-        <"$here/clients.py" >>clients.txt &
-    watcher=$!
+    local name urls=()
+    for name in "${fronts[@]}"; do urls+=("https://$name/api/orders"); done
+    load_start $((2 * ${#fronts[@]})) --host shop.test --root "$PWD/root.pem" --post tea --expect '^/orders under /api' \
+        --timeout 30 "${urls[@]}"
     eventually clients_saw_renewals 0
 }
 
-clients_saw_renewals() { [ "$(grep -c '^certificate' clients.txt)" -gt "$1" ]; }
-
-# Fails if a request has.
-clients_stop() {
-    local clients=$watcher
-    watcher=''
-    kill "$clients"
-    wait "$clients" || fail "$(tail -n 30 clients.txt)"
-    tail -n 1 clients.txt
-}
-
-cut_power() {
-    # The cable goes first, or the kernel would close every connection politely.
-    ssh desk ip link set "$1" down
-    kill -KILL "$(_machine_init "$top/$1")"
-    machine_stop "$top/$1"
-}
+clients_saw_renewals() { [ "$(grep -c '^certificate' "$load_log")" -gt "$1" ]; }
 
 print_evidence() {
     local name

@@ -1,5 +1,4 @@
 # The steps of tests/https/run. Only `load` has a plan of its own.
-# shellcheck shell=bash
 
 # define COMPONENT HOST LINE...
 define() {
@@ -118,7 +117,7 @@ step_renewal() {
     clients_start
     within "$lifetime_s" clients_saw_renewals 1
     until_all_well
-    clients_stop
+    load_stop
 }
 
 step_reboot() {
@@ -138,7 +137,7 @@ step_loss() {
     step_renewal
     echo "$lost is lost, and $(last_orderer) has renewed"
 
-    machines_boot "$top" "$lost"
+    boot "$lost"
     fronts=("${names[@]:1}")
     until_all_well
 }
@@ -158,13 +157,11 @@ update_agent() {
     local -A old_front
     for name in "${fronts[@]}"; do old_front[$name]=$(front_of "$name"); done
     mkdir -p agent
-    cp "$top/bin/swell.real" agent/swell
+    cp "$top/swell" agent/swell
     # Bytes after its end make it another program.
     echo "$version" >>agent/swell
     printf '%s\n' 'waves = ["1", "2"]' 'trial = "10 s"' 'bake = "0 s"' >agent-plan.toml
-    quietly swell release build --component swell --release-version "$version" --tree agent --plan agent-plan.toml --out "$version"
-    quietly swell release sign "$version" --yes
-    quietly swell release publish "$version"
+    publish swell "$version" --tree agent --plan agent-plan.toml
     # The agent that is asked restarts too.
     within 600 swell rollout wait swell
     for name in "${fronts[@]}"; do eventually ssh "$name" test ! -e "/proc/${old_front[$name]}"; done
@@ -172,18 +169,17 @@ update_agent() {
 
 step_load() {
     local round
-    write_plan 3
-    printf 'judge = 1\nwhole_waves = true\n' >>plan.toml
+    write_plan 3 'judge = 1' 'whole_waves = true'
     clients_start
     for ((round = 1; round <= rounds; round++)); do
         for _ in {1..10}; do deploy_api --plan plan.toml; done
         drain_a_replica "$round"
-        step "round $round, at $(date -u +%T): $(grep -c '^failed' clients.txt) requests have failed"
+        step "round $round, at $(date -u +%T): $(grep -c '^failed' "$load_log") requests have failed"
     done
     update_agent
     within $((rounds * lifetime_s)) clients_saw_renewals "$rounds"
     echo "$((10 * rounds)) updates, $rounds drains and an update of the agent:"
-    clients_stop
+    load_stop
 }
 
 # has_new_keys ACCOUNTS SERIAL
