@@ -1,13 +1,11 @@
 # Five members in the folder $top that can reboot, and `lb`, which has HAProxy and their only repository.
-# shellcheck shell=bash
 
-source tests/replicas/fleet.sh
+source "$repository/tests/replicas/fleet.sh"
 
 members=("${names[@]:1}")
 host_curl=$(command -v curl)
-# Docker needs these two.
-export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
-boot_options=(--capability=all '--system-call-filter=add_key keyctl bpf pidfd_getfd')
+pause_s=3
+allow_engines
 engine_units=(containerd.service docker.socket docker.service)
 
 machine_prepare() {
@@ -45,55 +43,40 @@ END
 firmware() {
     local init
     while [ -e "$top/has-power" ]; do
-        while init=$(_machine_init "$top/$1"); do
+        while init=$(machine_init "$top/$1"); do
             sleep 3
             # A shutdown stops every process for a moment. nsenter then stops itself, and the machine cannot end.
             pkill --signal CONT --runstates T --full "^nsenter --target $init " || true
         done
         machine_stop "$top/$1"
         sleep 2
-        if [ -e "$top/has-power" ] && [ ! -e "$top/$1/root/no-boot" ]; then machines_boot "$top" "$1" || true; fi
+        if [ -e "$top/has-power" ] && [ ! -e "$top/$1/root/no-boot" ]; then boot "$1" || true; fi
     done
 }
 
-# fleet_create BINARIES
-fleet_create() {
+fleet_start() {
     local name token
-    mkdir -p "$top/work"
-    machines_start "$top" "$1" haproxy docker.io docker-cli busybox-static
-    touch "$top/has-power"
-    cd "$top/work" || return
+    machines_start haproxy docker.io docker-cli busybox-static
     repository_create
-    token=$(swell fleet init --name shop --peer web-1 --peer web-2 --json </dev/null | json 'it["token"]')
+    token=$(found_fleet --peer web-1 --peer web-2)
     for name in "${members[@]}"; do
         firmware "$name" &>/dev/null &
         quietly ssh "$name" 'apt-get update && apt-get install --yes libgreeting tool && systemctl enable --now greeter'
-        quietly ssh "$name" swell join "$token" --allow upgrades
+        join_machine "$name" "$token" --allow upgrades
     done
-    quietly swell fleet admit --all --agent ssh://web-1
+    admit_all web-1
     deploy_services
     printf '%s\n' 'trial_s = 10' 'bake_s = 0' 'stage_s = 90' >quick.toml
-    touch "$top/is-ready"
 }
 
-# fleet_resume BINARIES
 fleet_resume() {
-    local name
-    PATH=$top/bin:$PATH
-    cd "$top/work" || return
-    [ "$1/swell" -nt "$top/bin/swell" ] || return 0
-    strip -o "$top/bin/swell" "$1/swell"
-    for name in "${members[@]}"; do
-        install "$top/bin/swell" "$top/$name/root/usr/bin/swell"
-        ssh "$name" systemctl kill --kill-who=main --signal=HUP groundswell || true
-    done
+    has_newer_program || return 0
+    # A machine may be off.
+    machines_update systemctl kill --kill-who=main --signal=HUP groundswell || true
     within 120 has_healthy_fronts 5
 }
 
-fleet_remove() {
-    rm -f "$top/has-power"
-    machines_remove "$top"
-}
+print_evidence() { swell status --all; }
 
 # A site on each machine, a worker with one replica, and a database with failover.
 deploy_services() {
@@ -102,7 +85,7 @@ deploy_services() {
         mkdir "$name"
         printf '%s\n' "name = '$name'" "user = 'swell-$name'" >"$name/component.toml"
     done
-    cp "$repository/tests/upgrades/shop.py" shop/
+    cp "$here/shop.py" shop/
     printf '%s\n' "run = ['python3', 'shop.py']" "host = 'shop.test'" "https.authority = 'load_balancer'" \
         "trusted_proxies = ['10.9.0.1/32']" >>shop/component.toml
     printf '%s\n' "run = ['sleep', '9d']" "replicas = 1" >>worker/component.toml
@@ -110,29 +93,11 @@ deploy_services() {
     write_plan 2
     # Just after their admission, the agents do not know each other's versions.
     within 60 swell deploy shop --dry-run --plan plan.toml
-    quietly swell deploy shop --yes --plan plan.toml --everywhere
-    for name in worker db; do quietly swell deploy "$name" --yes --plan plan.toml; done
+    quietly deploy shop --everywhere
+    for name in worker db; do quietly deploy "$name"; done
     within 120 has_healthy_fronts 5
 }
 
-# within SECONDS COMMAND...
-within() {
-    local deadline=$((SECONDS + $1))
-    until said=$("${@:2}" 2>&1 </dev/null); do
-        [ $SECONDS -lt $deadline ] || fail "waited $1 s in vain for ${*:2}: $said"
-        sleep 3
-    done
-}
-
-# exits CODE COMMAND...: shows its output, and leaves that in $said.
-exits() {
-    local code=0
-    said=$("${@:2}" 2>&1 </dev/null) || code=$?
-    echo "$said"
-    [ "$code" = "$1" ] || fail "${*:2} has exited with $code, and not $1"
-}
-
-has_said() { [[ $said == *"$1"* ]] || fail "it did not say '$1': $said"; }
 status_has() { swell status --json | grep -F "$1"; }
 balancer() { curl -sS 'http://lb:8404/;csv' | grep '^shop,web-'; }
 has_healthy_fronts() { [ "$(balancer | grep -c ',UP,')" = "$1" ]; }

@@ -1,5 +1,4 @@
 # A signed apt repository on `lb`, with the suites `stable` and `stable-security`, and the packages in it.
-# shellcheck shell=bash
 
 mirror() { echo "$top/lb/root/srv/mirror"; }
 with_key() { gpg --homedir "$top/gpg" --batch --yes --quiet "$@" && gpgconf --homedir "$top/gpg" --kill all; }

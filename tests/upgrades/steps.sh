@@ -1,5 +1,4 @@
 # The steps of tests/upgrades/run. Each but the last leaves five healthy machines with nothing pending.
-# shellcheck shell=bash
 
 metrics_have() { ssh web-1 curl -s --unix-socket /var/lib/groundswell/agent.sock http://agent/metrics | grep "$1"; }
 history_has() { says "$2" ssh "$1" swell component history swell.os; }
@@ -98,8 +97,7 @@ step_subtle() {
     # By then the failed requests have left the window of the health rule.
     within 900 status_has 'shop has broken a health rule, and awaits'
     has_healthy_fronts 4
-    kill "$load"
-    wait "$load" || cat "$top/load.txt"
+    load_stop_with_failures
     downgrade_canary
     publish_library 200
     catch_up_by_hand
@@ -157,7 +155,7 @@ step_scripts() {
     touch "$top/web-3/root/hangs"
     quietly upgrade --machine web-3 --detach
     within 240 test ! -e "$top/web-3/root/hangs"
-    kill -KILL "$(_machine_init "$top/web-3")"
+    kill -KILL "$(machine_init "$top/web-3")"
     exits 0 swell rollout wait swell.os
     has_working_dpkg web-3
     is_on 'web-2 web-3' tool "$version"
