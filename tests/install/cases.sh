@@ -1,8 +1,7 @@
 # Run by tests/install/run inside its container, beside install.sh and the releases 1 and 2.
-# shellcheck shell=bash source-path=SCRIPTDIR/../packages
 set -euo pipefail
-source ./common.sh
-trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+source "$(dirname "$0")/../harness/all.sh"
+name_failing_lines
 
 url=http://127.0.0.1:8000 program=swell-linux-$(uname -m)
 quietly openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \

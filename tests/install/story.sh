@@ -1,8 +1,7 @@
 # Run by tests/install/run inside a fresh container, beside the release 1.
-# shellcheck shell=bash source-path=SCRIPTDIR/../packages
 set -euo pipefail
-source ./common.sh
-trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+source "$(dirname "$0")/../harness/all.sh"
+name_failing_lines
 
 url=http://127.0.0.1:8000/1
 quietly systemd-run --same-dir python3 -B serve.py

@@ -1,8 +1,7 @@
 # Run by tests/leave/run inside its container. The arguments name the functions to run.
-# shellcheck shell=bash source-path=SCRIPTDIR/../packages
 set -Eeuo pipefail
-source ./common.sh
-trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+source "$(dirname "$0")/../harness/all.sh"
+name_failing_lines
 
 config=/etc/groundswell/agent.toml data=/var/lib/groundswell
 export SWELL_SOCKET=$data/agent.sock
@@ -31,8 +30,6 @@ found() {
     quietly swell join "$(found_fleet)" "${@:2}"
     eventually admitted 1
 }
-
-deploy() { quietly swell deploy --yes --plan plan.toml "$@"; }
 
 # write_proxied NAME PORT [LINE OF ITS DEFINITION]...: it serves its state, and adds a line to that at each start.
 write_proxied() {
@@ -97,10 +94,10 @@ END
     write_proxied web 8080 "user = 'swell-web'" "config = ['site']" "secrets = ['db']" "[state]"
     write_proxied pool 8081 "user = 'swell-mine'" "replicas = 1"
     write_proxied inner 8082 "user = 'swell-inner'" "config = ['site']" "secrets = ['db']"
-    for name in web pool inner; do deploy $name; done
+    for name in web pool inner; do quietly deploy $name; done
     release socket 1.0.0 8083 "user = 'swell-socket'"
     mkdir front && printf 'name = "front"\nunit = "own.service"\n' >front/component.toml
-    deploy front
+    quietly deploy front
     for port in 8080 8081 8082; do eventually serves 127.0.0.1:$port started; done
     eventually serves 127.0.0.1:8083 1.0.0
     eventually getent hosts pool.swell.internal
@@ -135,11 +132,11 @@ after_reboot() {
     cd /test/first
     local old
     old=$(swell leave --json | json 'it["machine"]')
-    says "joins with a new key" swell join "$(swell fleet token --json | json 'it["token"]')"
+    says "joins with a new key" swell join "$(new_token)"
     eventually admitted 2
     quietly swell fleet retire "$old" --yes
     write_proxied web 8080 "user = 'swell-web'"
-    deploy web
+    quietly deploy web
     serves 127.0.0.1:8080 $'started\nstarted'
     quietly swell leave --yes
     is_as /test/clean "^$data|^/etc/groundswell"
@@ -155,14 +152,14 @@ beside_another_agent() {
     SWELL_SOCKET=/srv/other/data/agent.sock
     quietly systemd-run --unit other swell agent --config $other
     eventually admitted 1
-    deploy web
+    quietly deploy web
     SWELL_SOCKET=$data/agent.sock
 
     step "joining another fleet finds the state"
     found second
     write_proxied web 8080 "user = 'swell-web'"
     write_proxied inner 8082 "user = 'swell-inner'"
-    for name in web inner; do deploy $name; done
+    for name in web inner; do quietly deploy $name; done
     serves 127.0.0.1:8082 $'started\nstarted'
 
     step "after a crash, and with interruptions"
@@ -193,7 +190,7 @@ after_deleting_by_hand() {
     describe_machine >/test/clean
     found third
     write_proxied web 8080 "user = 'swell-web'"
-    deploy web
+    quietly deploy web
     quietly systemctl disable --now groundswell
     rm -r $data /etc/groundswell
     says '"the users swell-web"' swell leave --yes --json
@@ -205,7 +202,7 @@ with_shared_storage() {
     describe_machine >/test/clean
     found shared
     write_proxied web 8080 "user = 'swell-web'"
-    deploy web
+    quietly deploy web
     touch $data/photos
     refuses "did not make: photos" swell leave --purge --yes
     rm $data/photos
@@ -235,7 +232,7 @@ without_root() {
         quietly swell secret set db --generate
         quietly swell config publish --wait
         write_proxied web 8080 "user = 'swell-web'" "config = ['site']" "secrets = ['db']"
-        deploy web
+        quietly deploy web
         quietly "${alice[@]}" sh -c 'cd /home/alice/data/state/web && mkdir -p closed/inside && chmod 500 closed'
         $ending
         serves 127.0.0.1:8080 started
@@ -260,7 +257,7 @@ closing_a_unit() {
     mkdir store
     printf '%s\n' 'name = "store"' 'unit = "store.service"' 'ports.http = { address = 8090, from = [] }' 'ready.tcp = true' \
         >store/component.toml
-    deploy store
+    quietly deploy store
     quietly systemctl disable groundswell
 }
 
@@ -305,7 +302,7 @@ volumes:
   data:
 END
     write_plan 5
-    deploy shop
+    quietly deploy shop
     says "table ip swell-" describe_engine
 
     step "leaving takes them away"

@@ -1,8 +1,7 @@
 # Run by tests/packages/check in new network and mount namespaces, with the binaries' folder and one to work in.
 # Three containers become a fleet: one from Compose, one with the image's own command, one with the chart's arguments.
-# shellcheck shell=bash
 set -euo pipefail
-source tests/packages/common.sh
+source "$(dirname "$0")/../harness/all.sh"
 binaries=$1 work=$2 deploy=$PWD/deploy name=swell-test-$$
 cd "$work"
 export PATH=$binaries:$PATH SWELL_IMAGE=localhost/$name SWELL_DATA=$work/data SWELL_SOCKET=$work/data/agent.sock
@@ -28,18 +27,15 @@ mapfile -t libraries < <(ldd context/swell 2>/dev/null | grep -o '/[^ ]*' | sed 
 [ ${#libraries[@]} = 0 ] || echo "note: this swell is not static, so its libraries are mounted into the containers"
 (IFS=, && echo "services: { agent: { volumes: [${libraries[*]}] } }" >more.yaml)
 
-ip link set lo up
-ip link add lan up type bridge
-ip address add 192.0.2.1/24 dev lan
+set_up_own_network
+add_bridge $$ lan 192.0.2.1
 ip route add default dev lan
-mount --mkdir -t tmpfs tmpfs /run/netns
 # start NAME ADDRESS ARGUMENT-OF-PODMAN...
 start() {
-    ip netns add "$1"
-    ip link add "$1" up master lan type veth peer eth0 netns "$1"
-    printf '%s\n' "link set lo up" "link set eth0 up" "address add $2/24 dev eth0" "route add default dev eth0" |
-        ip -netns "$1" -batch -
-    quietly podman run --detach --name "$name-$1" --network "ns:/run/netns/$1" "${libraries[@]/#/--volume=}" "${@:3}"
+    add_namespace "$1"
+    plug "$1" "$2" $$ lan "$1"
+    at "$1" ip route add default dev eth0
+    quietly podman run --detach --name "$name-$1" --network "ns:/run/netns/$namespace_prefix$1" "${libraries[@]/#/--volume=}" "${@:3}"
 }
 
 quietly compose up --detach

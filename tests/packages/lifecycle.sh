@@ -1,8 +1,7 @@
 # Run by tests/packages/run inside its container, beside two revisions of the package. The argument is deb or rpm.
-# shellcheck shell=bash source-path=SCRIPTDIR
 set -euo pipefail
-source ./common.sh
-trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+source "$(dirname "$0")/../harness/all.sh"
+name_failing_lines
 
 format=$1 config=/etc/groundswell/agent.toml data=/var/lib/groundswell
 if [ "$format" = deb ]; then
@@ -49,8 +48,7 @@ eventually confirmed inner 1.0.0
 sha256sum $config $data/identity.key >kept
 
 step "an upgrade during a rollout"
-(while [ ! -e enough ]; do serves 127.0.0.1:8080 1.; serves 127.0.0.1:8081 1.; echo; sleep 0.02; done >rounds) &
-client=$!
+load_start 4 --pause 0.02 --timeout 20 --expect '1\.' http://127.0.0.1:{8080,8081}/
 # The trial outlasts the upgrade.
 write_plan 15
 release web 1.1.0 8080 "user = 'www-data'"
@@ -63,9 +61,7 @@ eventually runs_installed_program
 eventually confirmed web 1.1.0
 eventually two_services
 for process in $(services); do grep -qx "$process" <<<"$before" || fail "a service was started again"; done
-touch enough
-wait $client || fail "a request failed"
-echo "$((2 * $(wc -l <rounds))) requests, 0 failed"
+load_stop
 
 step "systemd replaces an agent that is frozen, and its services go on"
 before=$(services) frozen=$(pgrep --newest --full '^[^ ]*swell agent ')

@@ -1,8 +1,7 @@
 # Run by `tests/packages/run --recipes` inside its container, beside the recipes and two revisions of the deb.
-# shellcheck shell=bash source-path=SCRIPTDIR
 set -euo pipefail
-source ./common.sh
-trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+source "$(dirname "$0")/../harness/all.sh"
+name_failing_lines
 
 # yaml FILE EXPRESSION
 yaml() { python3 -c "import shlex, sys, yaml; it = yaml.safe_load(sys.stdin); print($2)" <"$1"; }

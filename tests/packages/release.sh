@@ -1,10 +1,9 @@
 # Run by tests/packages/check, with the binaries' folder and a new one to work in.
 # Makes a release as the workflow does, but of programs that are already built, and lets apt and install.sh use it.
-# shellcheck shell=bash
 set -euo pipefail
-source tests/packages/common.sh
-binaries=$1 work=$2 repository=$PWD server=''
-trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+source "$(dirname "$0")/../harness/all.sh"
+binaries=$1 work=$2 server=''
+name_failing_lines
 clean_up() {
     [ -z "$server" ] || kill "$server"
     for home in "$work"/*.gnupg; do gpgconf --homedir "$home" --kill all; done
@@ -12,7 +11,7 @@ clean_up() {
 trap clean_up EXIT
 mkdir -p "$work"/{programs,source,served}
 cd "$work"
-for program in swell swell-sim; do strip -o "programs/$program" "$binaries/$program"; done
+strip_programs "$binaries" programs
 version=$(programs/swell --version | cut -d' ' -f2)
 [ "$(uname -m)" = x86_64 ] || skip "the test of a release needs an x86-64 machine"
 
