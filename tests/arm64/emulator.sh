@@ -1,6 +1,4 @@
 # Gets QEMU, and runs a command in a namespace whose kernel starts arm64 programs with it. Source it.
-# shellcheck shell=bash
-skip() { echo "SKIPPED: $1"; exit 77; }
 
 # add_debian_packages PACKAGE...
 add_debian_packages() {

@@ -10,6 +10,12 @@ from openfeature.contrib.tools.flagd.core import FlagdCore
 from openfeature.evaluation_context import EvaluationContext
 
 USERS = 1000
+FLAGS = [
+    ("boolean", "checkout", False),
+    ("string", "colour", ""),
+    ("integer", "limit", -1),
+    ("boolean", "by-number", False),
+]
 
 api.set_provider(OFREPProvider(os.environ["OFREP_ENDPOINT"]))
 client = api.get_client()
@@ -29,7 +35,7 @@ with open(sys.argv[1]) as definitions:
 for user in range(USERS):
     email = f"zoë{user}@example.{'com' if user % 10 == 0 else 'org'}"
     context = EvaluationContext(f"user-{user}", {"email": email, "version": f"1.{user % 20}.0", "account": user * 1.5})
-    for kind, flag, default in [("boolean", "checkout", False), ("string", "colour", ""), ("integer", "limit", -1), ("boolean", "by-number", False)]:
+    for kind, flag, default in FLAGS:
         ours = getattr(client, f"get_{kind}_details")(flag, default, context)
         theirs = getattr(flagd, f"resolve_{kind}_value")(flag, default, context)
         assert (ours.value, ours.variant, ours.reason) == (theirs.value, theirs.variant, theirs.reason), (ours, theirs)
