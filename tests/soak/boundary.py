@@ -2,15 +2,17 @@
 import json
 import math
 import os
-import socket
 import ssl
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fleet import Fleet
-from machines import Json, Machine
+from harness.checks import Json
+from harness.clients import get
+from harness.machines import NetworkMachine
+from harness.waiting import poll
+from soak_fleet import SoakFleet
 
 
 @dataclass
@@ -37,19 +39,17 @@ class Stay:
     end: float = math.inf
 
 
-def visit(machine: Machine, environment: Environment) -> Json:
+def visit(machine: NetworkMachine, environment: Environment) -> Json:
     """What the machine's front answers under the environment's host name, or None."""
     host = f"{environment.mark}.test"
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with suppress(OSError, ValueError):
         context.load_verify_locations(f"fleet/roots/{host}.crt")
-        with context.wrap_socket(socket.create_connection((machine.address, 443), 5), server_hostname=host) as link:
-            link.sendall(f"GET / HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
-            return json.loads(link.makefile("rb").read().partition(b"\r\n\r\n")[2])
+        return json.loads(get((machine.address, 443), "/", 5, host, context)[1])
     return None
 
 
-def readable_secrets(machine: Machine) -> set[str]:
+def readable_secrets(machine: NetworkMachine) -> set[str]:
     """The marks of the decrypted tokens and TLS keys that it has."""
     marks = set()
     for top in Path(f"/proc/{machine.init}/root/run").glob("swell-secrets-*"):
@@ -63,7 +63,7 @@ def readable_secrets(machine: Machine) -> set[str]:
 
 
 class Boundary:
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: SoakFleet) -> None:
         self.fleet = fleet
         self.environments = {"blue": Environment("blue", "default"), "green": Environment("green", "staging")}
         self.stays: list[Stay] = []
@@ -76,7 +76,7 @@ class Boundary:
     def environment_of(self, name: str) -> Environment:
         return [stay.environment for stay in self.stays if stay.machine == name][-1]
 
-    def machines_in(self, environment: Environment) -> list[Machine]:
+    def machines_in(self, environment: Environment) -> list[NetworkMachine]:
         return [machine for machine in self.fleet.all() if self.environment_of(machine.name) is environment]
 
     def be_client(self) -> None:
@@ -86,7 +86,7 @@ class Boundary:
                     self.check_answer(machine, environment)
             time.sleep(1)
 
-    def check_answer(self, machine: Machine, environment: Environment) -> None:
+    def check_answer(self, machine: NetworkMachine, environment: Environment) -> None:
         asked_at = time.time()
         life = visit(machine, environment)
         if not life:
@@ -97,7 +97,7 @@ class Boundary:
         if asked_at > self.rolled_back.get(life["version"], math.inf):
             self.fleet.report("violation", "a rolled-back version answers", str(life))
 
-    def troubles(self, machine: Machine) -> list[str]:
+    def troubles(self, machine: NetworkMachine) -> list[str]:
         environment = self.environment_of(machine.name)
         wanted = environment.wanted()
         found = []
@@ -128,13 +128,16 @@ class Boundary:
         return [f"{machine.name} {trouble}" for trouble in found]
 
     def until_settled(self, patience_s: int) -> bool:
-        deadline = time.time() + patience_s
-        while troubles := [trouble for machine in self.fleet.all() for trouble in self.troubles(machine)]:
-            if time.time() > deadline:
-                self.fleet.report("violation", "does not settle", "; ".join(troubles))
-                Path("unsettled").write_text(self.fleet.swell("status", "--all")[1])
-                return False
-            time.sleep(2)
+        troubles: list[str] = []
+
+        def has_settled() -> bool:
+            troubles[:] = [trouble for machine in self.fleet.all() for trouble in self.troubles(machine)]
+            return not troubles
+
+        if not poll(patience_s, has_settled, pause_s=2):
+            self.fleet.report("violation", "does not settle", "; ".join(troubles))
+            Path("unsettled").write_text(self.fleet.call("status", "--all")[1])
+            return False
 
         for stay in self.stays:
             if stay.environment is not self.environment_of(stay.machine):

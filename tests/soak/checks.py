@@ -10,9 +10,10 @@ import policies
 import upgrades
 from database import DatabaseChecks
 from faults import HARMLESS, HARMLESS_TO_FRONTS
-from fleet import FAULTS, LOSSES, PORTS, Fleet, say
-from machines import Json, Machine, get
+from harness.checks import Json, say
+from harness.machines import NetworkMachine, Use
 from operations import MODES_SEEN_IN_REQUESTS, PYTHON
+from soak_fleet import FAULTS, LOSSES, SoakFleet, ask_front, ask_port
 
 UNNOTICED_MAX_S = 45
 SLOW_S = 45
@@ -25,29 +26,29 @@ PROCESSES_MAX = 64
 Troubles = dict[str, str]
 
 
-def be_client(fleet: Fleet, machine: Machine) -> None:
+def be_client(fleet: SoakFleet, machine: NetworkMachine) -> None:
     """Asks web five times a second, for as long as the machine is a member."""
     while machine.number in fleet.machines:
         current = fleet.round
-        status, body = get((machine.address, PORTS["web"]), "/", 15)
+        status, body = ask_port(machine, "web", "/", 15)
         fleet.counts["request"]["by port"] += 1
         if status != 200:
             current.failed_requests[machine.number].append(f"{time.strftime('%T')} {status} {body[:60]}")
         time.sleep(0.2)
 
 
-def be_client_of_front(fleet: Fleet, machine: Machine) -> None:
+def be_client_of_front(fleet: SoakFleet, machine: NetworkMachine) -> None:
     """Asks for api by its name, and checks the certificate each time."""
     while machine.number in fleet.machines:
         current = fleet.round
-        status, body = machine.ask_front(15)
+        status, body = ask_front(machine, 15)
         fleet.counts["request"]["by name"] += 1
         if status != 200:
             current.failed_at_front[machine.number].append(f"{time.strftime('%T')} {status} {body[:100]}")
         time.sleep(0.3)
 
 
-def watch_agent(fleet: Fleet, machine: Machine) -> None:
+def watch_agent(fleet: SoakFleet, machine: NetworkMachine) -> None:
     while machine.number in fleet.machines:
         code = machine.restart_ended_agent()
         faults = fleet.round.faults[machine.number]
@@ -65,11 +66,12 @@ def twins_among(rollouts: list[Json]) -> set[str]:
 
 
 class Checks:
-    def __init__(self, fleet: Fleet, patience_s: int) -> None:
+    def __init__(self, fleet: SoakFleet, patience_s: int) -> None:
         self.fleet = fleet
         self.patience_s = patience_s
         self.database = DatabaseChecks(fleet)
         self.read_to: Counter[Path] = Counter()
+        self.first_use: dict[NetworkMachine, Use] = {}
         self.ended_rollouts: set[str] = set()
         # Releases with one sequence stop each other, even a done one. That happens if one agent was cut off.
         self.twins: set[str] = set()
@@ -114,7 +116,7 @@ class Checks:
         return True
 
     def alarms(self) -> list[str]:
-        code, output = self.fleet.swell("status", "--json", timeout=60)
+        code, output = self.fleet.call("status", "--json", timeout=60)
         if code != 0:
             return [f"status exits with {code}"]
         attention = json.loads(output)["attention"]
@@ -132,13 +134,13 @@ class Checks:
             words = remedy.split()[1:]
             if words[:2] == ["component", "start"]:
                 self.fleet.report("note", "retried by hand", item["why"])
-                self.fleet.swell(*words)
+                self.fleet.call(*words)
 
     def troubles(self) -> Troubles:
         found: Troubles = {}
         newest: dict[str, dict[str, Json]] = {}
         for machine in self.fleet.all():
-            status = machine.api("/v1/status")
+            status = machine.status()
             if not status:
                 return {"agent does not answer": machine.name}
             rollouts = sorted(status["node"]["rollouts"], key=lambda one: one["order"]["sequence"])
@@ -149,7 +151,7 @@ class Checks:
                 found["rollout stays active"] = f"{machine.name}: {live['component']} {live['version']} {live['hold']}"
                 # A fault may have kept the step that paused it from resuming it.
                 if live["paused"]:
-                    self.fleet.swell("rollout", "resume", live["rollout"][:12], via=machine)
+                    self.fleet.call("rollout", "resume", live["rollout"][:12], via=machine)
         versions = {name: {part: one["version"] for part, one in done.items()} for name, done in newest.items()}
         if any(one != next(iter(versions.values())) for one in versions.values()):
             return found | {"agents disagree": str(versions)}
@@ -166,7 +168,7 @@ class Checks:
         fleet = self.fleet
         found: Troubles = {}
         version = done[name]["version"] if name in done else "removed"
-        answers = {one.number: get((one.address, PORTS[name]), "/", 5) for one in fleet.all()}
+        answers = {one.number: ask_port(one, name, "/", 5) for one in fleet.all()}
         # With no version before it, one that refuses everything may pass. Its deployment has judged that.
         usual = 404 if version.endswith("refuses") else 200
         serving = {number: body.split() for number, (status, body) in answers.items() if status == usual}
@@ -206,7 +208,7 @@ class Checks:
     def troubles_of_fronts(self, version: str) -> Troubles:
         found: Troubles = {}
         for machine in self.fleet.all():
-            status, body = machine.ask_front(5)
+            status, body = ask_front(machine, 5)
             fronts = machine.fronts()
             details = f"{machine.name}, where {version} is current: {status} {body}, from the processes {fronts}"
             if version == "removed":
@@ -252,7 +254,7 @@ class Checks:
                 details = f"{claim.what} exited with {claim.code}, and the agents have {endings}"
                 self.fleet.report("violation", "exit code is untrue", details)
 
-    def audit_requests(self, machine: Machine) -> None:
+    def audit_requests(self, machine: NetworkMachine) -> None:
         current = self.fleet.round
         failed = current.failed_requests[machine.number]
         faults = current.faults[machine.number]
@@ -262,7 +264,7 @@ class Checks:
             details = f"{len(failed)} on {machine.name} {faults or ''}, from {failed[0]} to {failed[-1]}"
             self.fleet.report("violation", "requests fail", details)
 
-    def audit_front(self, machine: Machine) -> None:
+    def audit_front(self, machine: NetworkMachine) -> None:
         current = self.fleet.round
         failed = current.failed_at_front[machine.number]
         is_removed = any(step.verb == "remove" and step.arguments == ["api"] for step in current.steps)
@@ -274,11 +276,11 @@ class Checks:
         details = f"{len(failed)} on {machine.name}, from {failed[0]} to {failed[-1]}"
         self.fleet.report("note" if is_excused else "violation", "requests to a front fail", details)
 
-    def audit_use(self, machine: Machine) -> None:
-        if not machine.api("/v1/status"):
+    def audit_use(self, machine: NetworkMachine) -> None:
+        if not machine.status():
             return
         use = machine.use()
-        first = machine.first_use = machine.first_use or use
+        first = self.first_use.setdefault(machine, use)
         if (
             use.descriptors > first.descriptors + DESCRIPTORS_GAINED_MAX
             or use.memory_mib > first.memory_mib + MEMORY_GAINED_MIB_MAX
@@ -301,7 +303,7 @@ class Checks:
             for machine in self.fleet.all():
                 for words in ("status", "component list --instances", "rollout list", "rollout explain"):
                     print(f"## {machine.name}: {words}", file=file, flush=True)
-                    command = ["timeout", "20", self.fleet.program, *words.split(), "--agent", machine.socket]
+                    command = ["timeout", "20", *self.fleet.command(*words.split(), via=machine)]
                     subprocess.run(command, stdout=file, stderr=file, check=False)
                 print(*machine.processes().values(), sep="\n", file=file)
-                Path(f"{name}-{machine.name}.json").write_text(json.dumps(machine.api("/v1/status")))
+                Path(f"{name}-{machine.name}.json").write_text(json.dumps(machine.status()))

@@ -1,35 +1,31 @@
 """Wrong wall clocks. They need cc, and a swell that is linked with the C library dynamically."""
 import struct
-import subprocess
 import time
-from dataclasses import dataclass
 from pathlib import Path
+
+from harness.checks import run
+from harness.machines import NetworkMachine
 
 # More than a run lasts, so that a time shows by which clock it was taken.
 SKEWS_S = {"ahead": 6 * 3600, "behind": -6 * 3600}
 BEGAN = time.time()
 
 
-@dataclass
-class Clock:
-    """One machine's. Its files are in a directory that the machine sees under another name."""
+def install(machine: NetworkMachine) -> None:
+    """Must be called before its first boot."""
+    source = Path(__file__).with_name("clocks.c")
+    run("cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", machine.files / "clock.so", source, "-ldl")
+    (machine.files / "clock").write_bytes(bytes(8))
+    inside = machine.files_inside
+    machine.set_variables({"LD_PRELOAD": f"{inside}/clock.so", "SOAK_CLOCK": f"{inside}/clock"})
 
-    outside: Path
-    inside: str
 
-    def install(self) -> None:
-        source = Path(__file__).with_name("clocks.c")
-        command = ["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", self.outside / "clock.so", source, "-ldl"]
-        subprocess.run(command, check=True)
-        (self.outside / "clock").write_bytes(bytes(8))
-
-    def variables(self) -> dict[str, str]:
-        return {"LD_PRELOAD": f"{self.inside}/clock.so", "SOAK_CLOCK": f"{self.inside}/clock"}
-
-    def shift(self, ahead_s: int) -> None:
-        # Agents have the file mapped, so it must never be shortened.
-        with open(self.outside / "clock", "r+b") as file:
-            file.write(struct.pack("q", ahead_s))
+def shift(machine: NetworkMachine, ahead_s: int) -> None:
+    clock = machine.files / "clock"
+    assert clock.exists(), "clocks can be wrong only with --only state"
+    # Agents have the file mapped, so it must never be shortened.
+    with clock.open("r+b") as file:
+        file.write(struct.pack("q", ahead_s))
 
 
 def true_time(unix_ms: int) -> float | None:

@@ -10,8 +10,9 @@ import time
 from pathlib import Path
 
 from books import LOST, SET_ASIDE, TOLD, Write, describe, overlaps
-from fleet import PORTS, Fleet
-from machines import Json, Machine, get
+from harness.checks import Json
+from harness.machines import NetworkMachine
+from soak_fleet import SoakFleet, ask_port
 
 EVERY_S = 5
 HEALTHY_WINDOW_MAX_S = 6 * EVERY_S
@@ -20,15 +21,15 @@ DEAFENING = {"kill", "freeze"}
 NUMBERS = itertools.count(1)
 
 
-def be_client_of_database(fleet: Fleet, machine: Machine) -> None:
+def be_client_of_database(fleet: SoakFleet, machine: NetworkMachine) -> None:
     while machine.number in fleet.machines:
         write_once(fleet, machine)
 
 
-def write_once(fleet: Fleet, machine: Machine) -> bool:
+def write_once(fleet: SoakFleet, machine: NetworkMachine) -> bool:
     """Returns whether it was acknowledged, after a short pause."""
     number, sent = next(NUMBERS), time.time()
-    status, body = get((machine.address, PORTS["db"]), f"/write/{number}", 5)
+    status, body = ask_port(machine, "db", f"/write/{number}", 5)
     # A process that is killed may leave its answer unfinished.
     is_acknowledged = status == 200 and body.endswith("\n")
     if is_acknowledged:
@@ -47,20 +48,20 @@ def numbers_in(text: str) -> set[int]:
     return {int(line) for line in text.splitlines()[1:]}
 
 
-def read(machine: Machine) -> set[int] | None:
+def read(machine: NetworkMachine) -> set[int] | None:
     """The writes that it serves."""
-    status, body = get((machine.address, PORTS["db"]), "/writes", 10)
+    status, body = ask_port(machine, "db", "/writes", 10)
     return numbers_in(body.removesuffix("end")) if status == 200 and body.endswith("end") else None
 
 
-def attention(fleet: Fleet) -> list[Json]:
+def attention(fleet: SoakFleet) -> list[Json]:
     """What the status says of db."""
-    code, output = fleet.swell("status", "--json", timeout=60)
+    code, output = fleet.call("status", "--json", timeout=60)
     return [item for item in json.loads(output)["attention"] if item["component"] == "db"] if code == 0 else []
 
 
 class DatabaseChecks:
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: SoakFleet) -> None:
         self.fleet = fleet
         self.audited = 0
 
@@ -97,19 +98,19 @@ class DatabaseChecks:
                     self.fleet.counts["snapshot set aside"][why] += 1
         return found
 
-    def is_reported(self, machine: Machine) -> bool:
-        return any(item["kind"] == "set_aside" and machine.node() in item["machines"] for item in attention(self.fleet))
+    def is_reported(self, machine: NetworkMachine) -> bool:
+        return any(item["kind"] == "set_aside" and machine.node in item["machines"] for item in attention(self.fleet))
 
-    def take_over(self, machine: Machine, snapshot: str) -> bool:
+    def take_over(self, machine: NetworkMachine, snapshot: str) -> bool:
         fleet = self.fleet
         with tempfile.TemporaryDirectory(prefix="aside.", dir=".") as scratch:
             folder = Path(scratch, "state")
             options = ["--snapshot", snapshot, "--machine", machine.name]
-            if fleet.swell("snapshot", "export", "db", str(folder), *options)[0] != 0:
+            if fleet.call("snapshot", "export", "db", str(folder), *options)[0] != 0:
                 return False
             if (folder / "writes").exists():
                 fleet.books.set_aside |= numbers_in((folder / "writes").read_text())
-        return fleet.swell("snapshot", "remove", "db", snapshot, "--force", via=machine)[0] == 0
+        return fleet.call("snapshot", "remove", "db", snapshot, "--force", via=machine)[0] == 0
 
     def audit(self) -> None:
         """Looks back at the round. While nobody serves the database, its books stay open."""

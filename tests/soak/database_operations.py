@@ -12,9 +12,11 @@ from collections.abc import Callable
 import clocks
 import database
 from books import SLACK_S, Window, describe
-from fleet import FAULTS
-from machines import Json, Machine
+from harness.checks import Json
+from harness.machines import NetworkMachine
+from harness.waiting import poll
 from operations import REFUSED, Operations
+from soak_fleet import FAULTS
 
 # Faults end within a minute, and a machine may then wait for another.
 PATIENCE_S = 240
@@ -24,15 +26,6 @@ RECOVERY_S = 30
 RETURN_S = 25
 NOT_FOUND = 4
 REMEDIES = ("swell snapshot restore db --at now", "swell component start db --as-is")
-
-
-def wait_for(is_met: Callable[[], object], seconds: float = PATIENCE_S, pause_s: float = 1) -> bool:
-    deadline = time.time() + seconds
-    while not is_met():
-        if time.time() > deadline:
-            return False
-        time.sleep(pause_s)
-    return True
 
 
 class DatabaseOperations(Operations):
@@ -84,7 +77,7 @@ class DatabaseOperations(Operations):
             self.rollback("db")
         else:
             self.deploy("db", "good")
-        if self._fleet.round.is_calm() and not wait_for(lambda: any(map(database.read, self._fleet.all())), 60):
+        if self._fleet.round.is_calm() and not poll(60, lambda: any(map(database.read, self._fleet.all()))):
             self._fleet.report("violation", "removed database does not come back", how)
 
     def reinstall(self, what: str) -> None:
@@ -102,9 +95,9 @@ class DatabaseOperations(Operations):
                 home.start_agent()
             else:
                 home.reinstall()
-                self._connect(home)
+                fleet.connect(home)
 
-        if not wait_for(lambda: all(remedy in json.dumps(database.attention(fleet)) for remedy in REMEDIES)):
+        if not poll(PATIENCE_S, lambda: all(remedy in json.dumps(database.attention(fleet)) for remedy in REMEDIES)):
             fleet.report("violation", "missing data is not reported", f"{home.name}: {database.attention(fleet)}")
         if answer := self._insist("restore", "snapshot", "restore", "db", "--at", "now", "--yes"):
             self._tell(window, answer["point"]["unix_ms"])
@@ -126,10 +119,10 @@ class DatabaseOperations(Operations):
         if by == "new":
             fleet.marks[heir.number] |= fleet.all_marks
             # Until it waits to be admitted, the command is right to fail.
-            wait_for(lambda: f'"{heir.name}"' in fleet.swell("fleet", "admit", "--json", via=self._via(heir))[1], 30)
+            poll(30, lambda: f'"{heir.name}"' in fleet.call("fleet", "admit", "--json", via=self._via(heir))[1])
 
         def is_retired() -> bool:
-            return f'"{home.name}"' not in fleet.swell("fleet", "show", "--json")[1]
+            return f'"{home.name}"' not in fleet.call("fleet", "show", "--json")[1]
 
         words = ["fleet", "replace", home.name, heir.name, "--yes"]
         answer = self._insist("replace", *words, avoiding=heir, is_done=is_retired)
@@ -156,28 +149,28 @@ class DatabaseOperations(Operations):
         fleet.replicas = None
         words = ["fleet", "rotate"]
         if how != "same":
-            roles = json.loads(fleet.swell("fleet", "show", "--json")[1])["roles"]
+            roles = json.loads(fleet.call("fleet", "show", "--json")[1])["roles"]
             old = next(role["keys"][0] for role in roles if role["role"] == "operator")
             words += ["--new", "operator", "--remove", f"operator={old}"]
         if how == "offline":
             code = subprocess.run([fleet.program, *words, "--agent", "none"], capture_output=True).returncode
         else:
-            code, _ = fleet.swell(*words)
+            code, _ = fleet.call(*words)
         if code != 0:
             # It may refuse to undo a move.
             is_excused = code == REFUSED or self._has_faults()
             fleet.report("note" if is_excused else "violation", "rotation fails", f"{how} exits with {code}")
         self._insist("sync", "fleet", "sync")
 
-    def _home(self) -> Machine | None:
+    def _home(self) -> NetworkMachine | None:
         home = self._fleet.database_home
         return home if home in self._fleet.all() else None
 
-    def _other_than(self, home: Machine) -> Machine:
+    def _other_than(self, home: NetworkMachine) -> NetworkMachine:
         fleet = self._fleet
         return random.choice([one for one in fleet.all() if one is not home and one.number not in fleet.drained])
 
-    def _via(self, avoiding: Machine | None) -> Machine:
+    def _via(self, avoiding: NetworkMachine | None) -> NetworkMachine:
         return self._fleet.any_machine([one for one in self._fleet.all() if one is not avoiding])
 
     def _has_faults(self) -> bool:
@@ -187,7 +180,7 @@ class DatabaseOperations(Operations):
         self,
         what: str,
         *words: str,
-        avoiding: Machine | None = None,
+        avoiding: NetworkMachine | None = None,
         is_done: Callable[[], bool] = lambda: False,
         final: int | None = None,
     ) -> Json:
@@ -198,7 +191,7 @@ class DatabaseOperations(Operations):
         fleet = self._fleet
         deadline = time.time() + PATIENCE_S
         while True:
-            code, output = fleet.swell(*words, "--json", via=self._via(avoiding))
+            code, output = fleet.call(*words, "--json", via=self._via(avoiding))
             if code == 0:
                 fleet.counts["completed"][what] += 1
                 return json.loads(output)
@@ -210,11 +203,11 @@ class DatabaseOperations(Operations):
                 return None
             time.sleep(5)
 
-    def _move_to(self, target: Machine, avoiding: Machine | None = None) -> None:
+    def _move_to(self, target: NetworkMachine, avoiding: NetworkMachine | None = None) -> None:
         def is_placed() -> bool:
-            status = self._via(avoiding).api("/v1/status")
+            status = self._via(avoiding).status()
             groups = status["node"]["placement"]["groups"] if status else []
-            return any(group["component"] == "db" and group.get("fixed") == [target.node()] for group in groups)
+            return any(group["component"] == "db" and group.get("fixed") == [target.node] for group in groups)
 
         words = ["component", "move", "db", "--to", target.name, "--yes"]
         if self._insist("move", *words, avoiding=avoiding, is_done=is_placed) is not None:
@@ -223,31 +216,31 @@ class DatabaseOperations(Operations):
             self._fleet.database_home = target
             self._follow_data(target)
 
-    def _follow_data(self, target: Machine) -> None:
+    def _follow_data(self, target: NetworkMachine) -> None:
         """An owner that returns during a move from its copy has later data, and the status says to move back."""
         fleet = self._fleet
 
-        def advised_owner() -> Machine | None:
+        def advised_owner() -> NetworkMachine | None:
             names = re.findall(r"swell component move db --to ([\w-]+)", json.dumps(database.attention(fleet)))
             return next((one for one in fleet.all() if one.name in names and one is not target), None)
 
-        wait_for(lambda: database.read(target) is not None or advised_owner())
+        poll(PATIENCE_S, lambda: database.read(target) is not None or advised_owner())
         if owner := advised_owner():
             fleet.report("note", "owner has returned during a move", owner.name)
             self._move_to(owner)
 
     def _copies(self) -> Json:
-        code, output = self._fleet.swell("snapshot", "copies", "--json")
+        code, output = self._fleet.call("snapshot", "copies", "--json")
         return json.loads(output) if code == 0 else None
 
-    def _has_copy(self, home: Machine) -> bool:
+    def _has_copy(self, home: NetworkMachine) -> bool:
         """Waits for one, since nothing can be recovered without."""
 
         def is_copied() -> bool:
             copies = (self._copies() or {"copies": []})["copies"]
-            return any(copy["component"] == "db" and copy["owner"] == home.node() for copy in copies)
+            return any(copy["component"] == "db" and copy["owner"] == home.node for copy in copies)
 
-        if wait_for(is_copied):
+        if poll(PATIENCE_S, is_copied):
             return True
         self._fleet.report("violation", "database has no copy", home.name)
         return False
@@ -259,7 +252,7 @@ class DatabaseOperations(Operations):
         listed = self._copies()
         return bool(listed) and not listed["silent"] and all(one["component"] != "db" for one in listed["problems"])
 
-    def _lose(self, home: Machine, was_healthy: bool) -> Window:
+    def _lose(self, home: NetworkMachine, was_healthy: bool) -> Window:
         fleet = self._fleet
         fleet.round.faults[home.number].add("lost")
         home.cut_power()
@@ -281,7 +274,7 @@ class DatabaseOperations(Operations):
         """The database lacks what was written between the restored point and the command."""
         fleet = self._fleet
         home = self._home()
-        if restored is None or not home or not wait_for(lambda: database.read(home) is not None, 60):
+        if restored is None or not home or not poll(60, lambda: database.read(home) is not None):
             return
         present = database.read(home) or set()
         later = [write for write in fleet.books.writes if restored + SLACK_S < write.sent and write.answered < began]
@@ -289,13 +282,13 @@ class DatabaseOperations(Operations):
         if later and later[-1].number in present and later[-1].sent > restored + database.HEALTHY_WINDOW_MAX_S / 2:
             fleet.report("violation", "restore has not gone back", describe(later))
 
-    def _let_return(self, old: Machine) -> None:
+    def _let_return(self, old: NetworkMachine) -> None:
         """A replaced machine boots with its data, and must take no write."""
         fleet = self._fleet
         old.boot()
         old.start_agent()
         try:
-            if wait_for(lambda: database.write_once(fleet, old), RETURN_S):
+            if poll(RETURN_S, lambda: database.write_once(fleet, old)):
                 fleet.report("violation", "replaced machine takes writes", old.name)
         finally:
             old.cut_power()

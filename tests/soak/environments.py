@@ -7,7 +7,6 @@ import itertools
 import json
 import math
 import shutil
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -17,9 +16,11 @@ from random import Random
 
 import faults
 from boundary import Boundary, Environment, Stay
-from fleet import Fleet, Round, say
-from machines import BareMachine, Machine
+from harness.checks import say
+from harness.machines import BareMachine, NetworkMachine
+from harness.waiting import poll
 from operations import PYTHON, write_plan
+from soak_fleet import Round, SoakFleet
 
 OPENING = "admit:blue admit:blue database:blue deploy:blue admit:green database:green deploy:green"
 # With the weights by which they are drawn.
@@ -42,15 +43,13 @@ processes.worker = {{ run = {RUN % "work"}, grace = "2s" }}
 class EnvironmentSoak:
     def __init__(self, options: argparse.Namespace) -> None:
         self.dice = Random(options.seed)
-        self.fleet = Fleet(options.swell, BareMachine, links_max=None, has_only_database=False)
+        self.fleet = SoakFleet(options.swell, BareMachine, links_max=None, has_only_database=False)
         self.boundary = Boundary(self.fleet)
         self.serial = itertools.count(1)
         for folder in ("shop", "db", "shared"):
             Path(folder).mkdir()
         Path("shared/marks").touch()
         write_plan("plan.toml", 5, has_whole_waves=True)
-        command = [options.swell, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
-        self.token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
 
     def run(self, options: argparse.Namespace) -> None:
         fleet = self.fleet
@@ -91,11 +90,6 @@ class EnvironmentSoak:
                 return environment.wanted() is not None
         return True
 
-    def must(self, *words: str, via: Machine | None = None) -> None:
-        code, _ = self.fleet.swell(*words, via=via)
-        if code != 0:
-            self.fleet.report("violation", "a command fails", f"{' '.join(words)} exits with {code}")
-
     def ring(self, environment: Environment) -> list[str]:
         """Operators of a fleet with one environment do not name it."""
         if self.boundary.machines_in(environment) == self.fleet.all():
@@ -109,12 +103,13 @@ class EnvironmentSoak:
         shutil.copy(Path(__file__).with_name("marked_app.py"), name)
         Path(name, "release.json").write_text(json.dumps(release))
         Path(name, "component.toml").write_text(f'name = "{name}"\nrun = {RUN % "serve"}\ngrace = "2s"\n{lines}')
-        self.must("deploy", name, "--release-version", version, "--yes", "--plan", "plan.toml", *self.ring(environment))
+        options = ["--release-version", version, "--yes", "--plan", "plan.toml", *self.ring(environment)]
+        self.fleet.must("deploy", name, *options)
         return version
 
     def variable(self, environment: Environment, name: str = "shop") -> None:
         token = f"TOKEN={environment.mark}-{next(self.serial)}"
-        self.must("env", "set", name, token, "--secret", "--plan", "plan.toml", *self.ring(environment))
+        self.fleet.must("env", "set", name, token, "--secret", "--plan", "plan.toml", *self.ring(environment))
         environment.has_variables = True
 
     def database(self, environment: Environment) -> None:
@@ -137,27 +132,27 @@ class EnvironmentSoak:
         environment.is_removed = False
         # The oldest member remembers the most releases.
         via = self.fleet.all()[0]
-        self.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
+        self.fleet.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
         has_fault = self.dice.random() < 0.3
         if has_fault:
             self.fault(environment)
         self.until_rollouts_end(via)
         # A crash on the only machine looks like a version that cannot run. The status must then ask for another try.
-        if has_fault and "the rollback of shop to" in self.fleet.swell("status", via=via)[1]:
-            self.must("rollback", "shop", environment.versions[-1], "--yes", *self.ring(environment), via=via)
+        if has_fault and "the rollback of shop to" in self.fleet.call("status", via=via)[1]:
+            self.fleet.must("rollback", "shop", environment.versions[-1], "--yes", *self.ring(environment), via=via)
             self.until_rollouts_end(via)
 
-    def until_rollouts_end(self, machine: Machine) -> None:
-        deadline = time.time() + 300
-        while time.time() < deadline:
-            status = machine.api("/v1/status")
-            if status and all(rollout["ending"] for rollout in status["node"]["rollouts"]):
-                return
-            time.sleep(2)
-        self.fleet.report("violation", "rollout stays active", machine.name)
+    def until_rollouts_end(self, machine: NetworkMachine) -> None:
+        def have_ended() -> bool:
+            status = machine.status()
+            return bool(status) and all(rollout["ending"] for rollout in status["node"]["rollouts"])
+
+        if not poll(300, have_ended, pause_s=2):
+            self.fleet.report("violation", "rollout stays active", machine.name)
 
     def remove(self, environment: Environment, *options: str) -> None:
-        self.must("component", "remove", "shop", "--yes", "--plan", "plan.toml", *self.ring(environment), *options)
+        ring = self.ring(environment)
+        self.fleet.must("component", "remove", "shop", "--yes", "--plan", "plan.toml", *ring, *options)
         environment.is_removed = True
 
     def purge(self, environment: Environment) -> None:
@@ -166,86 +161,83 @@ class EnvironmentSoak:
             self.forget_stop(machine)
         environment.versions.clear()
 
-    def forget_stop(self, machine: Machine) -> None:
+    def forget_stop(self, machine: NetworkMachine) -> None:
         if self.boundary.workers.get(machine.name) is False:
             self.boundary.workers[machine.name] = None
 
     def stop(self, environment: Environment) -> None:
         machine = self.dice.choice(self.boundary.machines_in(environment))
-        self.must("component", "stop", "shop-worker", "--machine", machine.name, "--yes")
+        self.fleet.must("component", "stop", "shop-worker", "--machine", machine.name, "--yes")
         self.boundary.workers[machine.name] = False
 
     def start(self, environment: Environment) -> None:
         for machine in self.boundary.machines_in(environment):
-            self.must("component", "start", "shop-worker", "--machine", machine.name, "--yes")
+            self.fleet.must("component", "start", "shop-worker", "--machine", machine.name, "--yes")
             self.boundary.workers[machine.name] = True
 
     def admit(self, environment: Environment) -> None:
         fleet = self.fleet
-        members = fleet.all()
         machine = BareMachine(next(fleet.machine_numbers), fleet.program)
-        machine.components = COMPONENTS
-        machine.boot()
-        machine.join(self.token, [word for member in members for word in ("--peer", member.address)])
-        machine.start_agent()
+        fleet.connect(machine, COMPONENTS)
         self.boundary.stays.append(Stay(machine.name, environment, time.time()))
         fleet.machines[machine.number] = machine
         words = ["fleet", "admit", machine.name, "--yes", "--labels", f"ring={environment.name}"]
         for _ in range(40):
             time.sleep(3)
-            if fleet.swell(*words, via=fleet.all()[0])[0] == 0:
+            if fleet.call(*words, via=fleet.all()[0])[0] == 0:
                 self.until_all_know(machine, environment)
                 return
         fleet.report("violation", "not admitted", machine.name)
 
-    def until_all_know(self, machine: Machine, environment: Environment) -> None:
+    def until_all_know(self, machine: NetworkMachine, environment: Environment) -> None:
         """The next command may go through any agent."""
-        wanted = (machine.node(), environment.name)
-        deadline = time.time() + 120
-        for other in self.fleet.all():
-            while True:
-                members = (other.api("/v1/status") or {}).get("node", {}).get("members", [])
-                if wanted in [(member["node"], member["ring"]) for member in members]:
-                    break
-                assert time.time() < deadline, f"{other.name} does not learn of {machine.name}"
-                time.sleep(1)
+        wanted = (machine.node, environment.name)
+        unaware = self.fleet.all()
+
+        def knows(other: NetworkMachine) -> bool:
+            members = (other.status() or {}).get("node", {}).get("members", [])
+            return wanted in [(member["node"], member["ring"]) for member in members]
+
+        def do_all_know() -> bool:
+            unaware[:] = [other for other in unaware if not knows(other)]
+            return not unaware
+
+        assert poll(120, do_all_know), f"{unaware[0].name} does not learn of {machine.name}"
 
     def retire(self, environment: Environment) -> None:
         machine = self.boundary.machines_in(environment)[-1]
         del self.fleet.machines[machine.number]
-        self.must("fleet", "retire", machine.name)
+        self.fleet.must("fleet", "retire", machine.name)
         machine.cut_power()
 
     def relabel(self, environment: Environment) -> None:
         machine = self.dice.choice(self.boundary.machines_in(environment))
         other = next(other for other in self.boundary.environments.values() if other is not environment)
         self.boundary.stays.append(Stay(machine.name, other, time.time()))
-        self.must("fleet", "enrol", machine.name, "--labels", f"ring={other.name}", "--applications", "leave")
+        self.fleet.must("fleet", "enrol", machine.name, "--labels", f"ring={other.name}", "--applications", "leave")
         self.forget_stop(machine)
         if self.dice.random() < 0.3:
             faults.inject(self.fleet, "power", str(machine.number), "1")
         self.until_all_know(machine, other)
         self.give_up_data(machine)
 
-    def give_up_data(self, machine: Machine) -> None:
+    def give_up_data(self, machine: NetworkMachine) -> None:
         """Does what the status advises, once the new environment's database has refused the former one's data."""
-        deadline = time.time() + 120
-        while "data is from another environment" not in self.fleet.swell("status", machine.name, via=machine)[1]:
-            assert time.time() < deadline, f"{machine.name} does not report its former environment's data"
-            time.sleep(3)
+
+        def is_reported() -> bool:
+            return "data is from another environment" in self.fleet.call("status", machine.name, via=machine)[1]
+
+        assert poll(120, is_reported, pause_s=3), f"{machine.name} does not report its former environment's data"
         (machine.data / "state/db/mark").unlink()
-        self.must("component", "start", "db", "--as-is", "--machine", machine.name, "--yes")
+        self.fleet.must("component", "start", "db", "--as-is", "--machine", machine.name, "--yes")
         # A renaming is refused for as long as the machine reports it.
-        deadline = time.time() + 120
-        while "data is from another environment" in self.fleet.swell("status", machine.name, via=machine)[1]:
-            assert time.time() < deadline, f"{machine.name} still reports its former environment's data"
-            time.sleep(1)
+        assert poll(120, lambda: not is_reported()), f"{machine.name} still reports its former environment's data"
 
     def rename(self, environment: Environment) -> None:
         machines = self.boundary.machines_in(environment)
         environment.name = f"{environment.mark}{next(self.serial)}"
         names = [machine.name for machine in machines]
-        self.must("fleet", "enrol", *names, "--labels", f"ring={environment.name}", "--applications", "keep")
+        self.fleet.must("fleet", "enrol", *names, "--labels", f"ring={environment.name}", "--applications", "keep")
         self.until_all_know(machines[0], environment)
 
     def fault(self, environment: Environment) -> None:

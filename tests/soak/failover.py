@@ -16,11 +16,13 @@ from random import Random
 import faults
 from books import Window
 from checks import Checks, watch_agent
-from database_operations import wait_for
+from database_operations import PATIENCE_S
 from failover_checks import NOTHING, REHEARSAL, RESTART, TAKEOVER, Allowed, FailoverChecks
-from fleet import Fleet, Round, say
-from machines import BareMachine, Machine, send
+from harness.checks import say
+from harness.machines import BareMachine, NetworkMachine, send
+from harness.waiting import poll
 from operations import Operations
+from soak_fleet import Round, SoakFleet
 from sql_services import NO_SNAPSHOTS, Postgres, Service, Sqlite, Terms
 
 TERMS = Terms(after_s=30, lose_at_most_s=60, writes_per_s=3)
@@ -39,7 +41,7 @@ STEADY_S = 6
 class FailoverOperations(Operations):
     """The methods that take a service are the verbs of the steps."""
 
-    def __init__(self, fleet: Fleet, services: list[Service]) -> None:
+    def __init__(self, fleet: SoakFleet, services: list[Service]) -> None:
         super().__init__(fleet, has_whole_waves=True)
         self._services = services
         self.allowed: dict[Service, Allowed] = {}
@@ -70,7 +72,7 @@ class FailoverOperations(Operations):
             send(agent, signal.SIGCONT)
             return False
 
-        assert wait_for(hold_agent, pause_s=0.005), "no freeze was seen"
+        assert poll(PATIENCE_S, hold_agent, pause_s=0.005), "no freeze was seen"
         self.lose(service, kind)
 
     def disturb(self, service: Service, kind: str, seconds: str) -> None:
@@ -100,7 +102,7 @@ class FailoverOperations(Operations):
             # Nothing is left to set aside. The bound is checked all the same.
             one.books.windows.append(Window(since=0, until=began))
         owner.reinstall()
-        self._connect(owner)
+        self._fleet.connect(owner)
         self._until_taken_over(owner, owned, began)
 
     def maintain(self, service: Service, kind: str) -> None:
@@ -111,20 +113,20 @@ class FailoverOperations(Operations):
     def rehearse(self, service: Service) -> None:
         self.allowed[service] = REHEARSAL
         former = service.owner()
-        has_moved = self._must("component", "move", service.name, "--yes")
-        if has_moved and not wait_for(lambda: service.owner() is not former, RESUMES_WITHIN_S):
+        has_moved = self._fleet.must("component", "move", service.name, "--yes")
+        if has_moved and not poll(RESUMES_WITHIN_S, lambda: service.owner() is not former):
             self._fleet.report("violation", "rehearsal has moved nothing", service.name)
 
     def update(self, service: Service) -> None:
         self.allowed[service] = RESTART
-        self._must(*self._next_deployment(service))
+        self._fleet.must(*self._next_deployment(service))
 
     def revert(self, service: Service) -> None:
         """Goes back to a release that may have been deployed to a former owner."""
         self.update(service)
         via = self._fleet.any_machine()
-        if self._must("rollback", service.name, "--yes", via=via):
-            self._must("rollout", "wait", service.name, via=via)
+        if self._fleet.must("rollback", service.name, "--yes", via=via):
+            self._fleet.must("rollout", "wait", service.name, via=via)
 
     def spoil(self, service: Service) -> None:
         """Deploys a version that does not start."""
@@ -132,7 +134,7 @@ class FailoverOperations(Operations):
         file = Path(service.name, "component.toml")
         good = file.read_text()
         file.write_text(good.replace("\nrun = [", '\nrun = ["false", '))
-        code, _ = self._fleet.swell(*self._next_deployment(service))
+        code, _ = self._fleet.call(*self._next_deployment(service))
         file.write_text(good)
         if code != 1:
             self._fleet.report("violation", "bad release is not stopped", f"{service.name} exits with {code}")
@@ -142,19 +144,13 @@ class FailoverOperations(Operations):
         Path(service.name, "version").write_text(version)
         return ["deploy", service.name, "--yes", "--release-version", version, "--plan", "plan.toml"]
 
-    def _must(self, *words: str, via: Machine | None = None) -> bool:
-        code, _ = self._fleet.swell(*words, via=via)
-        if code != 0:
-            self._fleet.report("violation", "a command fails", f"{' '.join(words)} exits with {code}")
-        return code == 0
-
-    def _allow(self, owner: Machine, allowed: Allowed) -> list[Service]:
+    def _allow(self, owner: NetworkMachine, allowed: Allowed) -> list[Service]:
         """Returns the services that this machine runs."""
         owned = [service for service in self._services if service.owner() is owner]
         self.allowed |= dict.fromkeys(owned, allowed)
         return owned
 
-    def _harm(self, machine: Machine, kind: str, last: Callable[[], None]) -> None:
+    def _harm(self, machine: NetworkMachine, kind: str, last: Callable[[], None]) -> None:
         fleet = self._fleet
         fleet.round.faults[machine.number].add(kind)
         fleet.counts["fault"][kind] += 1
@@ -173,12 +169,12 @@ class FailoverOperations(Operations):
     def _outlast_patience(self, owned: list[Service]) -> Callable[[], None]:
         return partial(time.sleep, max(service.patience_s() for service in owned) + ELECTED_WITHIN_S)
 
-    def _until_taken_over(self, former: Machine, owned: list[Service], began: float) -> None:
+    def _until_taken_over(self, former: NetworkMachine, owned: list[Service], began: float) -> None:
         def wait(service: Service) -> None:
             patience_s = service.patience_s()
             # No fault of these is planned, so only a recent takeover may add to `after`.
             limit_s = min(patience_s, 2 * service.terms.after_s) + RESUMES_WITHIN_S
-            if wait_for(lambda: service.owner() is not former, limit_s, 0.1):
+            if poll(limit_s, lambda: service.owner() is not former, pause_s=0.1):
                 took_s = time.time() - began
                 say(f"  {service.name}: writes resume {took_s:.1f} s after the fault, with {patience_s} s of patience")
             else:
@@ -190,7 +186,7 @@ class FailoverOperations(Operations):
 
 class FailoverSoak:
     def __init__(self, options: argparse.Namespace) -> None:
-        self.fleet = Fleet(options.swell, BareMachine, options.links_max, has_only_database=False)
+        self.fleet = SoakFleet(options.swell, BareMachine, options.links_max, has_only_database=False)
         self.services: list[Service] = [Postgres(self.fleet, TERMS), Sqlite(self.fleet, TERMS)]
 
     def run(self, options: argparse.Namespace) -> None:
@@ -251,7 +247,7 @@ class FailoverSoak:
                     return True
             return False
 
-        assert wait_for(create_table, 60), f"{service.name} does not answer"
+        assert poll(60, create_table), f"{service.name} does not answer"
         clients = [partial(service.be_client, machine) for machine in self.fleet.all()]
         threading.Thread(target=self.fleet.together, args=(clients,), daemon=True).start()
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from books import LOST, SLACK_S, Write, describe
-from database_operations import wait_for
-from fleet import say
-from machines import Json, Machine
+from harness.checks import Json, say
+from harness.machines import NetworkMachine
+from harness.waiting import poll
 from sql_services import Service
 
 # An owner tells the other machines of a trouble within this time.
@@ -97,42 +97,42 @@ class FailoverChecks:
             self.violation("loss beyond the bound", f"{lost_s:.1f} s: {describe(missing)}")
 
         takeover = self.service.record()["takeover"]
-        if not takeover or not wait_for(lambda: "taken over" in self.reported("failover"), REPORTED_WITHIN_S, 5):
+        if not takeover or not poll(REPORTED_WITHIN_S, lambda: "taken over" in self.reported("failover"), pause_s=5):
             self.violation("takeover is not reported", str(takeover))
         elif missing and missing[0].answered < takeover["copy_unix_ms"] / 1000 - SLACK_S:
             self.violation("more is lost than reported", f"{missing[0]} is older than {takeover}")
         say(f"  {self.service.name}: {lost_s:.1f} s of writes lost; the status says: {self.reported('failover')}")
 
-    def audit_set_aside(self, former: Machine, lost: list[Write]) -> None:
+    def audit_set_aside(self, former: NetworkMachine, lost: list[Write]) -> None:
         if not lost:
             return
         books = self.service.books
-        wait_for(lambda: self.set_aside_on(former), self.patience_s)
+        poll(self.patience_s, lambda: self.set_aside_on(former))
         for snapshot in self.set_aside_on(former):
             books.set_aside |= self.read_snapshot(former, snapshot)
         if absent := [write for write in lost if write.number not in books.set_aside]:
             self.violation("lost writes are not set aside", describe(absent))
-        elif not wait_for(lambda: self.reported("set_aside"), REPORTED_WITHIN_S, 5):
+        elif not poll(REPORTED_WITHIN_S, lambda: self.reported("set_aside"), pause_s=5):
             self.violation("set-aside data is not reported", former.name)
 
     def reported(self, kind: str) -> str:
-        code, output = self.fleet.swell("status", "--json", timeout=60)
+        code, output = self.fleet.call("status", "--json", timeout=60)
         items: list[Json] = json.loads(output)["attention"] if code == 0 else []
         return "; ".join(one["why"] for one in items if one["component"] == self.service.name and one["kind"] == kind)
 
-    def set_aside_on(self, machine: Machine) -> list[str]:
+    def set_aside_on(self, machine: NetworkMachine) -> list[str]:
         snapshots = machine.api(f"/v1/snapshots/{self.service.name}") or []
         return [str(snapshot["id"]) for snapshot in snapshots if snapshot.get("set_aside")]
 
-    def read_snapshot(self, machine: Machine, snapshot: str) -> set[int]:
+    def read_snapshot(self, machine: NetworkMachine, snapshot: str) -> set[int]:
         # PostgreSQL does not run as root, and another user may be unable to reach the test's folder.
         with tempfile.TemporaryDirectory(dir="/run") as scratch:
             folder = Path(scratch, "state")
             options = ["--snapshot", snapshot, "--machine", machine.name]
-            code, _ = self.fleet.swell("snapshot", "export", self.service.name, str(folder), *options, via=machine)
+            code, _ = self.fleet.call("snapshot", "export", self.service.name, str(folder), *options, via=machine)
             return self.service.read_export(folder) if code == 0 else set()
 
     def remove_set_aside(self) -> None:
         for machine in self.fleet.all():
             for snapshot in self.set_aside_on(machine):
-                self.fleet.swell("snapshot", "remove", self.service.name, snapshot, "--force", via=machine)
+                self.fleet.call("snapshot", "remove", self.service.name, snapshot, "--force", via=machine)

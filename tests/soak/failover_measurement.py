@@ -4,8 +4,9 @@ import time
 from collections.abc import Iterator
 
 from failover import FailoverSoak
-from fleet import Fleet, say
-from machines import SystemdMachine, shell
+from harness.checks import say, shell
+from harness.machines import SystemdMachine
+from soak_fleet import SoakFleet
 from sql_services import Postgres, Service, Session, Terms, postgres_programs
 
 # This bound gives a snapshot every 30 s.
@@ -19,8 +20,8 @@ FILLING = "(select string_agg(md5(random()::text), '') from generate_series(id, 
 class PostgresMachine(SystemdMachine):
     """It has this host's PostgreSQL, and keeps its data on the real disk."""
 
-    def __init__(self, number: int, swell: str) -> None:
-        super().__init__(number, swell)
+    def __init__(self, number: int, program: str) -> None:
+        super().__init__(number, program)
         programs = postgres_programs()
         root = self.folder / "root"
         shell(f"""umount {self.data}
@@ -31,7 +32,7 @@ class PostgresMachine(SystemdMachine):
 class FilledPostgres(Postgres):
     """Each write also changes a row of a large table, far from the one before."""
 
-    def __init__(self, fleet: Fleet, size_mb: int) -> None:
+    def __init__(self, fleet: SoakFleet, size_mb: int) -> None:
         super().__init__(fleet, TERMS)
         self.rows = size_mb * ROWS_PER_MB
 
@@ -49,7 +50,7 @@ class FilledPostgres(Postgres):
 
 class FailoverMeasurement(FailoverSoak):
     def __init__(self, options: argparse.Namespace) -> None:
-        self.fleet = Fleet(options.swell, PostgresMachine, options.links_max, has_only_database=False)
+        self.fleet = SoakFleet(options.swell, PostgresMachine, options.links_max, has_only_database=False)
         self.services = [FilledPostgres(self.fleet, options.measure)]
 
     def start_clients(self, service: Service) -> None:

@@ -5,10 +5,12 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import clocks
 from clocks import SKEWS_S
-from fleet import Fleet
-from machines import Machine, send
+from harness.machines import NetworkMachine, send
+from harness.waiting import poll
 from operations import PYTHON
+from soak_fleet import SoakFleet
 
 # These hit the agent, its disk or its links. Its machine's clients must notice nothing.
 HARMLESS = {"kill", "freeze", "split", "cut", "hup", "full"}
@@ -16,7 +18,7 @@ HARMLESS = {"kill", "freeze", "split", "cut", "hup", "full"}
 HARMLESS_TO_FRONTS = (HARMLESS - {"split", "cut"}) | {"outage", "upgrade"}
 
 
-def inject(fleet: Fleet, kind: str, numbers: str, seconds: str) -> None:
+def inject(fleet: SoakFleet, kind: str, numbers: str, seconds: str) -> None:
     hit = [one for one in fleet.all() if kind == "outage" or str(one.number) in numbers.split(",")]
     for machine in hit:
         fleet.round.faults[machine.number].add(kind)
@@ -32,11 +34,10 @@ def inject(fleet: Fleet, kind: str, numbers: str, seconds: str) -> None:
     fleet.disturbed_at = time.time()
 
 
-def skew(machine: Machine, ahead_s: int, seconds: int) -> None:
-    assert machine.clock, "clocks can be wrong only with --only state"
-    machine.clock.shift(ahead_s)
+def skew(machine: NetworkMachine, ahead_s: int, seconds: int) -> None:
+    clocks.shift(machine, ahead_s)
     time.sleep(seconds)
-    machine.clock.shift(0)
+    clocks.shift(machine, 0)
 
 
 def take_database_away(seconds: int) -> None:
@@ -46,11 +47,11 @@ def take_database_away(seconds: int) -> None:
     mark.unlink(missing_ok=True)
 
 
-def split(side: list[Machine], other: list[Machine], last: Callable[[], None]) -> None:
+def split(side: list[NetworkMachine], other: list[NetworkMachine], last: Callable[[], None]) -> None:
     deafen(side, other, partial(deafen, other, side, last))
 
 
-def deafen(side: list[Machine], other: list[Machine], last: Callable[[], None]) -> None:
+def deafen(side: list[NetworkMachine], other: list[NetworkMachine], last: Callable[[], None]) -> None:
     """Packets are lost in one direction only."""
     for machine in side:
         machine.ignore(other)
@@ -59,13 +60,11 @@ def deafen(side: list[Machine], other: list[Machine], last: Callable[[], None]) 
         machine.ignore([])
 
 
-def wait_for_agent(machine: Machine) -> None:
-    deadline = time.time() + 30
-    while not machine.api("/v1/status") and time.time() < deadline:
-        time.sleep(0.2)
+def wait_for_agent(machine: NetworkMachine) -> None:
+    poll(30, machine.status, pause_s=0.2)
 
 
-def harm(fleet: Fleet, kind: str, machine: Machine, last: Callable[[], None]) -> None:
+def harm(fleet: SoakFleet, kind: str, machine: NetworkMachine, last: Callable[[], None]) -> None:
     """The fault heals when `last` returns."""
     with machine.turn:
         if machine.number not in fleet.machines:
@@ -98,7 +97,7 @@ def harm(fleet: Fleet, kind: str, machine: Machine, last: Callable[[], None]) ->
                 machine.start_agent()
 
 
-def kill_services(machine: Machine) -> None:
+def kill_services(machine: NetworkMachine) -> None:
     for pid in machine.fronts():
         send(pid, signal.SIGKILL)
     for pid, line in machine.processes().items():

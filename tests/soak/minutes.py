@@ -5,7 +5,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from fleet import Fleet
+from harness.waiting import poll
+from soak_fleet import SoakFleet
 
 # A lease must end, the next minute must come, and its run may be a long one.
 RESUMES_WITHIN_S = 240
@@ -19,7 +20,7 @@ def runs_that(verb: str) -> Counter[int]:
     return Counter(int(due) for due in re.findall(rf"run-{verb} (\d+)", text))
 
 
-def reported(fleet: Fleet) -> set[int]:
+def reported(fleet: SoakFleet) -> set[int]:
     minutes: set[int] = set()
     for log in fleet.logs:
         for dates in GAP.findall(log.read_text(errors="replace")):
@@ -28,14 +29,11 @@ def reported(fleet: Fleet) -> set[int]:
     return minutes
 
 
-def audit(fleet: Fleet) -> None:
+def audit(fleet: SoakFleet) -> None:
     """A gap goes into the log after the next run, so this first waits for one."""
     began = time.time()
-    while max(runs_that("ends"), default=0) < began:
-        if time.time() > began + RESUMES_WITHIN_S:
-            fleet.report("violation", "schedule has stopped", f"no run for {RESUMES_WITHIN_S} s")
-            break
-        time.sleep(1)
+    if not poll(RESUMES_WITHIN_S, lambda: max(runs_that("ends"), default=0) >= began):
+        fleet.report("violation", "schedule has stopped", f"no run for {RESUMES_WITHIN_S} s")
 
     starts = runs_that("begins")
     if twice := [due for due, count in starts.items() if count > 1]:
@@ -43,9 +41,5 @@ def audit(fleet: Fleet) -> None:
     without_run = set(range(min(starts, default=0), max(runs_that("ends"), default=0), 60)) - set(starts)
     fleet.counts["minute"].update({"with a run": len(starts), "without": len(without_run)})
 
-    deadline = time.time() + 30
-    while unreported := without_run - reported(fleet):
-        if time.time() > deadline:
-            fleet.report("violation", "missed run is not reported", str(sorted(unreported)))
-            return
-        time.sleep(1)
+    if not poll(30, lambda: without_run <= reported(fleet)):
+        fleet.report("violation", "missed run is not reported", str(sorted(without_run - reported(fleet))))

@@ -1,12 +1,11 @@
 """The files of the component model, whose weights are just large enough for its versions to share them."""
 import json
 import shutil
-import subprocess
 import sys
 import zlib
 from pathlib import Path
 
-from machines import REPOSITORY
+from harness.checks import REPOSITORY, run
 
 WEIGHTS = Path("model/model.gguf")
 WEIGHTS_BYTES = 33 << 20
@@ -14,8 +13,7 @@ PROMPT = {"request": {"prompt": "The capital of France is"}, "contains": "Paris"
 
 
 def generate(seed: int, *options: str) -> None:
-    command = [sys.executable, str(REPOSITORY / "delta/benches/tensors.py"), str(WEIGHTS), str(WEIGHTS_BYTES)]
-    subprocess.run([*command, "--seed", str(seed), *options], check=True)
+    run(sys.executable, REPOSITORY / "delta/benches/tensors.py", WEIGHTS, WEIGHTS_BYTES, "--seed", seed, *options)
 
 
 class ModelFiles:

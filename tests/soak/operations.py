@@ -3,18 +3,18 @@ import itertools
 import json
 import random
 import shutil
-import subprocess
 import threading
 import time
 from pathlib import Path
 
+import clocks
 import database
 import state
 import upgrades
-from fleet import PORTS, Claim, Fleet
-from machines import HOST, Machine
+from harness.machines import NetworkMachine
 from model import ModelFiles
 from policies import CLIENT
+from soak_fleet import HOST, PORTS, Claim, SoakFleet
 
 PYTHON = "/usr/bin/python3"
 GOOD_MODES = ("good", "both", "migrate", "noworker", "new", "tuned", "closed")
@@ -94,7 +94,7 @@ ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
 
 
 class Operations:
-    def __init__(self, fleet: Fleet, has_whole_waves: bool) -> None:
+    def __init__(self, fleet: SoakFleet, has_whole_waves: bool) -> None:
         self._fleet = fleet
         # One command at a time works in a folder.
         self._folders = {name: threading.Lock() for name in [*PORTS, "fleet", "system"]}
@@ -111,8 +111,6 @@ class Operations:
         write_plan("plan.toml", 5, has_whole_waves)
         write_plan("judging.toml", 20, True, 'enough = { requests = 20, after = "2 s" }\n')
         Path("upgrade.toml").write_text('trial = "5 s"\nbake = "0 s"\nstage = "90 s"\n')
-        command = [fleet.program, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
-        self._token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
 
     def found(self, machines: str) -> None:
         for machine in [self._plug_in() for _ in range(int(machines))]:
@@ -147,7 +145,7 @@ class Operations:
         value = "bad" if mode == "bad" else f"$'\"{next(self._serial)}"
         secrecy = "--secret" if mode == "secret" else "--plain"
         with self._folders["jobs"]:
-            code, _ = fleet.swell("env", "set", "jobs", f"TOKEN={value}", secrecy, "--plan", "plan.toml")
+            code, _ = fleet.call("env", "set", "jobs", f"TOKEN={value}", secrecy, "--plan", "plan.toml")
             if mode == "bad":
                 if code == 0:
                     fleet.report("violation", "bad release passes", "a variable of jobs")
@@ -162,7 +160,7 @@ class Operations:
         fleet = self._fleet
         text = "".join(f"{line}\n" for line in range(2000))
         command = ["sh", "-c", "sleep 3; cat; exit 42"]
-        code, output = fleet.swell("run", "jobs", "--machine", f"m{number}", "--", *command, text=text)
+        code, output = fleet.call("run", "jobs", "--machine", f"m{number}", "--", *command, text=text)
         details = f"m{number} exits with {code} after {len(output)} of {len(text)} bytes"
         if code == 0 or code == 42 and output != text:
             fleet.report("violation", "exit code is untrue", details)
@@ -184,9 +182,9 @@ class Operations:
         fleet = self._fleet
         with self._folders["web" if name == "site" else name]:
             via = fleet.any_machine()
-            if fleet.swell("rollback", name, "--yes", via=via)[0] != 0:
+            if fleet.call("rollback", name, "--yes", via=via)[0] != 0:
                 return
-            if fleet.swell("rollout", "wait", name, via=via)[0] != 0 and fleet.round.is_calm():
+            if fleet.call("rollout", "wait", name, via=via)[0] != 0 and fleet.round.is_calm():
                 fleet.report("violation", "good release fails", f"the rollback of {name}")
 
     def remove(self, name: str) -> None:
@@ -195,26 +193,26 @@ class Operations:
 
     def steer(self, name: str, how: str, pause: str) -> None:
         if how == "abort":
-            self._fleet.swell("rollout", "abort", name, "--yes")
+            self._fleet.call("rollout", "abort", name, "--yes")
             return
-        self._fleet.swell("rollout", "pause", name)
+        self._fleet.call("rollout", "pause", name)
         time.sleep(int(pause))
-        self._fleet.swell("rollout", "resume", name)
+        self._fleet.call("rollout", "resume", name)
 
     def scale(self, replicas: str) -> None:
-        code, _ = self._fleet.swell("component", "scale", "api", "--replicas", replicas)
+        code, _ = self._fleet.call("component", "scale", "api", "--replicas", replicas)
         self._fleet.replicas = int(replicas) if code == 0 else None
 
     def drain(self, number: str) -> None:
-        if self._fleet.swell("fleet", "drain", f"m{number}", "--yes")[0] == 0:
+        if self._fleet.call("fleet", "drain", f"m{number}", "--yes")[0] == 0:
             self._fleet.drained.add(int(number))
 
     def lift(self, number: str) -> None:
         self._fleet.drained.discard(int(number))
-        self._fleet.swell("fleet", "drain", f"m{number}", "--lift")
+        self._fleet.call("fleet", "drain", f"m{number}", "--lift")
 
     def restart(self, name: str, where: str) -> None:
-        code, _ = self._fleet.swell("component", "restart", name, "--machine", where, "--yes")
+        code, _ = self._fleet.call("component", "restart", name, "--machine", where, "--yes")
         if code != 0 and len(self._fleet.round.steps) == 1:
             self._fleet.report("note", "restart fails", f"{name} on {where}")
 
@@ -230,7 +228,7 @@ class Operations:
             fleet.round.faults[machine.number].add("upgrade")
         with self._folders["system"]:
             upgrades.publish(next(self._serial))
-            code, _ = fleet.swell("fleet", "upgrade", "--yes", "--drain", "2s", "--plan", "upgrade.toml", timeout=600)
+            code, _ = fleet.call("fleet", "upgrade", "--yes", "--drain", "2s", "--plan", "upgrade.toml", timeout=600)
         if code != 0:
             is_alone = len(fleet.round.steps) == 1
             fleet.report("violation" if is_alone else "note", "good release fails", f"an upgrade exits with {code}")
@@ -245,41 +243,32 @@ class Operations:
         others = [one for one in fleet.all() if one is not machine]
         with self._folders["fleet"]:
             final_codes = (0, BAD_INPUT, REFUSED)
-            while fleet.swell("fleet", "retire", machine.name, via=random.choice(others))[0] not in final_codes:
+            while fleet.call("fleet", "retire", machine.name, via=random.choice(others))[0] not in final_codes:
                 time.sleep(5)
             time.sleep(5)
             with machine.turn:
                 del fleet.machines[machine.number]
                 machine.cut_power()
 
-    def _plug_in(self) -> Machine:
+    def _plug_in(self) -> NetworkMachine:
         fleet = self._fleet
         machine = fleet.kind(next(fleet.machine_numbers), fleet.program)
         if fleet.has_only_database:
-            machine.get_own_clock()
+            clocks.install(machine)
         if fleet.has_upgrades:
             upgrades.prepare(Path(machine.name, "root").absolute())
-        self._connect(machine)
+        fleet.connect(machine)
         fleet.logs.append(machine.log)
         fleet.round.faults[machine.number].add("new")
         fleet.machines[machine.number] = machine
         return machine
 
-    def _connect(self, machine: Machine) -> None:
-        fleet = self._fleet
-        machine.boot()
-        peers = [word for one in fleet.all() if one is not machine for word in ("--peer", one.address)]
-        machine.join(self._token, peers)
-        if fleet.links_max:
-            machine.config.write_text(f"links_max = {fleet.links_max}\n{machine.config.read_text()}")
-        machine.start_agent()
-
-    def _admit(self, machine: Machine, members: list[Machine]) -> None:
+    def _admit(self, machine: NetworkMachine, members: list[NetworkMachine]) -> None:
         for _ in range(60):
             with self._folders["fleet"]:
-                if f'"{machine.name}"' in self._fleet.swell("fleet", "show", "--json")[1]:
+                if f'"{machine.name}"' in self._fleet.call("fleet", "show", "--json")[1]:
                     return
-                self._fleet.swell("fleet", "admit", "--all", via=random.choice(members))
+                self._fleet.call("fleet", "admit", "--all", via=random.choice(members))
             time.sleep(3)
         self._fleet.report("violation", "not admitted", machine.name)
 
@@ -293,13 +282,13 @@ class Operations:
         Path("web/site/app.toml").write_text(f"n = {self._setting}\n")
         if has_new_secret:
             self._secret = f"token{serial}"
-            self._fleet.swell("secret", "set", "token", "--tree", "web/site", text=self._secret)
+            self._fleet.call("secret", "set", "token", "--tree", "web/site", text=self._secret)
 
     def _ship(self, what: str, is_good: bool, words: list[str]) -> None:
         fleet = self._fleet
-        code, output = fleet.swell(*words, "--json")
+        code, output = fleet.call(*words, "--json")
         if code == REFUSED and words[0] == "deploy" and "--force" not in words:
-            code, output = fleet.swell(*words, "--json", "--force")
+            code, output = fleet.call(*words, "--json", "--force")
         answer = json.loads(output) if output.startswith("{") else {}
         result = answer if "rollout" in answer else answer.get("result") or {}
         if result:

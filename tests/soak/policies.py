@@ -3,14 +3,14 @@ import socket
 import subprocess
 import time
 
-from fleet import PORTS, Fleet
-from machines import Machine
+from harness.machines import NetworkMachine
+from soak_fleet import PORTS, SoakFleet
 
 # Both are this program's. It uses the first unless it binds the second.
 CLIENT, STRANGER = "10.88.0.254", "10.88.0.253"
 
 
-def admits_stranger(machine: Machine, name: str, timeout: float) -> bool:
+def admits_stranger(machine: NetworkMachine, name: str, timeout: float) -> bool:
     try:
         socket.create_connection((machine.address, PORTS[name]), timeout, source_address=(STRANGER, 0)).close()
     except OSError:
@@ -18,13 +18,13 @@ def admits_stranger(machine: Machine, name: str, timeout: float) -> bool:
     return True
 
 
-def admits_member(machine: Machine, name: str, member: Machine) -> bool:
+def admits_member(machine: NetworkMachine, name: str, member: NetworkMachine) -> bool:
     connect = ["timeout", "5", "bash", "-c", f"</dev/tcp/{machine.address}/{PORTS[name]}"]
     command = ["nsenter", "-t", str(member.init), "-n", *connect]
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def be_stranger(fleet: Fleet, machine: Machine) -> None:
+def be_stranger(fleet: SoakFleet, machine: NetworkMachine) -> None:
     """Every version of jobs is closed, so no update, crash or boot may open it for a moment."""
     while machine.number in fleet.machines:
         is_admitted = admits_stranger(machine, "jobs", 0.2)
@@ -35,7 +35,7 @@ def be_stranger(fleet: Fleet, machine: Machine) -> None:
         time.sleep(0.2)
 
 
-def troubles(fleet: Fleet, name: str, is_closed: bool) -> dict[str, str]:
+def troubles(fleet: SoakFleet, name: str, is_closed: bool) -> dict[str, str]:
     """Every machine serves `name`, and is let in for running jobs."""
     found = {}
     machines = fleet.all()

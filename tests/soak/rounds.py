@@ -1,7 +1,7 @@
 """Draws the steps of a round: operations on up to three parts of the fleet or one on db, and up to three faults."""
 from random import Random
 
-from fleet import Fleet
+from soak_fleet import SoakFleet
 
 DATABASE = "0:deploy:db:good"
 OTHERS = "0:deploy:web:both " + " ".join(f"0:deploy:{name}:good" for name in ("api", "cron", "jobs", "notes", "model"))
@@ -12,11 +12,11 @@ UPGRADE_SHARE = 0.1
 PARTS = {"web": 4, "api": 2, "cron": 2, "jobs": 3, "notes": 3, "model": 4, "fleet": 1}
 
 
-def everything(fleet: Fleet) -> str:
+def everything(fleet: SoakFleet) -> str:
     return DATABASE if fleet.has_only_database else f"{OTHERS} {DATABASE}"
 
 
-def draw(dice: Random, fleet: Fleet) -> str:
+def draw(dice: Random, fleet: SoakFleet) -> str:
     if not fleet.has_only_database and dice.random() >= DATABASE_SHARE:
         steps = draw_operations(dice, fleet) + draw_faults(dice, fleet, favourite=None)
         if fleet.has_upgrades and dice.random() < UPGRADE_SHARE:
@@ -36,7 +36,7 @@ def delayed(step: str, seconds: int) -> str:
     return f"{int(second) + seconds}:{rest}"
 
 
-def draw_operations(dice: Random, fleet: Fleet) -> list[str]:
+def draw_operations(dice: Random, fleet: SoakFleet) -> list[str]:
     members = sorted(fleet.machines)
     parts = dice.sample(list(PARTS), dice.choice([1, 2, 2, 3]), counts=list(PARTS.values()))
     steps = []
@@ -51,7 +51,7 @@ def draw_operations(dice: Random, fleet: Fleet) -> list[str]:
     return steps
 
 
-def draw_faults(dice: Random, fleet: Fleet, favourite: int | None) -> list[str]:
+def draw_faults(dice: Random, fleet: SoakFleet, favourite: int | None) -> list[str]:
     """Half of them hit the favourite, if there is one."""
     members = sorted(fleet.machines)
     # Some checks of db are strict only in a round without faults.
@@ -101,7 +101,7 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
     return [f"deploy:{name}:{mode}" for mode in modes] + others
 
 
-def of_fleet(dice: Random, fleet: Fleet) -> list[str]:
+def of_fleet(dice: Random, fleet: SoakFleet) -> list[str]:
     members, drained = sorted(fleet.machines), fleet.drained
     # Retiring the machine of db would give its data up.
     some = dice.choice([number for number in members if fleet.machines[number] is not fleet.database_home])

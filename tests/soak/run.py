@@ -26,6 +26,8 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import faults
 import minutes
 import rounds
@@ -35,16 +37,18 @@ from database_operations import DatabaseOperations
 from environments import EnvironmentSoak
 from failover import FailoverSoak
 from failover_measurement import FailoverMeasurement
-from fleet import FAULTS, PORTS, Fleet, Round, Step, say
-from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
+from harness.checks import Failure, call, say
+from harness.machines import BareMachine, SystemdMachine, add_bridge
+from harness.network import enter_namespaces, has_namespaces, hide
 from policies import CLIENT, STRANGER, be_stranger
+from soak_fleet import FAULTS, Round, SoakFleet, Step, ask_front, ask_port
 
 
 class Soak:
     def __init__(self, options: argparse.Namespace) -> None:
         self.dice = Random(options.seed)
         kind = SystemdMachine if options.systemd else BareMachine
-        self.fleet = Fleet(options.swell, kind, options.links_max, has_only_database=options.only == "state")
+        self.fleet = SoakFleet(options.swell, kind, options.links_max, has_only_database=options.only == "state")
         self.operations = DatabaseOperations(self.fleet, has_whole_waves=self.dice.random() < 0.7)
         self.checks = Checks(self.fleet, options.patience)
         self.watched: set[int] = set()
@@ -52,8 +56,8 @@ class Soak:
     def play(self, text: str) -> bool:
         """Returns whether the fleet has settled."""
         fleet = self.fleet
-        is_served = all(get((one.address, PORTS["web"]), "/", 5)[0] == 200 for one in fleet.all())
-        has_fronts = all(machine.ask_front(5)[0] == 200 for machine in fleet.all())
+        is_served = all(ask_port(one, "web", "/", 5)[0] == 200 for one in fleet.all())
+        has_fronts = all(ask_front(machine, 5)[0] == 200 for machine in fleet.all())
         fleet.round = Round(fleet.round.number + 1, [Step.parse(step) for step in text.split()], is_served, has_fronts)
         say(f"ROUND {fleet.round.number}: {text}")
         self.watch_new_machines()
@@ -131,36 +135,22 @@ def choose_soak(options: argparse.Namespace) -> Soak | EnvironmentSoak | Failove
     return Soak(options)
 
 
-def enter_namespaces(needs_debian: bool) -> None:
-    """Starts this program again inside them, unless that has happened."""
-    if os.environ.get("SOAK_HAS_NAMESPACES"):
-        return
-    if needs_debian:
-        # They have no way to the mirror.
-        shell(f"source {REPOSITORY}/tests/systemd/machine.sh; machine_download $(machine_oldest_suite)")
-    # The shell is their first process, and reaps orphans.
-    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    command = [*unshare, "sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-B", *sys.argv]
-    os.execvpe("unshare", command, os.environ | {"SOAK_HAS_NAMESPACES": "1"})
-
-
 def main() -> int:
     options = parse_options()
-    enter_namespaces(options.systemd)
+    if options.systemd and not has_namespaces():
+        # They have no way to the mirror.
+        call("machine_download", call("machine_oldest_suite"))
+    enter_namespaces()
     folder = Path(options.folder or tempfile.mkdtemp(prefix="soak.")).absolute()
     folder.mkdir(exist_ok=True)
     os.chdir(folder)
-    shell(f"""mount -t tmpfs run /run
-        ip link set lo up
-        ip link add br0 address 02:00:00:00:00:fe type bridge
-        ip address add {CLIENT}/24 dev br0
-        ip address add {STRANGER}/24 dev br0
-        ip link set br0 up""")
+    hide("/run")
+    add_bridge(CLIENT, STRANGER)
     soak = choose_soak(options)
     fleet = soak.fleet
     try:
         soak.run(options)
-    except (AssertionError, subprocess.SubprocessError) as error:
+    except (AssertionError, Failure, subprocess.SubprocessError) as error:
         fleet.report("error", "of the test itself", repr(error))
     for machine in fleet.all():
         machine.cut_power()

@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import IO
 
 from books import Books, Write
-from fleet import Fleet
-from machines import Json, Machine, shell
+from harness.checks import Json, shell
+from harness.machines import NetworkMachine
 from operations import PYTHON
 from policies import CLIENT
+from soak_fleet import SoakFleet
 
 # A session ends when the other kernel is silent for so long. A frozen service keeps it, and may still answer.
 SILENCE_MS = 10_000
@@ -62,7 +63,7 @@ class Service(ABC):
     life: str
     select_all: str
 
-    def __init__(self, fleet: Fleet, terms: Terms) -> None:
+    def __init__(self, fleet: SoakFleet, terms: Terms) -> None:
         self.fleet = fleet
         self.terms = terms
         self.books = Books()
@@ -72,7 +73,7 @@ class Service(ABC):
     def create_project(self) -> None: ...
 
     @abstractmethod
-    def session(self, machine: Machine) -> AbstractContextManager[Session]: ...
+    def session(self, machine: NetworkMachine) -> AbstractContextManager[Session]: ...
 
     @abstractmethod
     def create_table(self, session: Session) -> None: ...
@@ -80,7 +81,7 @@ class Service(ABC):
     @abstractmethod
     def read_export(self, folder: Path) -> set[int]: ...
 
-    def be_client(self, machine: Machine) -> None:
+    def be_client(self, machine: NetworkMachine) -> None:
         """Writes to this machine whenever it can. No partition cuts a client off."""
         while True:
             with suppress(OSError), self.session(machine) as session:
@@ -95,7 +96,7 @@ class Service(ABC):
         with self.session(self.owner()) as session:
             return set(map(int, session(self.select_all).split()))
 
-    def owner(self) -> Machine:
+    def owner(self) -> NetworkMachine:
         """Returns the machine that has acknowledged the last write, whatever the agents say."""
         return self.fleet.machines[self.books.writes[-1].machine]
 
@@ -120,7 +121,7 @@ class Postgres(Service):
         return f"postgresql://shop:soak@{host}:{self.port}/shop"
 
     def create_project(self) -> None:
-        shell(f"{self.fleet.program} init db --use postgres --for shop >/dev/null")
+        self.fleet.swell("init", "db", "--use", "postgres", "--for", "shop")
         file = Path("db/component.toml")
         text = file.read_text()
         changes = {
@@ -137,7 +138,7 @@ class Postgres(Service):
         file.write_text(text)
 
     @contextmanager
-    def session(self, machine: Machine) -> Iterator[Session]:
+    def session(self, machine: NetworkMachine) -> Iterator[Session]:
         # Most attempts fail, and this costs less than starting psql.
         socket.create_connection((machine.address, self.port), timeout=1).close()
         url = f"{self.url(machine.address)}?keepalives_idle=2&keepalives_interval=2&tcp_user_timeout={SILENCE_MS}"
@@ -180,7 +181,7 @@ state.freeze_max = "40s"
 state.{self.terms.line()}""")
 
     @contextmanager
-    def session(self, machine: Machine) -> Iterator[Session]:
+    def session(self, machine: NetworkMachine) -> Iterator[Session]:
         with socket.create_connection((machine.address, self.port), timeout=1) as link, link.makefile("rw") as file:
             link.settimeout(None)
             link.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

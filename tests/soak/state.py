@@ -8,8 +8,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from fleet import Fleet
-from machines import Machine
+from harness.checks import Json
+from harness.machines import NetworkMachine
+from harness.waiting import poll
+from soak_fleet import SoakFleet
 
 # As in app.py.
 RING_FILES = 8
@@ -17,7 +19,7 @@ RING_FILES = 8
 SNAPSHOT_WAIT_S = 75
 
 
-def export(fleet: Fleet, machine: Machine, is_scheduled: bool) -> None:
+def export(fleet: SoakFleet, machine: NetworkMachine, is_scheduled: bool) -> None:
     options = ["--machine", machine.name]
     if is_scheduled:
         starts = count_starts(machine)
@@ -30,7 +32,7 @@ def export(fleet: Fleet, machine: Machine, is_scheduled: bool) -> None:
         options += ["--snapshot", str(snapshot)]
 
     folder = Path(tempfile.mkdtemp(prefix="export.", dir="."), "state")
-    code, _ = fleet.swell("snapshot", "export", "notes", str(folder), *options)
+    code, _ = fleet.call("snapshot", "export", "notes", str(folder), *options)
     if code != 0:
         report_failure(fleet, "export fails", f"{machine.name} exits with {code}")
         return
@@ -44,7 +46,7 @@ def export(fleet: Fleet, machine: Machine, is_scheduled: bool) -> None:
         shutil.rmtree(folder.parent)
 
 
-def fill(fleet: Fleet, machine: Machine, mark: str) -> None:
+def fill(fleet: SoakFleet, machine: NetworkMachine, mark: str) -> None:
     fleet.all_marks.add(mark)
     with tempfile.TemporaryDirectory(prefix="import.", dir=".") as scratch:
         folder = Path(scratch, "state")
@@ -53,7 +55,7 @@ def fill(fleet: Fleet, machine: Machine, mark: str) -> None:
         for number in range(RING_FILES):
             (folder / "ring" / str(number)).write_text(str(number))
         source = shutil.make_archive(str(folder), "gztar", folder)
-        code, _ = fleet.swell("snapshot", "import", "notes", source, "--machine", machine.name, "--yes")
+        code, _ = fleet.call("snapshot", "import", "notes", source, "--machine", machine.name, "--yes")
     if code == 0:
         fleet.marks[machine.number] = {mark}
         return
@@ -61,22 +63,23 @@ def fill(fleet: Fleet, machine: Machine, mark: str) -> None:
     report_failure(fleet, "import fails", f"{machine.name} exits with {code}")
 
 
-def next_scheduled(machine: Machine) -> int | None:
+def next_scheduled(machine: NetworkMachine) -> int | None:
     began = time.time()
-    while time.time() < began + SNAPSHOT_WAIT_S:
-        for snapshot in machine.api("/v1/snapshots/notes") or []:
-            if snapshot["reason"] == "scheduled" and snapshot["unix_ms"] > began * 1000:
-                return int(snapshot["id"])
-        time.sleep(1)
-    return None
+
+    def new_ones() -> list[Json]:
+        snapshots = machine.api("/v1/snapshots/notes") or []
+        return [one for one in snapshots if one["reason"] == "scheduled" and one["unix_ms"] > began * 1000]
+
+    found = poll(SNAPSHOT_WAIT_S, new_ones)
+    return int(found[0]["id"]) if found else None
 
 
-def count_starts(machine: Machine) -> int:
+def count_starts(machine: NetworkMachine) -> int:
     lives = Path("shared/lives").read_text().splitlines()
     return sum(" starts notes " in line and line.endswith(f" {machine.name}") for line in lives)
 
 
-def report_failure(fleet: Fleet, kind: str, details: str) -> None:
+def report_failure(fleet: SoakFleet, kind: str, details: str) -> None:
     """A fault, or another step that touches notes, makes it a mere note."""
     steps = fleet.round.steps
     touching = [step for step in steps if step.verb in ("export", "fill", "drain") or "notes" in step.arguments]

@@ -1,11 +1,11 @@
 """Upgrades of one package on machines with systemd, from a repository in the folder that they share."""
 import hashlib
 import re
-import subprocess
 from pathlib import Path
 
-from fleet import Fleet
-from machines import Json, Machine
+from harness.checks import Json, run
+from harness.machines import NetworkMachine
+from soak_fleet import SoakFleet
 
 PACKAGE = "tool"
 MIRROR = Path("shared/mirror")
@@ -23,7 +23,7 @@ def publish(version: int) -> Path:
     script.chmod(0o755)
     MIRROR.mkdir(exist_ok=True)
     file = MIRROR / f"{PACKAGE}_{version}_all.deb"
-    subprocess.run(["dpkg-deb", "--build", "package", file], check=True, capture_output=True)
+    run("dpkg-deb", "--build", "package", file)
 
     content = file.read_bytes()
     entry = f"{control}Filename: ./{file.name}\nSize: {len(content)}\nSHA256: {hashlib.sha256(content).hexdigest()}\n\n"
@@ -38,10 +38,10 @@ def prepare(root: Path) -> None:
     if not first.exists():
         publish(0)
     (root / "etc/apt/sources.list").write_text(f"deb [trusted=yes] file:{MIRROR.absolute()} ./\n")
-    subprocess.run(["dpkg", "--root", root, "--install", first], check=True, capture_output=True)
+    run("dpkg", "--root", root, "--install", first)
 
 
-def troubles(fleet: Fleet, done: Json) -> dict[str, str]:
+def troubles(fleet: SoakFleet, done: Json) -> dict[str, str]:
     """`done` is the newest upgrade that has completed, if there is one."""
     signed = int(re.findall(rf"{PACKAGE} (\d+)", done["note"])[0]) if done else 0
     found = {}
@@ -54,7 +54,7 @@ def troubles(fleet: Fleet, done: Json) -> dict[str, str]:
     return found
 
 
-def installed_on(machine: Machine) -> tuple[str, int]:
+def installed_on(machine: NetworkMachine) -> tuple[str, int]:
     command = ["dpkg-query", "--admindir", f"{machine.name}/root/var/lib/dpkg", "--show", "--showformat"]
-    state, version = subprocess.check_output([*command, "${db:Status-Status} ${Version}", PACKAGE], text=True).split()
+    state, version = run(*command, "${db:Status-Status} ${Version}", PACKAGE).split()
     return state, int(version)

@@ -2,6 +2,7 @@
 import itertools
 import os
 import random
+import ssl
 import subprocess
 import threading
 import time
@@ -9,12 +10,19 @@ import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 from books import Books
 from clocks import SKEWS_S
-from machines import Machine, SystemdMachine
+from harness.checks import say
+from harness.clients import Answer, get
+from harness.fleet import Fleet
+from harness.machines import NetworkMachine, SystemdMachine
 
+# The name of api. Every machine is a front of it, and only some have a replica.
+HOST = "api.test"
+COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db,model"
 PORTS = {
     "web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085, "db": 8086, "model": 8087,
 }
@@ -69,15 +77,29 @@ class Round:
         return not any(step.verb in (*FAULTS, *LOSSES, "steer", "overtake", "upgrade") for step in self.steps)
 
 
-def say(text: str) -> None:
-    print(time.strftime("%T"), text, flush=True)
+@cache
+def own_root() -> ssl.SSLContext:
+    """Fails until the first deployment of api has made the root."""
+    return ssl.create_default_context(cafile=f"fleet/roots/{HOST}.crt")
 
 
-class Fleet:
+def ask_front(machine: NetworkMachine, timeout: float) -> Answer:
+    try:
+        trust = own_root()
+    except OSError as error:
+        return 0, repr(error)
+    return get((machine.address, 443), "/", timeout, HOST, trust)
+
+
+def ask_port(machine: NetworkMachine, component: str, path: str, timeout: float) -> Answer:
+    return get((machine.address, PORTS[component]), path, timeout, HOST)
+
+
+class SoakFleet(Fleet):
     def __init__(
-        self, program: str, kind: Callable[[int, str], Machine], links_max: int | None, has_only_database: bool
+        self, program: str, kind: type[NetworkMachine], links_max: int | None, has_only_database: bool
     ) -> None:
-        self.program = program
+        super().__init__(program)
         self.kind = kind
         self.has_upgrades = kind is SystemdMachine
         self.links_max = links_max
@@ -86,7 +108,7 @@ class Fleet:
         # Only web has an outage. The checks of schedules and certificates go by the true time.
         unfit = ["outage"] if has_only_database else list(SKEWS_S)
         self.faults = {kind: weight for kind, weight in FAULTS.items() if kind not in unfit}
-        self.machines: dict[int, Machine] = {}
+        self.machines: dict[int, NetworkMachine] = {}
         self.machine_numbers = itertools.count(1)
         self.round = Round(0, [])
         self.counts: dict[str, Counter[str]] = defaultdict(Counter)
@@ -101,30 +123,53 @@ class Fleet:
         # The databases that have acknowledged a write. A second one was founded on empty data.
         self.foundings: list[str] = []
         # Where db was last seen.
-        self.database_home: Machine | None = None
+        self.database_home: NetworkMachine | None = None
         # When the last fault ended.
         self.disturbed_at = 0.0
         self.drained: set[int] = set()
         # Those of retired machines too.
         self.logs: list[Path] = []
+        self.token = self.found("--peer", "10.88.0.1", "--machines", 250)
 
-    def all(self) -> list[Machine]:
+    def connect(self, machine: NetworkMachine, components: str = COMPONENTS) -> None:
+        """Boots it, and lets it ask to join."""
+        machine.boot()
+        options = ["--component", components, "--allow", "run"]
+        if isinstance(machine, SystemdMachine):
+            options += ["--allow", "upgrades"]
+        for other in self.all():
+            if other is not machine:
+                options += ["--peer", other.address]
+        machine.join(self.token, *options)
+        if self.links_max:
+            machine.prepend_config(f"links_max = {self.links_max}")
+        machine.start_agent()
+
+    def all(self) -> list[NetworkMachine]:
         return list(self.machines.values())
 
     def report(self, group: str, kind: str, details: str) -> None:
         self.counts[group][kind] += 1
         say(f"{group.upper()} {kind} in round {self.round.number} (load {os.getloadavg()[0]:.0f}): {details}")
 
-    def any_machine(self, among: list[Machine] | None = None) -> Machine:
+    def any_machine(self, among: list[NetworkMachine] | None = None) -> NetworkMachine:
         machines = among or self.all()
         answering = [one for one in machines if one.should_run and "freeze" not in self.round.faults[one.number]]
         return random.choice(answering or machines)
 
-    def swell(self, *words: str, via: Machine | None = None, text: str = "", timeout: int = 300) -> tuple[int, str]:
-        """Returns the exit code and the output."""
+    def must(self, *words: str, via: NetworkMachine | None = None) -> bool:
+        """A failure is a violation, after which the run goes on. Returns whether the command has succeeded."""
+        code, _ = self.call(*words, via=via)
+        if code != 0:
+            self.report("violation", "a command fails", f"{' '.join(words)} exits with {code}")
+        return code == 0
+
+    def call(
+        self, *words: str, via: NetworkMachine | None = None, text: str = "", timeout: int = 300
+    ) -> tuple[int, str]:
+        """Faults may make a command fail, so this returns the exit code and the output."""
         machine = via or self.any_machine()
-        end = words.index("--") if "--" in words else len(words)
-        command = [self.program, *words[:end], "--agent", machine.socket, *words[end:]]
+        command = self.command(*words, via=machine)
         began = time.time()
         try:
             done = subprocess.run(command, input=text, text=True, capture_output=True, timeout=timeout, check=False)
