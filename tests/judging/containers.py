@@ -1,8 +1,10 @@
 """The shop as a container with a volume, on a podman that only this story's namespaces see."""
 
 import os
-import subprocess
 from pathlib import Path
+
+from harness.checks import run
+from harness.network import hide
 
 # The image takes its Python from the machine, so that nothing is downloaded.
 DOCKERFILE = """FROM scratch
@@ -24,11 +26,9 @@ events_logger = "file"
 
 
 def set_up_podman() -> None:
-    for folder in ("/run", "/dev/shm", "/var/lib/containers"):
-        os.makedirs(folder, exist_ok=True)
-        subprocess.run(["mount", "-t", "tmpfs", "podman", folder], check=True)
+    hide("/run", "/dev/shm", "/var/lib/containers")
     # crun refuses a machine that shows both versions of control groups.
-    subprocess.run(["mount", "-t", "cgroup2", "podman", "/sys/fs/cgroup"], check=True)
+    run("mount", "-t", "cgroup2", "podman", "/sys/fs/cgroup")
     Path("containers.conf").write_text(ENGINE_SETTINGS)
     os.environ["CONTAINERS_CONF"] = os.path.abspath("containers.conf")
     os.environ["XDG_CACHE_HOME"] = os.path.abspath("cache")

@@ -18,24 +18,16 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.network import in_namespaces
 from stories import SITES, STORIES, Result
 
 
 def play(swell: str, top: str, story: str, site: str) -> Result | None:
     folder = os.path.join(top, re.sub(r"\W+", "-", f"{story} {site}"))
-    namespaces = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    # The shell is their first process, and reaps orphans.
-    command = [
-        *namespaces,
-        "sh",
-        "-c",
-        '"$@"; exit $?',
-        "sh",
-        sys.executable,
-        "-B",
-        Path(__file__).with_name("story.py"),
-    ]
-    done = subprocess.run([*command, swell, folder, story, site], capture_output=True, text=True, check=False)
+    command = in_namespaces(str(Path(__file__).with_name("story.py")), swell, folder, story, site)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     # Each agent keeps a copy of its program, and those of the whole table would take tens of gigabytes.
     for copy in Path(folder).glob("m*/data/swell-for-units"):
         copy.unlink()

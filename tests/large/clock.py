@@ -1,11 +1,13 @@
 """The fleet's clock. Slowing it gives the agents more processor time in each of their seconds."""
 import mmap
 import os
-import subprocess
 import threading
 import time
 from pathlib import Path
 from typing import NamedTuple
+
+from harness.checks import run
+from harness.waiting import Clock
 
 # There is room for two days of changes.
 TABLE_BYTES = 32 << 20
@@ -56,7 +58,7 @@ def has_lasting_queue() -> bool:
     return min(queues) > QUEUE_PER_PROCESSOR * (os.cpu_count() or 1)
 
 
-class Clock:
+class SlowClock(Clock):
     """Runs between `least` and `most` times slower than the real one, as fast as the processors can follow."""
 
     def __init__(self, least: float, most: float) -> None:
@@ -69,7 +71,7 @@ class Clock:
 
         library = Path("clock.so").absolute()
         source = Path(__file__).with_suffix(".c")
-        subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+        run("cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, source, "-ldl")
         table = Path("clock").absolute()
         with table.open("w+b") as file:
             file.truncate(TABLE_BYTES)

@@ -3,9 +3,9 @@ import statistics
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
-from pathlib import Path
 
-from machines import Json, find_rollout
+from harness.checks import Json, number_after
+from members import find_rollout
 
 
 @dataclass
@@ -32,10 +32,6 @@ def spread(numbers: Iterable[float]) -> str:
 
 def counted(things: Iterable[object]) -> str:
     return ", ".join(f"{count} {thing}" for thing, count in Counter(map(str, things)).most_common(6)) or "none"
-
-
-def number_after(label: str, file: str) -> int:
-    return int(Path(file).read_text().split(label)[1].split()[0])
 
 
 def loopback_bytes() -> int:

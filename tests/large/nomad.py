@@ -3,21 +3,22 @@
 Times are on the real clock. Nomad has its default timing, and neither TLS nor access control.
 """
 import argparse
-import http.client
 import json
 import os
 import shutil
-import subprocess
 import time
 import tomllib
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from figures import free_memory_mib, loopback_bytes, number_after, spread
-from fleet import FREE_MEMORY_MIB_MIN
-from machines import ANSWER_SECONDS, Failure, Json, Machine, Processes
+from figures import free_memory_mib, loopback_bytes, spread
+from harness.checks import Failure, Json, expect, number_after, run
+from harness.clients import ask
+from harness.waiting import poll, within
+from large_fleet import FREE_MEMORY_MIB_MIN
+from members import ANSWER_SECONDS, Member, Processes
 from steps import MONTH_SECONDS, SERVICE
 
 T = TypeVar("T")
@@ -34,19 +35,20 @@ PROGRAM = HOME / "nomad"
 LAUNCHER = HOME / "as-nobody"
 
 
-class Agent(Machine):
+class Agent(Member):
     """A server or a client. Nomad takes `agent --config` too, so `Processes` can run it."""
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        self.hostname = self.name
-        self.name = str(HOME / self.hostname)
-        self.config = Path(self.name, "agent.json")
-        self.data = Path(self.name, "data")
+    def __init__(self, number: int) -> None:
+        environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": str(HOME), "TMPDIR": str(HOME)}
+        super().__init__(number, str(LAUNCHER), environment)
+        self.folder = HOME / self.name
+        self.config = self.folder / "agent.json"
+        self.data = self.folder / "data"
+        self.log = self.folder / "log"
 
-    def configure(self, role: Json) -> None:
+    def take_role(self, role: Json) -> None:
         common = {
-            "name": self.hostname,
+            "name": self.name,
             "data_dir": str(self.data),
             "bind_addr": self.address,
             "advertise": dict.fromkeys(["http", "rpc", "serf"], self.address),
@@ -62,24 +64,13 @@ class Agent(Machine):
         }
         self.data.mkdir(parents=True)
         self.config.write_text(json.dumps(common | role, indent=2))
-        for path in (self.name, self.data, self.config):
+        for path in (self.folder, self.data, self.config):
             os.chown(path, NOBODY, NOBODY)
 
-    def ask(self, path: str, body: Json | None = None) -> Any:  # noqa: ANN401
-        connection = http.client.HTTPConnection(self.address, HTTP_PORT, timeout=ANSWER_SECONDS)
-        try:
-            if body:
-                connection.request("POST", path, json.dumps(body))
-            else:
-                connection.request("GET", path)
-            answer = connection.getresponse()
-            if answer.status != 200:
-                raise Failure(f"{self.hostname} answers {path} with {answer.status}: {answer.read().decode()}")
-            return json.load(answer)
-        except (OSError, http.client.HTTPException) as error:
-            raise Failure(f"{self.hostname} does not answer {path}: {error}") from error
-        finally:
-            connection.close()
+    def ask(self, path: str, body: Json = None) -> Json:
+        status, answer = ask((self.address, HTTP_PORT), path, ANSWER_SECONDS, json.dumps(body) if body else None)
+        expect(status == 200, f"{self.name} answers {path} with {status}: {answer}")
+        return json.loads(answer)
 
     def has_started_service(self) -> bool:
         return any(log.stat().st_size for log in self.data.glob("alloc/*/alloc/logs/web.stdout.0"))
@@ -124,7 +115,7 @@ def system_job() -> Json:
 def install(program: str) -> None:
     Path("nomad").mkdir()
     HOME.mkdir()
-    subprocess.run(["mount", "--bind", "nomad", HOME], check=True)
+    run("mount", "--bind", "nomad", HOME)
     os.chown(HOME, NOBODY, NOBODY)
     shutil.copyfile(program, PROGRAM)
     PROGRAM.chmod(0o755)
@@ -150,12 +141,12 @@ class Nomad:
     def __init__(self, options: argparse.Namespace, note: Callable[[str, str], None]) -> None:
         self._options = options
         self._add_row = note
-        self._agents = [Agent(number, str(LAUNCHER)) for number in range(1, SERVERS + options.machines + 1)]
+        self._agents = [Agent(number) for number in range(1, SERVERS + options.machines + 1)]
         self._servers = self._agents[:SERVERS]
         self._clients = self._agents[SERVERS:]
         # Questions go to the leader once there is one, since another server would pass them on.
         self._desk = self._servers[0]
-        self._host = Processes({"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": str(HOME), "TMPDIR": str(HOME)})
+        self._host = Processes()
 
     def measure(self) -> None:
         """Takes the chosen steps in one order, since the job stays and lost clients do not come back."""
@@ -173,8 +164,7 @@ class Nomad:
         finally:
             self._host.close()
             # They end a moment later, and until then write to a folder that is about to be removed.
-            while running_programs():
-                time.sleep(0.1)
+            within(self._options.patience, "the end of Nomad", lambda: not running_programs(), pause_s=0.1)
             PROGRAM.unlink()
 
     def _elect(self) -> None:
@@ -228,7 +218,7 @@ class Nomad:
     def _tenth(self) -> None:
         # Ours spares the last machine too, so as many are lost.
         lost = self._clients[:-1:10]
-        names = {client.hostname for client in lost}
+        names = {client.name for client in lost}
         began = time.monotonic()
         self._host.kill(list(lost))
         self._until("the loss in the list of nodes", lambda: self._shown_as("down") >= names)
@@ -238,7 +228,7 @@ class Nomad:
 
     def _start(self, agents: list[Agent], role: Callable[[list[str]], Json]) -> None:
         for agent in agents:
-            agent.configure(role([server.address for server in self._servers]))
+            agent.take_role(role([server.address for server in self._servers]))
             self._host.start(agent)
             self._watch()
 
@@ -249,13 +239,9 @@ class Nomad:
         return len(self._shown_as("ready")) == len(self._clients)
 
     def _until(self, what: str, look: Callable[[], T | None], more_seconds: float = 0) -> T:
-        end = time.monotonic() + self._options.patience + more_seconds
-        while not (found := look()):
-            if time.monotonic() > end:
-                raise Failure(f"timed out: {what}")
-            self._watch()
-            time.sleep(0.5)
-        return found
+        if found := poll(self._options.patience + more_seconds, look, pause_s=0.5, meanwhile=self._watch):
+            return found
+        raise Failure(f"timed out: {what}")
 
     def _wait(self, seconds: float) -> None:
         end = time.monotonic() + seconds

@@ -17,14 +17,17 @@ import json
 import os
 import resource
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 
-from fleet import Fleet
-from machines import OWN_PROCESSES, Failure, Machine
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.checks import Failure, run
+from harness.network import enter_namespaces, hide
+from large_fleet import LargeFleet
+from members import Member
 from nomad import Nomad
 from steps import NAMES, NEED_SITES, SERVICE_ADDRESS, Steps
 
@@ -88,26 +91,15 @@ def parse_options() -> argparse.Namespace:
     return options
 
 
-def enter_namespaces() -> None:
-    """Starts this program again inside them, unless that has happened."""
-    if not os.environ.get("LARGE_HAS_NAMESPACES"):
-        command = ["unshare", "--net", *OWN_PROCESSES, sys.executable, "-B", *sys.argv]
-        os.execvpe("unshare", command, os.environ | {"LARGE_HAS_NAMESPACES": "1"})
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    subprocess.run(["ip", "address", "add", SERVICE_ADDRESS, "dev", "lo"], check=True)
-    # The agents must not find the host's systemd.
-    subprocess.run(["mount", "-t", "tmpfs", "run", "/run"], check=True)
-
-
-def drop_calls_to(machines: list[Machine]) -> None:
+def drop_calls_to(machines: list[Member]) -> None:
     """Lets only answers reach them, as a NAT does. Addresses are not translated."""
     addresses = ", ".join(machine.address for machine in machines)
     rule = f"ip daddr {{ {addresses} }} ct state new drop"
     rules = f"table ip nat_like {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"
-    subprocess.run(["nft", "--file", "-"], input=rules, text=True, check=True)
+    run("nft", "--file", "-", input=rules)
 
 
-def hold(fleet: Fleet) -> None:
+def hold(fleet: LargeFleet) -> None:
     mark = Path("hold").absolute()
     mark.touch()
     fleet.say(f"Try `./swell status --agent {fleet.desk.socket}` in the folder. Remove {mark} to take the next step.")
@@ -115,7 +107,7 @@ def hold(fleet: Fleet) -> None:
         time.sleep(1)
 
 
-def take_steps(fleet: Fleet, steps: Steps) -> None:
+def take_steps(fleet: LargeFleet, steps: Steps) -> None:
     for name in ["join", *fleet.options.steps]:
         try:
             steps.take(name)
@@ -128,7 +120,7 @@ def take_steps(fleet: Fleet, steps: Steps) -> None:
             hold(fleet)
 
 
-def measure_nomad(fleet: Fleet, steps: Steps) -> None:
+def measure_nomad(fleet: LargeFleet, steps: Steps) -> None:
     fleet.say("STEP Nomad")
     try:
         Nomad(fleet.options, steps.note).measure()
@@ -140,6 +132,8 @@ def measure_nomad(fleet: Fleet, steps: Steps) -> None:
 def main() -> int:
     options = parse_options()
     enter_namespaces()
+    hide("/run")
+    run("ip", "address", "add", SERVICE_ADDRESS, "dev", "lo")
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     folder = tempfile.mkdtemp(prefix="large.", dir="/dev/shm")
@@ -148,7 +142,7 @@ def main() -> int:
     os.chdir(folder)
 
     began = time.monotonic()
-    fleet = Fleet(options)
+    fleet = LargeFleet(options)
     if options.behind_nat:
         drop_calls_to(fleet.machines[-options.behind_nat:])
     steps = Steps(fleet)

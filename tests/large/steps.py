@@ -10,8 +10,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from figures import counted, loopback_bytes, spread
-from fleet import Command, Fleet, for_each
-from machines import Failure, Json, Machine
+from harness.checks import Failure, Json
+from large_fleet import Command, LargeFleet, for_each
+from members import Member
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
@@ -47,7 +48,7 @@ class Release:
 
 
 class Steps:
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: LargeFleet) -> None:
         self.fleet = fleet
         self.table: list[tuple[str, str]] = []
         # The broken promises after which the run can go on.
@@ -73,11 +74,11 @@ class Steps:
         fleet = self.fleet
         count = len(fleet.machines)
         peer = fleet.machines[0]
-        fleet.swell("fleet init --name large")
-        token = json.loads(fleet.swell(f"fleet token --machines {count} --peer {peer.address} --json"))["token"]
+        fleet.found()
+        token = fleet.new_token(f"--machines {count} --peer {peer.address}")
         for_each(lambda machine: fleet.configure(machine, token), fleet.machines)
 
-        def lack_of_hearing(machine: Machine) -> str | None:
+        def lack_of_hearing(machine: Member) -> str | None:
             status = machine.status()
             if not status:
                 return "no answer"
@@ -89,7 +90,7 @@ class Steps:
         fleet.start(fleet.machines)
         fleet.until_each("all requests to join", lack_of_hearing)
         admit = f"fleet admit --agent {peer.socket}"
-        fleet.until("a list of all", lambda: len(json.loads(fleet.swell(f"{admit} --json"))["waiting"]) == count)
+        fleet.until("a list of all", lambda: len(fleet.json(admit)["waiting"]) == count)
         self._note_time("join: all are listed as waiting", began)
         fleet.swell(f"{admit} --all")
         self._until_ready()
@@ -99,7 +100,7 @@ class Steps:
         """Nothing happens: counts links and bytes, and allows no write to a disk."""
         fleet = self.fleet
         fleet.wait("the fleet to settle", fleet.options.settle)
-        files = for_each(Machine.write_times, fleet.machines)
+        files = for_each(Member.write_times, fleet.machines)
         before = fleet.usage()
         began = fleet.clock.now()
         loopback = loopback_bytes()
@@ -179,9 +180,7 @@ class Steps:
         runs = Path("runs").absolute()
         runs.touch()
         task = f'run = ["sh", "-c", "echo $SWELL_SCHEDULED_AT >> {runs}"]\nschedule = "* * * * *"\n'
-        release = self._publish("jobs", f"[tasks.note]\n{task}", "")
-        self.fleet.finish(release.command, more_seconds=release.own_waits())
-        self.fleet.rolling = None
+        self._roll_out("jobs", f"[tasks.note]\n{task}", "")
         self.fleet.until("two runs", lambda: len(runs.read_text().split()) >= 2)
         first, second = map(int, runs.read_text().split()[:2])
         self._expect(second - first == 60, f"the runs were for {first} and {second}")
@@ -202,7 +201,7 @@ class Steps:
         self.fleet.rolling = None
         began = self.fleet.clock.now()
 
-        def lack_of_page(machine: Machine) -> str | None:
+        def lack_of_page(machine: Member) -> str | None:
             curl = ["curl", "-sS", "--noproxy", "*", "--max-time", "60", "--cacert", "fleet/roots/shop.test.crt"]
             curl += ["--connect-to", f"::{machine.address}:443", "https://shop.test/"]
             answer = subprocess.run(curl, capture_output=True, text=True, check=False)
@@ -217,17 +216,17 @@ class Steps:
         self.fleet.swell("fleet rotate --needs-agent 0.5.0")
         release = self._publish("closed", f"{SERVICE}{port}replicas = 1\n", "--plan short.toml")
 
-        def members_of(machine: Machine) -> list[Json]:
+        def members_of(machine: Member) -> list[Json]:
             try:
                 saved = json.loads((machine.data / "firewall.json").read_text())
             except FileNotFoundError:
                 return []
             return list(saved["known"]["members"].values())
 
-        def count_confirmed(machine: Machine) -> int:
+        def count_confirmed(machine: Member) -> int:
             return sum(8081 in (member["introduction"] or {}).get("filtered", []) for member in members_of(machine))
 
-        def is_filtering(machine: Machine) -> bool:
+        def is_filtering(machine: Member) -> bool:
             return any(8081 in member["filtered"] for member in members_of(machine))
 
         machines = self.fleet.living()
@@ -276,7 +275,7 @@ class Steps:
         release = self._deploy("--plan short.toml --detach")
         fleet.finish(release.command)
 
-        def in_second_wave() -> Json | None:
+        def in_second_wave() -> Json:
             rollout = fleet.desk.rollout(release.version)
             return rollout if rollout and rollout["open"] > 1 else None
 
@@ -300,11 +299,9 @@ class Steps:
         fleet = self.fleet
         count = min(len(fleet.machines) // 2, 100)
         began = fleet.clock.now()
-        release = self._publish("pool", f"{SERVICE}{PORT}replicas = {count}\n", "--plan short.toml")
-        fleet.finish(release.command, more_seconds=release.own_waits())
-        fleet.rolling = None
+        self._roll_out("pool", f"{SERVICE}{PORT}replicas = {count}\n", "--plan short.toml")
 
-        def holders() -> list[Machine] | None:
+        def holders() -> list[Member] | None:
             status = fleet.desk.status()
             groups = status["node"].get("placement", {}).get("groups", []) if status else []
             replicas = [replica for group in groups for replica in group["replicas"]]
@@ -315,7 +312,7 @@ class Steps:
         placed = fleet.until(f"{count} replicas", holders, pause=2)
         self._note_time(f"replicas: {count} are ready", began)
         asker = next(machine for machine in fleet.machines if machine not in placed)
-        fleet.until("instances by their name", lambda: (asker.get("/v1/instances/pool") or {}).get("instances"))
+        fleet.until("instances by their name", lambda: (asker.api("/v1/instances/pool") or {}).get("instances"))
         if fleet.options.files_only:
             self._restart_services("replicas", "pool", placed)
 
@@ -329,9 +326,7 @@ class Steps:
     def state(self) -> None:
         """Imported state must be copied by default, and outlast its machine."""
         fleet = self.fleet
-        release = self._publish("store", f"{SERVICE}replicas = 1\n[state]\n", "--plan short.toml")
-        fleet.finish(release.command, more_seconds=release.own_waits())
-        fleet.rolling = None
+        self._roll_out("store", f"{SERVICE}replicas = 1\n[state]\n", "--plan short.toml")
         home = next(machine for machine in fleet.machines if machine.version("store"))
         others = [machine for machine in fleet.machines if machine is not home]
         fleet.desk = others[-1]
@@ -340,10 +335,10 @@ class Steps:
         Path("imported/rows").write_bytes(rows)
         fleet.swell("snapshot import store imported --yes")
         began = fleet.clock.now()
-        snapshot = json.loads(fleet.swell(f"snapshot create store --json --agent {home.socket}"))
+        snapshot = fleet.json("snapshot create store", via=home)
 
         def is_copied() -> bool:
-            copies = json.loads(fleet.swell("snapshot copies --json"))["copies"]
+            copies = fleet.json("snapshot copies")["copies"]
             return any(copy["bytes"] >= len(rows) for copy in copies)
 
         fleet.until("a copy on another member", is_copied, pause=5)
@@ -363,16 +358,14 @@ class Steps:
         fleet = self.fleet
         fleet.swell("fleet rotate --needs-agent 0.5.0")
         state = 'state.failover = { after = "30s", lose_at_most = "1m" }\n'
-        release = self._publish("ledger", f"{SERVICE}replicas = 1\n{state}", "--plan short.toml")
-        fleet.finish(release.command, more_seconds=release.own_waits())
-        fleet.rolling = None
+        self._roll_out("ledger", f"{SERVICE}replicas = 1\n{state}", "--plan short.toml")
         home = next(machine for machine in fleet.machines if machine.version("ledger"))
         others = [machine for machine in fleet.machines if machine is not home]
         fleet.desk = others[-1]
         (home.data / "state/ledger/rows").write_text("one")
         written = fleet.clock.now()
 
-        def record_on(machine: Machine) -> Json:
+        def record_on(machine: Member) -> Json:
             return json.loads(next(machine.data.glob("failover/*.json")).read_text())["record"]["record"]
 
         # By then the bound itself promises the row.
@@ -386,7 +379,7 @@ class Steps:
         self._note_time("failover: all machines know", began)
         self._bring_back("failover", [home])
 
-    def _restore_from_former_machine(self, home: Machine, unix_ms: int, rows: bytes) -> None:
+    def _restore_from_former_machine(self, home: Member, unix_ms: int, rows: bytes) -> None:
         fleet = self.fleet
         for lost in [home.data / "snapshots/store", *Path().glob("*/data/copies")]:
             lost.rename(lost.with_name("lost"))
@@ -401,8 +394,8 @@ class Steps:
     def guest(self) -> None:
         """A guest joins by one peer, and must get the version that the members run."""
         fleet = self.fleet
-        token = json.loads(fleet.swell(f"fleet token --guest --peer {fleet.machines[0].address} --json"))["token"]
-        guest = Machine(len(fleet.machines) + 1, fleet.options.swell)
+        token = fleet.new_token(f"--guest --peer {fleet.machines[0].address}")
+        guest = fleet.new_machine(len(fleet.machines) + 1)
         fleet.configure(guest, token)
         began = fleet.clock.now()
         fleet.start([guest])
@@ -416,9 +409,7 @@ class Steps:
         # As text it has twice the size, so it travels in packs.
         Path("assets/large").write_text(os.urandom(ASSET_BYTES).hex())
         before = self._bytes_into_sites()
-        release = self._publish("assets", "", "")
-        self.fleet.finish(release.command, more_seconds=release.own_waits())
-        self.fleet.rolling = None
+        release = self._roll_out("assets", "", "")
         self._note_time("sites: release done", release.began)
         shares = sorted(100 * count / ASSET_BYTES for count in (self._bytes_into_sites() - before).values())
         self.note("sites: % of the release that entered each", spread(shares))
@@ -434,7 +425,7 @@ class Steps:
             fleet.finish(release.command, more_seconds=release.own_waits())
         fleet.rolling = None
 
-        def lack(machine: Machine) -> str | None:
+        def lack(machine: Member) -> str | None:
             expected = releases[machine.zone].version if machine.zone in releases else None
             version = machine.version("local")
             return None if version == expected else f"version {version} in {machine.zone}"
@@ -472,14 +463,12 @@ class Steps:
         fleet = self.fleet
         staging = [machine for machine in fleet.machines if machine is not fleet.desk][-5:]
         enrol = f"fleet enrol {' '.join(machine.name for machine in staging)} --applications leave --labels"
-        first = self._publish("shop", SERVICE, "--plan short.toml --everywhere")
-        fleet.finish(first.command, more_seconds=first.own_waits())
-        fleet.rolling = None
+        first = self._roll_out("shop", SERVICE, "--plan short.toml --everywhere")
         fleet.swell("fleet rotate --needs-agent 0.5.0")
         fleet.swell("fleet confine shop --yes")
 
         def until_staging_has(expected: str | None) -> None:
-            def lack(machine: Machine) -> str | None:
+            def lack(machine: Member) -> str | None:
                 version = machine.version("shop")
                 wanted = expected if machine in staging else first.version
                 return None if version == wanted else f"version {version}"
@@ -505,13 +494,13 @@ class Steps:
 
     def _bytes_into_sites(self) -> Counter[str | None]:
         entered: Counter[str | None] = Counter()
-        for machine, status in for_each(Machine.status, self.fleet.machines).items():
+        for machine, status in for_each(Member.status, self.fleet.machines).items():
             if not status:
                 raise Failure(f"the agent of {machine.name} does not answer")
             entered[machine.zone] += status["counters"]["downloaded_bytes"] - status["counters"]["site_bytes"]
         return entered
 
-    def _restart_services(self, step: str, component: str, machines: list[Machine]) -> None:
+    def _restart_services(self, step: str, component: str, machines: list[Member]) -> None:
         fleet = self.fleet
         began = fleet.clock.now()
         before = self._count_starts(component)
@@ -563,7 +552,7 @@ class Steps:
         command = fleet.begin(f"deploy {component} --release-version {version} --yes {options}".strip())
         fleet.rolling = version
 
-        def published() -> Json | None:
+        def published() -> Json:
             has_ended = command.has_ended()
             rollout = fleet.desk.rollout(version)
             if has_ended and not rollout:
@@ -573,6 +562,12 @@ class Steps:
         rollout = fleet.until(f"the publication of {version}", published, pause=0.5)
         fleet.say(f"  {version} is published: waves {rollout['targets']}, {rollout['plan']}")
         return Release(version, command, rollout, fleet.clock.now())
+
+    def _roll_out(self, component: str, definition: str, options: str) -> Release:
+        release = self._publish(component, definition, options)
+        self.fleet.finish(release.command, more_seconds=release.own_waits())
+        self.fleet.rolling = None
+        return release
 
     def _complete(self, step: str, release: Release) -> None:
         fleet = self.fleet
@@ -586,7 +581,7 @@ class Steps:
         self._installed = release.version
         self._until_installed()
 
-    def _bring_back(self, step: str, machines: list[Machine]) -> None:
+    def _bring_back(self, step: str, machines: list[Member]) -> None:
         fleet = self.fleet
         began = fleet.clock.now()
         fleet.start(machines)
@@ -596,7 +591,7 @@ class Steps:
         self._note_time(f"{step}: all are back and up to date", began)
 
     def _until_ready(self) -> None:
-        def lack(machine: Machine) -> str | None:
+        def lack(machine: Member) -> str | None:
             status = machine.status()
             if not status:
                 return "no answer"
@@ -607,7 +602,7 @@ class Steps:
         self.fleet.until_each("members that may sign", lack)
 
     def _until_installed(self) -> None:
-        def lack(machine: Machine) -> str | None:
+        def lack(machine: Member) -> str | None:
             version = machine.version()
             return None if version == self._installed else f"version {version}"
 
@@ -615,7 +610,7 @@ class Steps:
         self.fleet.rolling = None
 
     def _shown_as_lost(self) -> set[str]:
-        items = json.loads(self.fleet.swell("status --json"))["attention"]
+        items = self.fleet.json("status")["attention"]
         return {node for item in items if item["kind"] == "unanswered" for node in item["machines"]}
 
     def _note_time(self, what: str, began: float) -> None:

@@ -1,14 +1,16 @@
 """Runs the dashboard's queries on a Prometheus that scrapes real agents."""
 
-import http.client
 import json
 import subprocess
 import time
 import urllib.parse
 from pathlib import Path
 
-DASHBOARD = Path(__file__).resolve().parents[2] / "deploy/monitoring/dashboard.json"
-ADDRESS = "127.0.0.1:9090"
+from harness.checks import REPOSITORY
+from harness.clients import ask
+
+DASHBOARD = REPOSITORY / "deploy/monitoring/dashboard.json"
+PORT = 9090
 VARIABLES = {"$fleet": ".*", "$component": "web", "$__rate_interval": "1m"}
 # Streams have no drift, and there is no GPU.
 PANELS_WITH_DATA = {
@@ -26,7 +28,7 @@ def start_prometheus(program: str, ports: list[int]) -> None:
     targets = [f"127.0.0.1:{port}" for port in ports]
     job = {"job_name": "groundswell", "scrape_interval": "5s", "static_configs": [{"targets": targets}]}
     Path("prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
-    options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={ADDRESS}"]
+    options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address=127.0.0.1:{PORT}"]
     with open("prometheus.log", "w") as log:
         subprocess.Popen([program, *options], stdout=log, stderr=log)
 
@@ -36,10 +38,9 @@ def has_data(query: str) -> bool:
         query = query.replace(name, value)
     now = time.time()
     parameters = urllib.parse.urlencode({"query": query, "start": now - 3600, "end": now, "step": 5})
-    connection = http.client.HTTPConnection(ADDRESS, timeout=60)
-    connection.request("GET", f"/api/v1/query_range?{parameters}")
-    answer = json.load(connection.getresponse())
-    assert answer["status"] == "success", f"{query}: {answer}"
+    status, body = ask(("127.0.0.1", PORT), f"/api/v1/query_range?{parameters}", 60)
+    answer = json.loads(body) if status == 200 else {}
+    assert answer.get("status") == "success", f"{query}: {body}"
     return bool(answer["data"]["result"])
 
 

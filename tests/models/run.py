@@ -9,8 +9,6 @@ model gets beyond the first machine, if the fine-tune is not done or costs a str
 """
 
 import argparse
-import asyncio
-import http.client
 import itertools
 import json
 import os
@@ -20,20 +18,28 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import dashboard
+from harness.checks import run, shell
+from harness.clients import ask, load
+from harness.network import enter_namespaces, in_namespaces
+from harness.waiting import poll
+from judging.default_fleet import METRICS_BASE, WEB_BASE, DefaultFleet
 
 HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parent / "judging"))
-from stories import Site  # noqa: E402
-from story import METRICS_BASE, Fleet  # noqa: E402
-
 SERVERS = ["llama.cpp", "ollama"]
 FLEETS = ["quiet", "busy"]
 STEPS = ["garbage", "truncated", "renamed", "stalling", "slower", "fine-tune"]
 TOKEN_PAUSES_S = {"stalling": 86400, "slower": 2}
-SITE = Site(machines=2, gap_s=2, history_s=20)
+MACHINES = 2
+# Each machine's client pauses for so long.
+GAP_S = 2
+# The old model serves for so long before an update.
+HISTORY_S = 20
 # These are exit codes of `swell deploy`.
 STOPPED = 1
 BAD_INPUT = 3
@@ -46,7 +52,7 @@ def replace(name: str, old: str, new: str) -> None:
     (PROJECT / name).write_text(text.replace(old, new))
 
 
-def write_project(fleet: Fleet, server: str, weights: Path) -> None:
+def write_project(fleet: DefaultFleet, server: str, weights: Path) -> None:
     """It keeps the server to one thread, and changes nothing else."""
     shutil.rmtree(PROJECT, ignore_errors=True)
     PROJECT.mkdir()
@@ -54,7 +60,7 @@ def write_project(fleet: Fleet, server: str, weights: Path) -> None:
     (PROJECT / ".gitignore").write_text("*.gguf\n")
     if server == "ollama":
         (PROJECT / "Modelfile").write_text("FROM ./model.gguf\nPARAMETER num_thread 1\n")
-    fleet.output("init", str(PROJECT))
+    run(fleet.program, "init", PROJECT)
     if server == "llama.cpp":
         replace("component.toml", "[environment]", '[environment]\nLLAMA_ARG_THREADS = "1"')
 
@@ -80,43 +86,27 @@ def add_fault(step: str, server: str, is_busy: bool) -> None:
 def streams_right_answer(machine: int) -> bool:
     messages = [{"role": "user", "content": "What is the capital of Japan?"}]
     request = {"model": "web", "messages": messages, "temperature": 0, "max_tokens": 10, "stream": True}
-    connection = http.client.HTTPConnection("127.0.0.1", 8000 + machine, timeout=120)
-    try:
-        connection.request("POST", "/v1/chat/completions", json.dumps(request), {"Content-Type": "application/json"})
-        answer = connection.getresponse().read()
-        return b"Tokyo" in answer and answer.rstrip().endswith(b"[DONE]")
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
+    _, answer = ask(("127.0.0.1", WEB_BASE + machine), "/v1/chat/completions", 120, json.dumps(request))
+    return "Tokyo" in answer and answer.rstrip().endswith("[DONE]")
 
 
-async def keep_asking(machine: int, outcomes: list[bool], is_over: asyncio.Event) -> None:
-    while not is_over.is_set():
-        outcomes.append(await asyncio.to_thread(streams_right_answer, machine))
-        await asyncio.sleep(SITE.gap_s)
-
-
-async def update(fleet: Fleet, step: str, is_busy: bool) -> bool:
+def update(fleet: DefaultFleet, step: str, is_busy: bool) -> bool:
     """Deploys the project, prints what became of it, and returns whether that is right."""
-    outcomes: list[bool] = []
-    is_over = asyncio.Event()
-    clients = []
-    if is_busy:
-        clients = [asyncio.create_task(keep_asking(machine, outcomes, is_over)) for machine in fleet.numbers]
-        await asyncio.sleep(SITE.history_s)
-    before = fleet.active_slots()
-    began = time.time()
-    code = await fleet.deploy(step)
-    seconds = time.time() - began
-    while code == STOPPED and fleet.active_slots() != before and time.time() < began + seconds + 120:
-        await asyncio.sleep(0.5)
-    is_over.set()
-    await asyncio.gather(*clients)
+    clients = [partial(streams_right_answer, machine) for machine in fleet.numbers] if is_busy else []
+    with load(clients, GAP_S) as streams:
+        if is_busy:
+            time.sleep(HISTORY_S)
+        before = fleet.active_slots()
+        began = time.time()
+        code = fleet.try_deploy(step)
+        seconds = time.time() - began
+        if code == STOPPED:
+            poll(120, lambda: fleet.active_slots() == before, pause_s=0.5)
 
-    tried = sum(fleet.live_s(machine, began) is not None for machine in fleet.numbers)
+    outcomes = [is_right for is_right, _ in streams]
+    tried = len(fleet.live_times(began))
     if step == "fine-tune":
-        is_right = code == 0 and tried == SITE.machines and all(outcomes)
+        is_right = code == 0 and tried == MACHINES and all(outcomes)
     elif step == "truncated" and code == BAD_INPUT:
         # The build has noticed it.
         is_right = tried == 0
@@ -130,24 +120,24 @@ async def update(fleet: Fleet, step: str, is_busy: bool) -> bool:
     return is_right and still_serves
 
 
-async def play(fleet: Fleet, server: str, is_busy: bool, steps: list[str], weights: Path) -> None:
+def play(fleet: DefaultFleet, server: str, is_busy: bool, steps: list[str], weights: Path) -> None:
     write_project(fleet, server, weights / "base.gguf")
-    assert await fleet.deploy("base") == 0, Path("deploy-base").read_text()
+    assert fleet.try_deploy("base") == 0, Path("deploy-base").read_text()
     for step in steps:
         name = step if step in ("garbage", "fine-tune") else "base"
         write_project(fleet, server, weights / f"{name}.gguf")
         add_fault(step, server, is_busy)
-        assert await update(fleet, step, is_busy), Path(f"deploy-{step}").read_text()
+        assert update(fleet, step, is_busy), Path(f"deploy-{step}").read_text()
 
 
 def prepare_namespaces(server: Path) -> None:
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    enter_namespaces()
     # The agents create the application's user, which is not to stay on this machine.
     Path("etc").mkdir()
-    subprocess.run("mount -t tmpfs etc etc && cp -a /etc/. etc && mount --bind etc /etc", shell=True, check=True)
+    shell("mount -t tmpfs etc etc && cp -a /etc/. etc && mount --bind etc /etc")
     # That user cannot enter root's home, where the server is kept.
     Path("server").mkdir()
-    subprocess.run(["mount", "--bind", "-o", "ro", server, "server"], check=True)
+    run("mount", "--bind", "-o", "ro", server, "server")
     os.environ["PATH"] = f"/usr/sbin:/usr/bin:/sbin:/bin:{os.getcwd()}/server/bin"
     os.environ["HOME"] = os.getcwd()
 
@@ -156,10 +146,8 @@ def run_in_namespaces(server: str, kind: str) -> bool:
     folder = Path(tempfile.mkdtemp(prefix="models."))
     folder.chmod(0o755)
     print(f"{server}, {kind}: the logs are in {folder}", flush=True)
-    # The shell is their first process, and reaps orphans.
-    unshare = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", "sh", "-c", '"$@"; exit $?', "sh"]
-    choice = ["--servers", server, "--fleets", kind, "--inside", folder]
-    code = subprocess.call([*unshare, sys.executable, "-Bu", *sys.argv, *choice])
+    choice = ["--servers", server, "--fleets", kind, "--inside", str(folder)]
+    code = subprocess.call(in_namespaces(*sys.argv, *choice))
     for large in [folder / PROJECT, folder / ".cache", *folder.glob("m*/data")]:
         shutil.rmtree(large, ignore_errors=True)
     return code == 0
@@ -189,12 +177,10 @@ def main() -> int:
     prometheus = shutil.which("prometheus") or str(cache / "servers/usr/bin/prometheus")
     os.chdir(options.inside)
     prepare_namespaces(cache / server)
-    # Its processes end with the namespaces.
-    fleet = Fleet(options.swell, SITE)
-    fleet.start()
+    fleet = DefaultFleet(options.swell, MACHINES)
     if is_busy:
         dashboard.start_prometheus(prometheus, [METRICS_BASE + machine for machine in fleet.numbers])
-    asyncio.run(play(fleet, server, is_busy, options.steps, cache / "models"))
+    play(fleet, server, is_busy, options.steps, cache / "models")
     if is_busy:
         dashboard.check()
     return 0

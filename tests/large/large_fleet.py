@@ -14,9 +14,13 @@ from pathlib import Path
 from typing import TypeVar
 
 import figures
-from clock import Clock, Load
+from clock import Load, SlowClock
 from figures import Usage
-from machines import Failure, Machine, OneProcess, Processes
+from harness.agents import Machine
+from harness.checks import Failure, Word
+from harness.fleet import Fleet
+from harness.waiting import poll
+from members import Member, OneProcess, Processes
 
 COMPONENTS = "web,pool,store,ledger,assets,local,jobs,site,closed,shop,shop.test.certificate"
 T = TypeVar("T")
@@ -38,16 +42,20 @@ class Command:
         return self.process.poll() is not None
 
 
-def for_each(work: Callable[[Machine], T], machines: list[Machine]) -> dict[Machine, T]:
+def for_each(work: Callable[[Member], T], machines: list[Member]) -> dict[Member, T]:
     with ThreadPoolExecutor(4) as pool:
         return dict(zip(machines, pool.map(work, machines)))
 
 
-class Fleet:
+class LargeFleet(Fleet):
+    desk: Member
+
     def __init__(self, options: argparse.Namespace) -> None:
+        super().__init__(options.swell)
         self.options = options
-        self.clock = Clock(*options.slow)
-        self.machines = [Machine(number, options.swell) for number in range(1, options.machines + 1)]
+        self.clock = SlowClock(*options.slow)
+        self._environment = {"PATH": os.environ["PATH"], "HOME": os.getcwd()} | self.clock.environment
+        self.machines = [self.new_machine(number) for number in range(1, options.machines + 1)]
         for machine in self.machines[1:1 + options.released_machines]:
             machine.program = options.released
         if options.sites:
@@ -59,8 +67,7 @@ class Fleet:
         self.rolling: str | None = None
         self.most_links = 0
 
-        self._environment = {"PATH": os.environ["PATH"], "HOME": os.getcwd()} | self.clock.environment
-        self.host: OneProcess | Processes = Processes(self._environment)
+        self.host: OneProcess | Processes = Processes()
         if options.one_process:
             self.host = OneProcess(self._environment, options.swell, options.log)
         self._command_numbers = itertools.count(1)
@@ -76,28 +83,27 @@ class Fleet:
     def say(self, text: str) -> None:
         print(f"{time.strftime('%T')} {self.clock.now():5.0f} s  {text}", flush=True)
 
-    def living(self) -> list[Machine]:
+    def new_machine(self, number: int) -> Member:
+        return Member(number, self.program, self._environment)
+
+    def living(self) -> list[Member]:
         return [machine for machine in self.machines if machine.is_on]
 
-    def machine_of(self, node: str) -> Machine:
+    def machine_of(self, node: str) -> Member:
         return next(machine for machine in self.machines if machine.node == node)
 
-    def configure(self, machine: Machine, token: str) -> None:
+    def configure(self, machine: Member, token: str) -> None:
         options = self.options
-        command = [machine.program, "join", token, "--config", str(machine.config), "--name", machine.name]
-        command += ["--listen", machine.address, "--component", COMPONENTS, "--no-start"]
+        words = ["--listen", machine.address, "--component", COMPONENTS]
         if machine.program == options.swell:
-            command += ["--allow", "run"]
+            words += ["--allow", "run"]
         if machine.zone:
-            command += ["--labels", f"zone={machine.zone}"]
+            words += ["--labels", f"zone={machine.zone}"]
         if options.electors and machine.number > options.electors:
-            command.append("--no-elector")
-        joined = subprocess.run(command, env=self._environment, capture_output=True, text=True, check=False)
-        if joined.returncode != 0:
-            raise Failure(f"{machine.name} cannot join: {joined.stderr}")
+            words.append("--no-elector")
+        machine.join(token, *words)
 
         text = f"log.level = '{options.log}'\n{machine.config.read_text()}"
-        assert not re.search(r"^dns", text, re.MULTILINE), "it would change this host's resolv.conf"
         if machine.program == options.swell:
             text += f"\n[front]\nhttp = '{machine.address}:80'\nhttps = '{machine.address}:443'\n"
         if options.links_max:
@@ -112,25 +118,23 @@ class Fleet:
             text = text.replace('[[component]]\nname = "swell"\nagent = true\n', "")
         machine.config.write_text(text)
 
-    def start(self, machines: list[Machine]) -> None:
+    def start(self, machines: list[Member]) -> None:
         for machine in machines:
             self.host.start(machine)
             machine.is_on = True
             self._watch(f"the start of {machine.name}")
 
-    def kill(self, machines: list[Machine]) -> None:
+    def kill(self, machines: list[Member]) -> None:
         self.host.kill(machines)
         for machine in machines:
             machine.is_on = False
 
-    def begin(self, line: str) -> Command:
+    def begin(self, line: str, via: Machine | None = None) -> Command:
         words = line.split()
         output = Path("commands", f"{next(self._command_numbers):03}-{words[0]}")
         errors = output.with_suffix(".errors")
-        if self.desk.is_on and "--agent" not in words:
-            words += ["--agent", self.desk.socket]
+        command = self.command(*words, via=via) if via or self.desk.is_on else [self.program, *words]
         with output.open("wb") as stdout, errors.open("wb") as stderr:
-            command = [self.options.swell, *words]
             process = subprocess.Popen(
                 command, env=self._environment, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr
             )
@@ -144,20 +148,17 @@ class Fleet:
             raise Failure(f"`swell {command.line}` has ended with {command.process.returncode}, not {code}:\n{said}")
         return output
 
-    def swell(self, line: str) -> str:
-        return self.finish(self.begin(line))
+    def swell(self, *words: Word, via: Machine | None = None) -> str:
+        """It waits by the fleet's clock. No word has a space, so a whole line may be given as one."""
+        return self.finish(self.begin(" ".join(map(str, words)), via))
 
     def until(self, what: str, look: Callable[[], T | None], more_seconds: float = 0, pause: float = 1) -> T:
-        end = self.clock.now() + self.options.patience + more_seconds
-        while not (found := look()):
-            if self.clock.now() > end:
-                self._show_progress(what)
-                raise Failure(f"timed out: {what}")
-            self._watch(what)
-            self.clock.sleep(pause)
-        return found
+        if found := poll(self.options.patience + more_seconds, look, pause, self.clock, lambda: self._watch(what)):
+            return found
+        self._show_progress(what)
+        raise Failure(f"timed out: {what}")
 
-    def until_each(self, what: str, lack: Callable[[Machine], str | None]) -> None:
+    def until_each(self, what: str, lack: Callable[[Member], str | None]) -> None:
         """Waits until no living machine lacks anything. It asks one at a time, since asking costs them."""
         living = self.living()
         end = self.clock.now() + self.options.patience
@@ -173,8 +174,8 @@ class Fleet:
         end = self.clock.now() + seconds
         self.until(what, lambda: self.clock.now() >= end, seconds)
 
-    def usage(self) -> dict[Machine, Usage]:
-        def read(machine: Machine) -> Usage:
+    def usage(self) -> dict[Member, Usage]:
+        def read(machine: Member) -> Usage:
             status = machine.status()
             if not status:
                 raise Failure(f"the agent of {machine.name} does not answer")
@@ -187,7 +188,7 @@ class Fleet:
         self.most_links = max(self.most_links, *(used.links for used in usage.values()))
         return usage
 
-    def usage_since(self, before: dict[Machine, Usage]) -> dict[Machine, Usage]:
+    def usage_since(self, before: dict[Member, Usage]) -> dict[Member, Usage]:
         return {machine: used.since(before[machine]) for machine, used in self.usage().items()}
 
     def _watch(self, what: str) -> None:
@@ -202,7 +203,7 @@ class Fleet:
     def _show_progress(self, what: str) -> None:
         living = self.living()
         sample = random.sample(living, min(SAMPLED_MACHINES, len(living)))
-        statuses = [status for status in for_each(Machine.status, sample).values() if status]
+        statuses = [status for status in for_each(Member.status, sample).values() if status]
         for status in statuses:
             self.most_links = max(self.most_links, status["counters"]["links"])
         self.say(f"  waiting for {what}")

@@ -1,0 +1,58 @@
+"""Agents with default settings on loopback, each with the component `web`. They end with the script's namespaces."""
+
+import os
+import subprocess
+
+from harness.agents import Machine
+from harness.fleet import Fleet
+from harness.waiting import within
+
+PORT_BASE = 7000
+WEB_BASE = 8000
+METRICS_BASE = 9745
+DEPLOY_PATIENCE_S = 900
+
+
+class DefaultFleet(Fleet):
+    def __init__(self, program: str, count: int, allowances: str = "") -> None:
+        super().__init__(program)
+        self.numbers = range(1, count + 1)
+        self.machines = [Machine(f"m{number}", program) for number in self.numbers]
+        first = self.machines[0]
+        self.found()
+        self.enrol(self.machines)
+        for number, machine in zip(self.numbers, self.machines):
+            peers = [] if machine is first else [first.peer(PORT_BASE + 1)]
+            machine.configure(PORT_BASE + number, peers, f"""metrics = "127.0.0.1:{METRICS_BASE + number}"
+log_readers = ["operator"]
+[[component]]
+name = "web"
+runner = "agent"
+ports.http = "127.0.0.1:{WEB_BASE + number}"
+{allowances}""")
+            machine.start_agent()
+        within(DEPLOY_PATIENCE_S, "the agents", lambda: all(map(Machine.is_listening, self.machines)), pause_s=0.1)
+        self.desk = first
+
+    def try_deploy(self, version: str) -> int:
+        """Returns the exit code, and leaves the output in deploy-VERSION."""
+        command = self.command("deploy", "web", "--yes", "--release-version", version)
+        with open(f"deploy-{version}", "w") as log:
+            return subprocess.call(["timeout", str(DEPLOY_PATIENCE_S), *command], stdout=log, stderr=log)
+
+    def active_slots(self) -> list[str]:
+        return [os.readlink(machine.data / "components/web/active") for machine in self.machines]
+
+    def live_times(self, since: float) -> list[float]:
+        """For each machine that has tried a version, the seconds from its first switch until it last went back."""
+        found = []
+        for machine in self.machines:
+            history = self.json("component", "history", "web", via=machine)
+            entries = [one for one in history["entries"] if one["unix_ms"] > since * 1000]
+            times = [one["unix_ms"] / 1000 for one in entries if one["step"] in ("switch", "rollback", "failure")]
+            if times:
+                found.append(max(times) - min(times))
+        return found
+
+    def ending(self, version: str) -> str | None:
+        return next((one["ending"] for one in self.rollouts() if one["version"] == version), None)
