@@ -1,22 +1,28 @@
 """good, panicking, unconnected and aborted kernels, on Debian with systemd"""
 
 import contextlib
+from pathlib import Path
 
 import systems
-from common import Failure, expect
-from fleet import Fleet, kernel_tree
+from boot_fleet import BootFleet, kernel_tree
+from harness.checks import Failure, Json, expect
+from machine import VirtualMachine
 from packages import FOR_MACHINES, Kernel
+from setting import Setting
 
 PACKAGES = [*FOR_MACHINES, "systemd-boot-efi", "debootstrap"]
 
 
-def reboot_into(kernel):
+def reboot_into(kernel: Kernel) -> list[str]:
     return ["drain", "web stops", f"boot {kernel.release}", "web starts", "undrain"]
 
 
-def expect_events(fleet, since, wanted):
+def expect_events(fleet: BootFleet, since: int, wanted: list[str]) -> None:
     machine = fleet.machine
-    boots = lambda events: sum(event.startswith("boot") for event in events)
+
+    def boots(events: list[str]) -> int:
+        return sum(event.startswith("boot") for event in events)
+
     machine.wait_for(f"{boots(wanted)} boots", lambda: boots(machine.events(since)) >= boots(wanted), 600)
     with contextlib.suppress(Failure):
         machine.wait_for("the events", lambda: len(machine.events(since)) >= len(wanted), 45)
@@ -24,31 +30,37 @@ def expect_events(fleet, since, wanted):
         fleet.setting.fail(f"expected {wanted}, and saw {machine.events(since)}")
 
 
-def expect_entries(machine, wanted):
+def expect_entries(machine: VirtualMachine, wanted: list[str]) -> None:
     machine.wait_for(f"the entries {wanted}", lambda: machine.disk.entries() == wanted, 60)
 
 
-def abort_after_trial(fleet, version, tree, new, before):
+def abort_after_trial(fleet: BootFleet, version: str, tree: Path, new: Kernel, before: Kernel) -> None:
     machine = fleet.machine
     since, entries = machine.mark(), machine.disk.entries()
-    rollout = fleet.publish("os", version, tree, bake=1200)
-    is_judged = lambda: fleet.vote(rollout).get("state") == "healthy" or fleet.state(rollout).get("ending")
+    rollout = fleet.release("os", version, tree, bake=1200)
+
+    def is_judged() -> object:
+        return fleet.vote(rollout).get("state") == "healthy" or fleet.state(rollout).get("ending")
+
     machine.wait_for("the trial's end", is_judged, 600)
     expect(not fleet.state(rollout)["ending"], fleet.explain(rollout))
-    confirmed = lambda: [name for name in machine.disk.entries() if "+" not in name and name not in entries]
+
+    def confirmed() -> list[str]:
+        return [name for name in machine.disk.entries() if "+" not in name and name not in entries]
+
     machine.wait_for("the confirmation", confirmed, 60)
     fleet.expect_at_work(new)
-    fleet.ask("rollout", "abort", rollout, "--yes")
+    fleet.swell("rollout", "abort", rollout, "--yes")
     expect_events(fleet, since, reboot_into(new) + reboot_into(before))
     fleet.expect_at_work(before)
     fleet.expect_ending(rollout, "stopped")
     expect_entries(machine, entries)
 
 
-def good(fleet, tree, kernel):
+def good(fleet: BootFleet, tree: Path, kernel: Kernel) -> None:
     machine = fleet.machine
     since = machine.mark()
-    rollout = fleet.publish("os", "good", tree)
+    rollout = fleet.release("os", "good", tree)
     expect_events(fleet, since, reboot_into(kernel))
     console = machine.console(since)
     if "web stops" not in console.partition("rebooting to try")[0]:
@@ -62,10 +74,10 @@ def good(fleet, tree, kernel):
     fleet.expect_at_work(kernel)
 
 
-def bad(fleet, version, tree, kernel, events, reason):
+def bad(fleet: BootFleet, version: str, tree: Path, kernel: Kernel, events: list[str], reason: str) -> Json:
     machine = fleet.machine
     since, entries = machine.mark(), machine.disk.entries()
-    rollout = fleet.publish("os", version, tree)
+    rollout = fleet.release("os", version, tree)
     expect_events(fleet, since, events)
     said = fleet.expect_reason(rollout, reason)
     fleet.expect_at_work(kernel)
@@ -74,11 +86,11 @@ def bad(fleet, version, tree, kernel, events, reason):
     return said
 
 
-def play(setting):
+def play(setting: Setting) -> None:
     own, new, folder = Kernel("6.1"), Kernel("6.12"), setting.folder
-    fleet = Fleet(setting)
+    fleet = BootFleet(setting)
 
-    def files(name, options="", has_init=True):
+    def files(name: str, options: str = "", has_init: bool = True) -> Path:
         return kernel_tree(folder / name, new, options, has_init, systems.USED_MODULES)
 
     root = systems.debian_root(folder / "debian", setting.swell)

@@ -4,12 +4,17 @@ import re
 import socket
 import subprocess
 import time
+from collections.abc import Callable
+from pathlib import Path
 
-from common import Failure, copy, expect, wait_for
+from disk import Disk
+from harness.checks import Failure, expect
+from harness.waiting import within
+from setting import Setting, copy
 
 
-class Machine:
-    def __init__(self, setting, disk, secure_boot=False):
+class VirtualMachine:
+    def __init__(self, setting: Setting, disk: Disk, secure_boot: bool = False) -> None:
         self.folder, self.disk, self.secure_boot = setting.folder, disk, secure_boot
         self.firmware = "4M.snakeoil.fd" if secure_boot else "4M.fd"
         self.process, self.port, self.boots, self.boot_offset = None, None, 0, 0
@@ -20,10 +25,10 @@ class Machine:
         copy(f"/usr/share/OVMF/OVMF_VARS_{self.firmware}", self.folder / "variables.fd")
         setting.cleanup.callback(self.cut_power)
 
-    def write_log(self, boot):
+    def write_log(self, boot: int) -> Path:
         return self.folder / f"writes-{boot}.log"
 
-    def drive(self):
+    def drive(self) -> str:
         if self.is_isolated:
             return f"format=raw,file={self.disk.file},snapshot=on"
         if not self.logs_writes:
@@ -32,7 +37,7 @@ class Machine:
         self.write_log(self.boots).touch()
         return f"driver=blklogwrites,file.filename={self.disk.file},log.filename={self.write_log(self.boots)}"
 
-    def start(self):
+    def start(self) -> None:
         self.cut_power()
         self.boots += 1
         self.log.write(f"\n=== boot {self.boots} at {time.strftime('%T')}\n".encode())
@@ -62,36 +67,36 @@ class Machine:
                 words, stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log, pass_fds=[theirs.fileno()]
             )
 
-    def cut_power(self):
+    def cut_power(self) -> None:
         if self.process:
             self.process.kill()
             self.process.wait()
             self.port.close()
             self.process = None
 
-    def tend(self):
+    def tend(self) -> None:
         """Completes a reboot."""
         if self.process.poll() is not None:
             expect(self.process.returncode == 0, f"QEMU ended with {self.process.returncode}")
             self.start()
 
-    def wait_for(self, what, condition, seconds=300):
-        return wait_for(what, lambda: self.tend() or condition(), seconds)
+    def wait_for(self, what: str, condition: Callable[[], object], seconds: float = 300) -> object:
+        return within(seconds, what, lambda: self.tend() or condition())
 
-    def mark(self):
+    def mark(self) -> int:
         return (self.folder / "console.log").stat().st_size
 
-    def console(self, since=0):
+    def console(self, since: int = 0) -> str:
         return (self.folder / "console.log").read_bytes()[since:].decode(errors="replace")
 
-    def events(self, since=0):
+    def events(self, since: int = 0) -> list[str]:
         return re.findall(r"<event (.*?)>", self.console(since))
 
-    def wait_until_up(self):
+    def wait_until_up(self) -> None:
         # Before that the firmware would take a command for keys.
         self.wait_for("the machine to boot", lambda: "<event boot" in self.console(self.boot_offset), 120)
 
-    def run(self, command, seconds=300):
+    def run(self, command: str, seconds: float = 300) -> str:
         """Asks again if the machine reboots meanwhile."""
         deadline = time.monotonic() + seconds
         while True:
@@ -104,7 +109,7 @@ class Machine:
             expect(code == "0", f"`{command}` failed in the guest: {output}")
             return output.strip()
 
-    def exchange(self, command, deadline):
+    def exchange(self, command: str, deadline: float) -> tuple[str, ...]:
         self.port.sendall(f"echo @begin@; {command}\n".encode())
         received = b""
         while not (found := re.search(r"@begin@(.*)@exit (\d+)@", received.decode(errors="replace"), re.S)):

@@ -8,21 +8,26 @@ loses a random half of the writes since its last flush.
 import random
 import re
 from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
 
 import systems
-from common import Failure, expect, run, write
-from fleet import Fleet, kernel_tree
+from boot_fleet import BootFleet, kernel_tree
+from disk import Disk
+from harness.checks import Failure, expect, run
+from machine import VirtualMachine
 from packages import FOR_MACHINES, Kernel
+from setting import Setting, write
 from writes import Replay, read_logs
 
 PACKAGES = [*FOR_MACHINES, "systemd-boot-efi"]
 SUMS = "cd {} && find . -name '*.ko*' | sort | xargs cat | md5sum"
 
 
-def cut_when(fleet, version, tree, condition):
+def cut_when(fleet: BootFleet, version: str, tree: Path, condition: str) -> str:
     """Freezes the agent and syncs first, so that its half-done work is on the disk."""
     since = fleet.machine.mark()
-    rollout = fleet.publish("os", version, tree)
+    rollout = fleet.release("os", version, tree)
     # The loop would slow the download.
     fleet.machine.wait_for("the download", lambda: "This node: staging" in fleet.machine.console(since), 600)
     fleet.machine.run(f"agent=$(pidof swell); until {condition}; do usleep 20000; done; kill -STOP $agent; sync")
@@ -30,7 +35,7 @@ def cut_when(fleet, version, tree, condition):
     return rollout
 
 
-def go_on(fleet, rollout, kernel, moment):
+def go_on(fleet: BootFleet, rollout: str, kernel: Kernel, moment: str) -> None:
     machine = fleet.machine
     since = machine.mark()
     machine.start()
@@ -51,15 +56,17 @@ def go_on(fleet, rollout, kernel, moment):
     )
 
 
-def spread(numbers, count):
+def spread(numbers: list[int], count: int) -> list[int]:
     return [numbers[index * (len(numbers) - 1) // (count - 1)] for index in range(count)]
 
 
-def moments(disk, replay):
+def moments(disk: Disk, replay: Replay) -> list[tuple[str, int]]:
     """Each is a phase and the number of its last write."""
-    on = lambda label: [number for number, one in enumerate(replay.writes) if one.offset in disk.places[label]]
 
-    def first_with(has):
+    def on(label: str) -> list[int]:
+        return [number for number, one in enumerate(replay.writes) if one.offset in disk.places[label]]
+
+    def first_with(has: Callable[[str], bool]) -> int:
         found = (number for number in on("boot") if replay.go_to(number + 1) or any(map(has, disk.entries())))
         number = next(found, None)
         expect(number is not None, "the record lacks a step")
@@ -80,17 +87,22 @@ def moments(disk, replay):
     return [(phase, number) for phase, numbers in phases.items() for number in numbers]
 
 
-def fsck(machine):
+def fsck(machine: VirtualMachine) -> list[str]:
     copy = write(machine.folder / "boot.img", machine.disk.read("boot"))
     lines = run("fsck.vfat", "-n", copy, check=False).splitlines()[1:-1]
+
     # The boot sector differs from its backup by the dirty bit.
-    is_finding = lambda line: line and not re.match(r"\s|/|Leaving|There are differences|This is mostly", line)
+    def is_finding(line: str) -> object:
+        return line and not re.match(r"\s|/|Leaving|There are differences|This is mostly", line)
+
     return sorted(
         {re.sub(r"\d+", "N", re.split(r"\. | \(", line)[0].rstrip(".")) for line in lines if is_finding(line)}
     )
 
 
-def boot_moments(setting, machine, replay, own, new, sums):
+def boot_moments(
+    setting: Setting, machine: VirtualMachine, replay: Replay, own: Kernel, new: Kernel, sums: str
+) -> None:
     machine.is_isolated, chance, booted, findings = True, random.Random(1), Counter(), Counter()
     for index, (phase, number) in enumerate(moments(machine.disk, replay)):
         cached = range(replay.writes[number].durable, number + 1)
@@ -112,9 +124,9 @@ def boot_moments(setting, machine, replay, own, new, sums):
     setting.report(f"booted {dict(booted)}; fsck.vfat found {dict(findings)}")
 
 
-def play(setting):
+def play(setting: Setting) -> None:
     own, new, folder = Kernel("6.1"), Kernel("6.12"), setting.folder
-    fleet = Fleet(setting)
+    fleet = BootFleet(setting)
     root = systems.busybox_root(folder / "root", setting.swell)
     own.copy_modules(root / "lib/modules", systems.USED_MODULES)
     machine = fleet.boot(systems.systemd_boot(folder / "boot", own), {"root": (256, root)})

@@ -1,25 +1,31 @@
 """under Secure Boot: a kernel with a foreign signature, a full boot partition, and then neither"""
 
+from pathlib import Path
+
 import systems
-from common import expect, run, write
-from fleet import Fleet, kernel_tree
+from boot_fleet import BootFleet, kernel_tree
+from harness.checks import Json, expect, run
 from packages import FOR_MACHINES, Kernel
+from setting import Setting, write
 
 PACKAGES = [*FOR_MACHINES, "systemd-boot-efi", "sbsigntool", "openssl"]
 # OVMF's test key, which its snakeoil variables trust.
 SNAKEOIL = "/usr/share/ovmf/PkKek-1-snakeoil"
 
 
-def sign(file, key):
+def sign(file: Path, key: Path) -> None:
     run("sbsign", "--key", key, "--cert", f"{SNAKEOIL}.pem", "--output", file, file)
 
 
-def refused(fleet, version, tree, reason, told_to_fleet=None):
+def refused(fleet: BootFleet, version: str, tree: Path, reason: str, told_to_fleet: str | None = None) -> Json:
     """Returns the note of the guest's vote."""
     machine = fleet.machine
-    state = lambda: (machine.run("sync; ls -a /lib/modules"), machine.disk.read("boot"))
+
+    def state() -> tuple[str, bytes]:
+        return (machine.run("sync; ls -a /lib/modules"), machine.disk.read("boot"))
+
     since, before = machine.mark(), state()
-    rollout = fleet.publish("os", version, tree)
+    rollout = fleet.release("os", version, tree)
     fleet.expect_reason(rollout, told_to_fleet or reason)
     status = machine.run("swell status || true")
     write(machine.folder / f"status-{version}.txt", status)
@@ -30,11 +36,11 @@ def refused(fleet, version, tree, reason, told_to_fleet=None):
     return fleet.vote(rollout).get("note")
 
 
-def play(setting):
+def play(setting: Setting) -> None:
     own, new, folder = Kernel("6.1"), Kernel("6.12"), setting.folder
     key = folder / "snakeoil.key"
     run("openssl", "pkey", "-in", f"{SNAKEOIL}.key", "-passin", "pass:snakeoil", "-out", key)
-    fleet = Fleet(setting)
+    fleet = BootFleet(setting)
     root = systems.busybox_root(folder / "root", setting.swell)
     own.copy_modules(root / "lib/modules", systems.USED_MODULES)
     systems.add_program(root, "/usr/bin/sbverify")
@@ -55,6 +61,6 @@ def play(setting):
     setting.report(f"a kernel that does not fit is refused, and no byte of the partition changes: {said}")
 
     machine.run("rm /boot/filler")
-    fleet.expect_ending(fleet.publish("os", "signed", tree), "done")
+    fleet.expect_ending(fleet.release("os", "signed", tree), "done")
     fleet.expect_at_work(new)
     setting.report(f"with room and the right signature, {new.release} boots and is confirmed")

@@ -7,8 +7,9 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from common import HERE, copy, expect, run, write
-from packages import unpacked
+from harness.checks import REPOSITORY, call, expect, run
+from packages import Kernel, unpacked
+from setting import HERE, copy, write
 
 SYSTEMD_BOOT = "/usr/lib/systemd/boot/efi/systemd-bootx64.efi"
 OPTIONS = "console=ttyS0 quiet mitigations=off cryptomgr.notests"
@@ -16,7 +17,7 @@ OPTIONS = "console=ttyS0 quiet mitigations=off cryptomgr.notests"
 USED_MODULES = ["virtio_net", "vfat", "nls_cp437", "nls_ascii"]
 
 
-def initrd(kernel, file, has_init=True):
+def initrd(kernel: Kernel, file: Path, has_init: bool = True) -> None:
     with tempfile.TemporaryDirectory() as folder:
         folder = Path(folder)
         copy("/bin/busybox", folder / "bin/busybox")
@@ -29,18 +30,18 @@ def initrd(kernel, file, has_init=True):
         run("cpio", "--create", "--format=newc", "--owner=0:0", "-O", write(file, ""), input=names, cwd=folder)
 
 
-def add_libraries(root, program):
+def add_libraries(root: Path, program: str | Path) -> None:
     for library in re.findall(r"(/\S+) \(0x", run("ldd", program)):
         if not (root / library[1:]).exists():
             copy(library, root / library[1:])
 
 
-def add_program(root, program, place=None):
+def add_program(root: Path, program: str | Path, place: str | None = None) -> None:
     copy(program, root / (place or f"usr/bin/{Path(program).name}"))
     add_libraries(root, program)
 
 
-def add_common(root, swell):
+def add_common(root: Path, swell: str) -> None:
     """The agent itself is on the data partition, which keeps system images small."""
     for name in "proc sys dev run tmp boot data etc/groundswell var/lib/groundswell".split():
         (root / name).mkdir(parents=True, exist_ok=True)
@@ -52,7 +53,7 @@ def add_common(root, swell):
     (root / "usr/bin/swell").symlink_to("/data/swell")
 
 
-def busybox_root(root, swell):
+def busybox_root(root: Path, swell: str) -> Path:
     add_common(root, swell)
     for name in set(run("/bin/busybox", "--list").split()) - {"busybox", "modprobe"}:
         (root / "bin" / name).symlink_to("busybox")
@@ -63,16 +64,15 @@ def busybox_root(root, swell):
     return root
 
 
-def debian_root(root, swell):
-    functions = HERE.parent / "systemd/machine.sh"
+def debian_root(root: Path, swell: str) -> Path:
     expect(os.geteuid() == 0, "installing Debian for the guest needs root")
-    run("bash", "-c", '. "$0" && machine_create "$1" bookworm', functions, root.parent)
+    call("machine_create", root.parent, "bookworm")
     (root.parent / "root").rename(root)
     add_common(root, swell)
     # For systemd-bless-boot and the generator that starts it.
     shutil.copytree(unpacked("systemd-boot") / "lib/systemd", root / "lib/systemd", symlinks=True, dirs_exist_ok=True)
     units = root / "etc/systemd/system"
-    for unit in [HERE.parents[1] / "deploy/groundswell.service", *HERE.glob("guest/*.service")]:
+    for unit in [REPOSITORY / "deploy/groundswell.service", *HERE.glob("guest/*.service")]:
         copy(unit, units / unit.name)
         (units / "multi-user.target.wants" / unit.name).symlink_to(f"../{unit.name}")
     write(units / "groundswell.service.d/console.conf", "[Service]\nStandardOutput=journal+console\n")
@@ -89,7 +89,7 @@ def debian_root(root, swell):
     return root
 
 
-def systemd_boot(folder, kernel):
+def systemd_boot(folder: Path, kernel: Kernel) -> Path:
     """With one entry, as a distribution would write it."""
     copy(SYSTEMD_BOOT, folder / "EFI/BOOT/BOOTX64.EFI")
     copy(kernel.image, folder / "debian/linux")

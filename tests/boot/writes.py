@@ -2,6 +2,8 @@
 
 import os
 import struct
+from collections.abc import Collection
+from pathlib import Path
 from typing import NamedTuple
 
 SECTOR = 512
@@ -15,7 +17,7 @@ class Write(NamedTuple):
     durable: int
 
 
-def read_logs(*logs):
+def read_logs(*logs: bytes) -> list[Write]:
     writes, durable = [], 0
     for log in logs:
         at = SECTOR
@@ -31,10 +33,10 @@ def read_logs(*logs):
 
 
 class Replay:
-    def __init__(self, file, writes):
+    def __init__(self, file: Path, writes: list[Write]) -> None:
         self.file, self.writes, self.undo = file, writes, []
 
-    def go_to(self, count, lost=()):
+    def go_to(self, count: int, lost: Collection[int] = ()) -> None:
         """The disk after `count` writes, without those whose numbers are in `lost`."""
         with self.file.open("r+b", buffering=0) as disk:
             while self.undo and (len(self.undo) > min([count, *lost]) or any(old is None for old in self.undo)):

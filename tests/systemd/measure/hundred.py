@@ -2,13 +2,14 @@
 import os
 import sys
 import time
+from collections.abc import Callable
 
-from fleet import confirmed, get, install, publish_web, status, until
+from installed import confirmed, install, publish_web, status, until, version_at
 
 PORTS = {f"web{number}": 8000 + number for number in range(100)}
 
 
-def measure(what, work):
+def measure(what: str, work: Callable[[], None]) -> None:
     began, before = time.monotonic(), status()["counters"]
     work()
     seconds, after = time.monotonic() - began, status()["counters"]
@@ -16,11 +17,11 @@ def measure(what, work):
     print(f"{what}: {seconds:.0f} s, the agent at {percent:.1f} % and {after['resident_bytes'] >> 20} MiB")
 
 
-def release_all(version):
+def release_all(version: str) -> None:
     for name, port in PORTS.items():
         publish_web(name, version, port, plan="trial_s = 10")
     until(lambda: set(confirmed().values()) == {version}, pause=2, limit=900)
-    assert all(get(port) == version for port in PORTS.values())
+    assert all(version_at(port) == version for port in PORTS.values())
 
 
 install("".join(f"[[component]]\nname = '{name}'\nrunner = '{sys.argv[1]}'\n" for name in PORTS))

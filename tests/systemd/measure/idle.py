@@ -1,17 +1,17 @@
 """Measures an agent at rest, with 5 and then 50 applications that each have a host name and a health check."""
-import json
 import time
 from pathlib import Path
 
-from fleet import PLAN, run, status, until
+from harness.checks import number_after, shell
+from installed import PLAN, fleet, status, until
 
 SETTLING_S = 70
 REST_S = 60
 
 
 def join() -> None:
-    token = json.loads(run("swell fleet init --name shop --json"))["token"]
-    run(f"swell join {token} --name web-1 && swell fleet admit --all")
+    fleet.swell("join", fleet.found(), "--name", "web-1")
+    fleet.swell("fleet", "admit", "--all")
     Path("plan.toml").write_text(PLAN + "trial_s = 2")
 
 
@@ -23,11 +23,7 @@ def deploy(name: str) -> None:
         live.http = '/'
         host = '{name}.test'
         https.authority = 'own'""")
-    run(f"swell deploy {name} --yes --plan plan.toml")
-
-
-def number_after(label: str, file: Path) -> int:
-    return int(file.read_text().split(label)[1].split()[0])
+    fleet.deploy(name)
 
 
 def sleeps_by_thread(process: Path) -> dict[Path, int]:
@@ -41,7 +37,7 @@ def ticks(process: Path) -> int:
 
 def measure(applications: int) -> None:
     # Asking the agent would keep it busy for a while, so this reads /proc.
-    process = Path("/proc", run("pgrep --newest --full '^swell agent'").strip())
+    process = Path("/proc", shell("pgrep --newest --full '^swell agent'").strip())
     ticks_before = ticks(process)
     sleeps_before = sleeps_by_thread(process)
     time.sleep(REST_S)
