@@ -64,6 +64,7 @@
 //! |---|---|
 //! | [`service`] | a component's processes and sockets, under systemd or under keepers |
 //! | [`health`] | probes |
+//! | [`beat`] | one rhythm for the agent's periodic work, so that it wakes up seldom |
 //! | [`firewall`] | the table in nftables that closes ports |
 //! | [`gpu`] | GPUs |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
@@ -87,6 +88,7 @@
 
 #![cfg(target_os = "linux")]
 
+pub mod beat;
 mod directory;
 pub mod firewall;
 pub mod gpu;

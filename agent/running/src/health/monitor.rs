@@ -6,6 +6,7 @@ use super::note::note;
 use super::process::ProcessWatch;
 use super::tally::{Tally, explanation, overall_health};
 use super::{exec, http};
+use crate::beat;
 use crate::service::ServiceStatus;
 use crate::service::freeze::frozen_time;
 use crate::service::runner::Program;
@@ -17,11 +18,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Report interval while the health is unchanged.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// The same after [`Monitor::set_resting`].
+const RESTING_REPORT_PERIOD: Duration = Duration::from_secs(10);
 /// Queued results. A full queue delays a probe's next attempt.
 const QUEUED_ATTEMPTS_MAX: usize = 32;
 /// The default process probe. One failure is enough, because an observed exit is conclusive.
@@ -51,6 +54,7 @@ pub struct ProbeTarget {
 #[derive(Debug)]
 pub struct Monitor {
     probes_only_the_process: bool,
+    is_resting: watch::Sender<bool>,
     _stop: DropGuard,
 }
 
@@ -88,13 +92,20 @@ impl Monitor {
         let stop = CancellationToken::new();
         let (attempts, received) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
         let aggregator = Aggregator::new(&probes, &target, reports, log);
-        tokio::spawn(aggregator.run(received, stop.clone()));
+        let is_resting = watch::Sender::new(false);
+        tokio::spawn(aggregator.run(received, is_resting.subscribe(), stop.clone()));
         let target = Arc::new(target);
         for (index, probe) in probes.into_iter().enumerate() {
             let prober = Prober::new(probe, Arc::clone(&target), stop.clone());
             tokio::spawn(prober.run(index, attempts.clone()));
         }
-        Ok(Self { probes_only_the_process, _stop: stop.drop_guard() })
+        Ok(Self { probes_only_the_process, is_resting, _stop: stop.drop_guard() })
+    }
+
+    /// While it rests, a report that only has newer numbers is sent seldom. The probes go on as before, and a change of
+    /// health or a first failure is still reported at once.
+    pub fn set_resting(&self, is_resting: bool) {
+        self.is_resting.send_if_modified(|current| std::mem::replace(current, is_resting) != is_resting);
     }
 
     /// Returns whether all that it checks is that the process runs.
@@ -134,6 +145,7 @@ impl Prober {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stop = self.stop.clone();
         let mut last_logged_output = None;
+        let mut passed_in_a_row = 0_u32;
         loop {
             tokio::select! {
                 biased;
@@ -147,6 +159,11 @@ impl Prober {
             let was_held_up = begun.elapsed() / 4 < frozen_time().saturating_sub(frozen_before);
             if was_held_up && self.probe.action != ProbeAction::Process {
                 continue;
+            }
+            passed_in_a_row = if attempt.is_ok() { passed_in_a_row.saturating_add(1) } else { 0 };
+            // Other probes keep their own times, since they would slow each other down if all ran at once.
+            if self.probe.action == ProbeAction::Process && passed_in_a_row >= self.probe.success_threshold {
+                ticks.reset_at(beat::next(ticks.period()));
             }
             let outcome = attempt.map_err(|failure| {
                 if let Some(output) =
@@ -218,18 +235,29 @@ impl Aggregator {
         }
     }
 
-    async fn run(mut self, mut attempts: mpsc::Receiver<Attempt>, stop: CancellationToken) {
+    async fn run(
+        mut self,
+        mut attempts: mpsc::Receiver<Attempt>,
+        mut is_resting: watch::Receiver<bool>,
+        stop: CancellationToken,
+    ) {
         // A component with nothing to probe is reported healthy immediately.
-        let first = if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
-        let mut refresh = interval_at(first, REPORT_PERIOD);
-        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut refresh_at =
+            if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
         loop {
             let due = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.reports.closed() => break,
                 Some(attempt) = attempts.recv() => self.count(attempt),
-                _ = refresh.tick() => true,
+                Ok(()) = is_resting.changed() => {
+                    refresh_at = refresh_at.min(next_refresh(*is_resting.borrow()));
+                    false
+                }
+                () = sleep_until(refresh_at) => {
+                    refresh_at = next_refresh(*is_resting.borrow());
+                    true
+                }
             };
             if due && !self.report(&stop).await {
                 break;
@@ -276,6 +304,10 @@ impl Aggregator {
             () = stop.cancelled() => false,
         }
     }
+}
+
+fn next_refresh(is_resting: bool) -> Instant {
+    if is_resting { beat::next(RESTING_REPORT_PERIOD) } else { Instant::now() + REPORT_PERIOD }
 }
 
 fn milliseconds(number: u32) -> Duration {

@@ -304,3 +304,27 @@ async fn a_probe_out_of_bounds_is_refused() {
     let refused = Monitor::start(vec![probe], bare_target(Path::new("/")), reports);
     assert!(matches!(refused, Err(ProbeFault::OutOfBounds { field: "period_ms", .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_resting_monitor_repeats_itself_seldom_and_reports_an_exit_as_soon() {
+    let service =
+        watch::Sender::new(ServiceStatus { state: ServiceState::Running, ..ServiceStatus::default() });
+    let target = ProbeTarget { service: Some(service.subscribe()), ..bare_target(Path::new("/")) };
+    let (sender, mut reports) = mpsc::channel(1_000);
+    let monitor = Monitor::start(Vec::new(), target, sender).expect("valid probes");
+    let mut reports_within = async |milliseconds| {
+        tokio::time::sleep(Duration::from_millis(milliseconds)).await;
+        Vec::from_iter(std::iter::from_fn(|| reports.try_recv().ok()))
+    };
+    assert!(reports_within(60_000).await.len() >= 59);
+
+    monitor.set_resting(true);
+    let resting = reports_within(60_000).await;
+    assert!((6..=8).contains(&resting.len()), "{} reports", resting.len());
+    assert!(resting.last().is_some_and(|last| last.numbers.passed >= 220), "it probes twice a second");
+
+    service.send_modify(|service| service.state = ServiceState::Stopped);
+    assert!(reports_within(510).await.iter().any(|report| report.health == Health::Unhealthy));
+    monitor.set_resting(false);
+    assert!(reports_within(3_100).await.len() >= 3);
+}

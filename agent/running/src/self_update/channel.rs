@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{AgentRecord, Failure, Program};
 
-/// The agent runs, but has no contact to the fleet. The event loop sends this or [`CONNECTED`] twice a second.
+/// The agent runs, but has no contact to the fleet. The event loop sends this or [`CONNECTED`] every few
+/// seconds, and twice a second while [`Launched::is_awaited`].
 pub(super) const ISOLATED: u8 = b'i';
 pub(super) const CONNECTED: u8 = b'c';
 pub(super) const STOPPING: u8 = b's';
@@ -78,6 +79,11 @@ impl Launched {
 
     pub fn was_connected(&self) -> bool {
         self.was_connected.load(Ordering::Relaxed)
+    }
+
+    /// Whether the next report is urgent: the agent is on trial, or has yet to reach the fleet.
+    pub fn is_awaited(&self) -> bool {
+        !self.was_connected() || self.state().record.trial.is_some()
     }
 
     /// Returns the version that must be able to take over from this agent, until this one is confirmed.

@@ -228,8 +228,7 @@ pub(super) fn tail_lines(text: &str) -> Vec<String> {
 }
 
 async fn rotate_periodically(path: PathBuf, file: Weak<File>) {
-    let mut checks = tokio::time::interval(SIZE_CHECK_INTERVAL);
-    checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut checks = crate::beat::Ticks::starting_now(SIZE_CHECK_INTERVAL);
     loop {
         checks.tick().await;
         let Some(file) = file.upgrade() else { return };

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 /// Read limit in bytes; stat and status have a few hundred.
 const FILE_MAX: u64 = 64 * 1024;
+const FILE_USUAL_BYTES: usize = 4 * 1024;
 pub(super) const GROUP_MEMBERS_MAX: usize = 1_024;
 
 /// The fields of /proc/PID/stat that matter here.
@@ -159,7 +160,8 @@ fn sum_of_fields(pid: i32, file: &str, fields: [&str; 2]) -> Option<u64> {
 
 /// Reads a small file. Invalid UTF-8 is replaced, since a process name can be any bytes.
 pub fn read_bounded(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
+    // Such a file does not tell its size, and a buffer that grows takes a system call for each step.
+    let mut bytes = Vec::with_capacity(FILE_USUAL_BYTES);
     fs::File::open(path)?.take(FILE_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
