@@ -6,7 +6,9 @@
 //! | `missing` | says why a metric could not be measured |
 //! | `source` | keeps a slow source from delaying a round |
 //! | `machine`, `sockets` | one scan of processes and sockets for all components |
+//! | `errands` | one thread for all components' short readings |
 //! | `usage`, `cpu`, `cgroup` | memory, CPU, connections and disk |
+//! | `shared_memory` | when the pages that processes share must be counted again |
 //! | `kernel_files` | reads /proc and /sys |
 //! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
 //! | `custom` | commands and PromQL queries |
@@ -19,11 +21,13 @@ mod cgroup;
 mod cpu;
 mod custom;
 mod endpoint;
+mod errands;
 pub mod kernel_files;
 mod machine;
 mod missing;
 mod proxy;
 mod served;
+mod shared_memory;
 mod sockets;
 mod source;
 mod task;
@@ -94,6 +98,12 @@ pub struct Subject {
     pub probed_ports: Vec<u16>,
     pub state_folders: Vec<PathBuf>,
     pub reader: Option<StandIn>,
+}
+
+impl Subject {
+    fn is_baseline(&self) -> bool {
+        self.reader.as_ref().is_some_and(|reader| reader.is_baseline)
+    }
 }
 
 /// The service that is measured in the place of settings that it reads.

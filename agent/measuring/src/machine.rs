@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 use crate::cgroup::container_memory;
+use crate::errands::Errands;
 use crate::kernel_files::{field, read};
 use crate::sockets::Sockets;
 
@@ -18,8 +19,7 @@ use crate::sockets::Sockets;
 pub struct Machine {
     pub(super) node: String,
     pub(super) prometheus: watch::Sender<Option<PrometheusServer>>,
-    /// Rounds are counted from here, so that those of all components fall together.
-    origin: Instant,
+    pub(super) errands: Errands,
     /// Held during a scan, so that other tasks wait for its result.
     scanning: Mutex<()>,
     was_linked: AtomicBool,
@@ -49,6 +49,7 @@ pub(super) struct Process {
     pub(super) own_time: u64,
     /// The CPU time of the children that it has reaped.
     pub(super) reaped_time: u64,
+    pub(super) page_faults: u64,
 }
 
 impl Machine {
@@ -56,7 +57,7 @@ impl Machine {
         Self {
             node,
             prometheus: watch::Sender::new(prometheus),
-            origin: Instant::now(),
+            errands: Errands::default(),
             scanning: Mutex::new(()),
             was_linked: AtomicBool::new(false),
             latest: watch::Sender::new(None),
@@ -74,12 +75,6 @@ impl Machine {
 
     pub fn set_prometheus(&self, server: Option<PrometheusServer>) {
         self.prometheus.send_replace(server);
-    }
-
-    /// The first common round that is at least half a period after `last`.
-    pub(super) fn next_round(&self, last: Instant, every: Duration) -> Instant {
-        let periods = (last + every / 2 - self.origin).as_millis() / every.as_millis().max(1) + 1;
-        self.origin + Duration::from_millis(u64::try_from(periods * every.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// A scan that began at `due` or later. `None` while the agent shuts down.
@@ -145,6 +140,8 @@ fn uptime() -> Option<Duration> {
 fn parse_stat(text: &str) -> Option<Process> {
     // The fields of proc_pid_stat(5), counted from the first after the name.
     const PPID: usize = 1;
+    const MINFLT: usize = 7;
+    const MAJFLT: usize = 9;
     const UTIME: usize = 11;
     const STIME: usize = 12;
     const CUTIME: usize = 13;
@@ -160,6 +157,7 @@ fn parse_stat(text: &str) -> Option<Process> {
         started: number(STARTTIME)?,
         own_time: number(UTIME)?.saturating_add(number(STIME)?),
         reaped_time: number(CUTIME)?.saturating_add(number(CSTIME)?),
+        page_faults: number(MINFLT)?.saturating_add(number(MAJFLT)?),
     })
 }
 
@@ -170,10 +168,6 @@ mod tests {
     #[tokio::test]
     async fn components_share_the_scan_of_a_round() {
         let machine = Machine::new(String::new(), None);
-        let every = Duration::from_secs(5);
-        let rounds =
-            [100, 2_000].map(|ms| machine.next_round(machine.origin + Duration::from_millis(ms), every));
-        assert_eq!(rounds, [machine.origin + every; 2]);
         let due = Instant::now();
         let scans = futures::future::join_all((0..100).map(|_| machine.scan(due))).await;
         let first = scans[0].clone().unwrap();

@@ -14,6 +14,7 @@ use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::measure::{Measurement, Metric, Missing, Sample, Value};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{LoadKind, Scaling};
+use groundswell_running::beat;
 use groundswell_running::health::{ProbeCounts, ProbeLog};
 use groundswell_running::service::Overview;
 use groundswell_running::service::runner::InstanceState;
@@ -149,7 +150,7 @@ pub async fn run(mut channels: Channels) {
         });
 
         let needs = Needs::of(&subject, &demands.borrow_and_update());
-        let due = session.next_round(&channels.machine, &needs);
+        let due = session.next_round(&needs);
         tokio::select! {
             biased;
             changed = subjects.changed() => if changed.is_ok() { continue } else { break },
@@ -181,7 +182,7 @@ pub async fn run(mut channels: Channels) {
 
         let mut samples = samples(findings, &needs);
         let traffic = session.take_traffic(&subject, &samples);
-        if subject.reader.as_ref().is_some_and(|reader| reader.is_baseline) {
+        if subject.is_baseline() {
             samples.clear();
         }
         let measurement =
@@ -222,10 +223,12 @@ impl Session {
         Some(traffic)
     }
 
-    /// Returns when the next round is due.
-    fn next_round(&self, machine: &Machine, needs: &Needs) -> Instant {
+    /// Returns when the next round is due. It is on the beat, so that all components share one scan of the machine.
+    fn next_round(&self, needs: &Needs) -> Instant {
         match &self.last {
-            Some((at, metrics)) if needs.metrics.is_subset(metrics) => machine.next_round(*at, needs.every),
+            Some((at, metrics)) if needs.metrics.is_subset(metrics) => {
+                beat::after(*at + needs.every / 2, needs.every)
+            }
             // A counter says nothing before its second reading, so the first is taken at once.
             _ => Instant::now(),
         }
@@ -245,14 +248,17 @@ impl Session {
         let overview = reader.as_ref().unwrap_or(&channels.overview).borrow().clone();
         let restarts = count_restarts(subject, &overview);
 
-        let usage = self.usage.sample(patience, |usage| {
-            usage.read(Arc::clone(machine), Arc::clone(subject), overview.clone(), due)
-        });
-        let folders = subject.state_folders.clone();
-        let disk = self.disk.sample(patience, |()| async move {
-            let outcome = tokio::task::spawn_blocking(move || usage::disk(&folders)).await;
-            ((), outcome.map(|outcome| Findings::one(Metric::Disk, outcome)).unwrap_or_default())
-        });
+        // The samples of a baseline are dropped, and its service has read the same already.
+        let wants_usage = !subject.is_baseline() || !needs.required.is_empty();
+        let usage = async {
+            let read =
+                |usage: Usage| usage.read(Arc::clone(machine), Arc::clone(subject), overview.clone(), due);
+            if wants_usage { self.usage.sample(patience, read).await } else { Findings::default() }
+        };
+        let disk = async {
+            let read = |()| read_disk(Arc::clone(machine), subject.state_folders.clone());
+            if wants_usage { self.disk.sample(patience, read).await } else { Findings::default() }
+        };
         let endpoint = read_endpoint(&mut self.endpoint, machine, subject, needs, &overview, patience);
         let custom = read_custom(&mut self.custom, channels, subject, needs, &self.stop, patience);
         let gpus = async {
@@ -267,6 +273,11 @@ impl Session {
         findings.samples.push((Metric::Restarts, restarts));
         findings
     }
+}
+
+async fn read_disk(machine: Arc<Machine>, folders: Vec<PathBuf>) -> ((), Findings) {
+    let outcome = machine.errands.run(move || usage::disk(&folders)).await;
+    ((), outcome.map(|outcome| Findings::one(Metric::Disk, outcome)).unwrap_or_default())
 }
 
 /// Counts the program's restarts. For settings, only those since they were applied count.

@@ -18,12 +18,11 @@ use crate::cgroup::Cgroup;
 use crate::cpu::CpuMeter;
 use crate::kernel_files::entries;
 use crate::machine::Scan;
+use crate::shared_memory::{Footprint, SharedMemory};
 use crate::source::{Findings, Outcome, failure, share};
 use crate::{Machine, Subject};
 
 const METRICS: [Metric; 4] = [Metric::Memory, Metric::MemoryBytes, Metric::Cpu, Metric::Connections];
-/// The pause after a walk of page tables is at least this multiple of its duration.
-const PAUSE_FACTOR: u32 = 200;
 /// Open files that are looked at to tell whose a connection is.
 const DESCRIPTORS_MAX: usize = 200_000;
 
@@ -35,13 +34,6 @@ pub(super) struct Usage {
     shared: BTreeMap<String, SharedMemory>,
     /// The id of the process that stands for the container, and that of the first process inside it.
     container: Option<(u32, u32)>,
-}
-
-/// Pages that several processes of an instance count as theirs.
-struct SharedMemory {
-    bytes: u64,
-    processes: usize,
-    valid_until: Instant,
 }
 
 /// The memory that a version's instances use.
@@ -87,7 +79,7 @@ impl Usage {
         }
 
         let Some(scan) = machine.scan(due).await else { return (self, Findings::default()) };
-        let summed = tokio::task::spawn_blocking(move || {
+        let summed = machine.errands.run(move || {
             let instances = find_instances(&subject, &overview, mains, &scan);
             let findings = self.sum_up(&subject, &instances, overview.has_two_versions(), &scan);
             (self, findings)
@@ -164,24 +156,26 @@ impl Usage {
             return bytes;
         }
         let own = instance.processes.iter().filter(|pid| !scan.processes[pid].is_keeper);
-        let pids: Vec<i32> = own.map(|pid| pid.cast_signed()).collect();
+        let pids: Vec<i32> = own.clone().map(|pid| pid.cast_signed()).collect();
         let sum = |measure: fn(i32) -> Option<u64>| pids.iter().copied().filter_map(measure).sum::<u64>();
         let bytes = sum(resident);
-        let began = Instant::now();
         if pids.len() == 1 {
             return bytes;
         }
+        let now = Footprint {
+            bytes,
+            processes: pids.len(),
+            page_faults: own.map(|pid| scan.processes[pid].page_faults).sum(),
+        };
         if let Some(shared) = self.shared.get(&instance.id)
-            && began < shared.valid_until
-            && shared.processes == pids.len()
+            && shared.holds_for(now)
         {
             return bytes.saturating_sub(shared.bytes);
         }
 
+        let began = Instant::now();
         let exact = sum(proportional);
-        let valid_until = began + began.elapsed() * PAUSE_FACTOR;
-        let shared = SharedMemory { bytes: bytes.saturating_sub(exact), processes: pids.len(), valid_until };
-        self.shared.insert(instance.id.clone(), shared);
+        self.shared.insert(instance.id.clone(), SharedMemory::new(now, exact, began.elapsed()));
         exact
     }
 }
