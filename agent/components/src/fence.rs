@@ -28,7 +28,11 @@ pub(crate) fn lease_of(data: &Path, name: &ComponentName, definition: &Definitio
 
 /// Whether the component needs a lease, and has none that lasts.
 pub(crate) fn lacks_lease(data: &Path, name: &ComponentName, definition: &Definition) -> bool {
-    lease_of(data, name, definition).is_some_and(|lease| lease.deadline() < Some(Deadline::after(STOP_AHEAD)))
+    lease_of(data, name, definition).is_some_and(|lease| is_ending(&lease))
+}
+
+pub(crate) fn is_ending(lease: &LeaseFile) -> bool {
+    lease.deadline() < Some(Deadline::after(STOP_AHEAD))
 }
 
 /// Waits a while for a lease, since an operator's decision on the data may have started an election.

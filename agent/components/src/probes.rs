@@ -66,6 +66,12 @@ impl ProbeRun {
         self.0.as_ref().is_some_and(|(monitor, _)| monitor.probes_only_the_process())
     }
 
+    fn set_resting(&self, is_resting: bool) {
+        if let Some((monitor, _)) = &self.0 {
+            monitor.set_resting(is_resting);
+        }
+    }
+
     fn is_on(&self) -> bool {
         self.0.is_some()
     }
@@ -135,6 +141,8 @@ struct Round {
     /// The liveness probe waits for the readiness probe, which runs in its place.
     awaits_readiness: bool,
     is_healthy: bool,
+    /// The core was last told that it is healthy, which also takes all traffic and the drivers' steps.
+    has_passed: bool,
     last_failure: Option<String>,
 }
 
@@ -190,6 +198,18 @@ impl Probes {
             _ => &[],
         };
         self.measuring.publish_subject(site, drivers, planned);
+    }
+
+    /// Has the probes report seldom while only a change in what they find can change the verdict.
+    pub(crate) fn pace(&self, drivers: &Drivers) {
+        let round = &self.round;
+        // Only a report lists a service again that has withdrawn.
+        let is_listed = self.outbox.status().listing == Listing::Ready;
+        let is_well = is_listed && round.is_healthy && round.has_passed && !round.awaits_readiness;
+        let is_judged = self.demand.borrow().is_on_trial || drivers.iter().any(|driver| driver.is_watchful());
+        for run in [&round.planned, &round.liveness, &round.readiness] {
+            run.set_resting(is_well && !is_judged);
+        }
     }
 
     /// Stops all probes, and interrupts measuring.
@@ -264,6 +284,7 @@ impl Probes {
         self.publish_health(&report);
 
         judge_trial_progress(site, drivers, &mut report);
+        self.round.has_passed = report.health == Health::Healthy;
         if let Some((tree, _)) = self.plan {
             self.outbox.report(Report::Probed { tree, report }).await;
         }

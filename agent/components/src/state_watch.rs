@@ -76,7 +76,8 @@ impl StateWatch {
 /// Shows whether the current version's data is gone or replaced. It needs neither a lease nor the fleet.
 pub(crate) async fn look_for_data(installed: &Installation) {
     let mut is_lost = false;
-    if let Some(definition) = installed.current().map(|tree| installed.definition_of(tree))
+    if has_dataset(installed)
+        && let Some(definition) = installed.current().map(|tree| installed.definition_of(tree))
         && definition.state.is_some()
     {
         let root = Folders::of(installed.data(), installed.name()).state;
@@ -92,6 +93,10 @@ pub(crate) async fn look_for_data(installed: &Installation) {
     installed.outbox().show(|status| &mut status.has_lost_data, Some(is_lost));
 }
 
+fn has_dataset(installed: &Installation) -> bool {
+    !DatasetRecord::is_absent(installed.data(), &installed.config().name)
+}
+
 /// What has become of data that another machine has taken over.
 enum Superseded {
     /// That machine, or an earlier snapshot, has all of it.
@@ -103,6 +108,9 @@ enum Superseded {
 
 /// Saves the data once another machine has taken it over, unless that has all of it.
 async fn set_aside_if_superseded(installed: &mut Installation) -> Result<(), WorkError> {
+    if !has_dataset(installed) {
+        return Ok(());
+    }
     let custody = installed.custody(Vec::new()).await?;
     let Some((record, successor)) = custody.find_successor().await? else { return Ok(()) };
     let snapshots = custody.snapshots.clone();
@@ -179,7 +187,11 @@ async fn forget_hold_if_gone(installed: &Installation) {
     }
 }
 
-async fn tidy(installed: &Installation) {
+/// Removes the snapshots that are due, and returns the others.
+async fn thin_snapshots(installed: &Installation) -> Option<Vec<Snapshot>> {
+    if Snapshots::are_absent(installed.data(), installed.name()) {
+        return Some(Vec::new());
+    }
     let snapshots = installed.snapshots();
     let started_unix_ms = installed.started_unix_ms();
     let listed = blocking(move || {
@@ -188,7 +200,11 @@ async fn tidy(installed: &Installation) {
         }
         snapshots.list()
     });
-    let Ok(Ok(all)) = listed.await else { return };
+    listed.await.ok()?.ok()
+}
+
+async fn tidy(installed: &Installation) {
+    let Some(all) = thin_snapshots(installed).await else { return };
     // What an operator's own command has replaced was reported by that command.
     let unasked = |snapshot: &Snapshot| {
         Some((snapshot.id, snapshot.set_aside.filter(|why| *why != SetAside::Replaced)?))

@@ -28,12 +28,14 @@ use crate::record::StoppedBy;
 
 /// The statuses of all components of this machine. More may come while the agent runs.
 #[derive(Clone, Default)]
-pub struct Statuses(watch::Sender<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>>);
+pub struct Statuses(watch::Sender<Arc<ByName>>);
+
+type ByName = BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>;
 
 impl Statuses {
     pub fn add(&self, name: ComponentName, status: watch::Receiver<ComponentStatus>) {
         self.0.send_modify(|statuses| {
-            statuses.insert(name, status);
+            Arc::make_mut(statuses).insert(name, status);
         });
     }
 
@@ -41,8 +43,25 @@ impl Statuses {
         self.0.borrow().get(name).cloned()
     }
 
-    pub fn all(&self) -> BTreeMap<ComponentName, watch::Receiver<ComponentStatus>> {
-        self.0.borrow().clone()
+    pub fn all(&self) -> ByName {
+        ByName::clone(&self.0.borrow())
+    }
+
+    /// Returns copies of the statuses for which `holds` is true. The others cost only that call.
+    pub(crate) fn filter(
+        &self,
+        holds: impl Fn(&ComponentStatus) -> bool,
+    ) -> Vec<(ComponentName, ComponentStatus)> {
+        // The list must not stay locked while a status is, since others lock them in the opposite order.
+        let all = Arc::clone(&self.0.borrow());
+        let mut found = Vec::new();
+        for (name, status) in &*all {
+            let status = status.borrow();
+            if holds(&status) {
+                found.push((name.clone(), status.clone()));
+            }
+        }
+        found
     }
 
     pub fn names(&self) -> Vec<ComponentName> {
@@ -60,7 +79,7 @@ impl Statuses {
     }
 
     /// Returns a receiver that wakes whenever a component is added.
-    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<ByName>> {
         self.0.subscribe()
     }
 }

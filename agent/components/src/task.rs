@@ -14,6 +14,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_running::beat;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{OWN_BINARY, Supervisor, freeze};
 use groundswell_storage::visitors::is_open_to_all;
@@ -252,10 +253,11 @@ impl Task {
                     self.look().await;
                     self.state_watch.look_if_due(&mut self.component).await;
                     self.schedule.snapshot_if_due(&mut self.component).await;
-                    look_at = Instant::now() + LOOK_INTERVAL;
+                    look_at = beat::next(LOOK_INTERVAL);
                 }
             }
             self.component.show_running();
+            self.component.pace_probes();
             self.component.installed_mut().save_or_warn().await;
         }
     }

@@ -13,7 +13,7 @@ use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_secrets::memory;
-use groundswell_storage::visitors::{Visitor, admit, admit_only, copy};
+use groundswell_storage::visitors::{Visitor, admit, admit_only, copy, is_stale_copy};
 
 /// Directories, relative to the data directory, each with somebody who must enter it.
 pub(crate) type Visits = BTreeSet<(PathBuf, Visitor)>;
@@ -68,9 +68,14 @@ fn visitor_of(definition: &Definition, user: Option<u32>, is_encrypted: bool) ->
 
 /// Settings that contain a secret lie in memory. This lets the same users in there as on the disk.
 pub(crate) fn copy_to_memory(data: &Path, settings: &ComponentName) {
+    // This is repeated at each look, and most components have nothing there. Only a change needs the checked path.
+    let original = data.join(versions_of(settings));
+    if !is_stale_copy(&original, &memory::link(data).join(settings.as_str())) {
+        return;
+    }
     if let Some(in_memory) = memory::existing(data) {
-        // Most components have nothing there, and it is repeated at each look.
-        let _ = copy(&data.join(versions_of(settings)), &in_memory.join(settings.as_str()));
+        // The next look tries again.
+        let _ = copy(&original, &in_memory.join(settings.as_str()));
     }
 }
 

@@ -1,6 +1,6 @@
 //! The protocol between the agent and its proxies, over a Unix socket.
 //!
-//! Every second the agent sends each proxy a [`Route`], and gets a [`Report`] of what it has counted since. Both are
+//! Every few seconds the agent sends each proxy a [`Route`], and gets a [`Report`] of what it has counted since. Both are
 //! JSON, and a proxy may be older than its agent.
 
 use std::collections::BTreeMap;
@@ -27,6 +27,7 @@ use crate::distribution::Distribution;
 use crate::figures::Figures;
 
 const MESSAGE_MAX: u64 = 64 << 10;
+const MESSAGE_USUAL_BYTES: usize = 2 << 10;
 const FAILING_NAMED_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The buckets of latency reach from 1 ms to 10 minutes.
@@ -249,7 +250,8 @@ async fn write(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<
 }
 
 async fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
-    let mut bytes = Vec::new();
+    // A buffer that grows takes a system call for each step.
+    let mut bytes = Vec::with_capacity(MESSAGE_USUAL_BYTES);
     stream.take(MESSAGE_MAX).read_to_end(&mut bytes).await?;
     Ok(serde_json::from_slice(&bytes)?)
 }

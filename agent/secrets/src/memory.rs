@@ -28,9 +28,14 @@ fn is_folder_of_this_user(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
 }
 
+/// Returns the link to the folder in memory. Nothing may be written through it, since it may lead to another agent's.
+pub fn link(data: &Path) -> PathBuf {
+    data.join(LINK)
+}
+
 /// Returns the folder in memory that belongs to the data folder `data`, if there is one.
 pub fn existing(data: &Path) -> Option<PathBuf> {
-    let folder = fs::read_link(data.join(LINK)).ok()?;
+    let folder = fs::read_link(link(data)).ok()?;
     if !is_folder_of_this_user(&folder) {
         return None;
     }

@@ -79,6 +79,11 @@ impl DatasetRecord {
         }
     }
 
+    /// Whether the component has never had a record here. That is quicker to learn than what a record says.
+    pub fn is_absent(data: &Path, component: &ComponentName) -> bool {
+        path_of(data, component).try_exists().is_ok_and(|exists| !exists)
+    }
+
     /// Reads the records of all components, as far as they can be read.
     pub fn read_all(data: &Path) -> Vec<Self> {
         let read = |path: &PathBuf| serde_json::from_slice(&std::fs::read(path).ok()?).ok();

@@ -58,6 +58,19 @@ pub fn copy(original: &Path, directory: &Path) -> io::Result<()> {
     set(directory, &users)
 }
 
+/// Whether `directory` exists, and [`copy`] may have something to change in it.
+pub fn is_stale_copy(original: &Path, directory: &Path) -> bool {
+    let Ok(found) = directory.metadata() else { return false };
+    let Ok(wanted) = original.metadata() else { return false };
+    if found.gid() != wanted.gid() {
+        return true;
+    }
+    if wanted.mode() & OTHERS_ENTER != 0 {
+        return found.mode() & 0o777 != OPEN_MODE;
+    }
+    found.mode() & 0o777 != CLOSED_MODE || acl::named_users(directory) != acl::named_users(original)
+}
+
 fn set(directory: &Path, visitors: &[Visitor]) -> io::Result<()> {
     let set_mode = |mode| fs::set_permissions(directory, Permissions::from_mode(mode));
     let mut users = BTreeSet::new();
@@ -74,5 +87,23 @@ fn set(directory: &Path, visitors: &[Visitor]) -> io::Result<()> {
             set_mode(if users.is_empty() { CLOSED_MODE } else { OPEN_MODE })
         }
         outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_stale_from_a_change_of_its_original_until_it_is_made_again() {
+        let [original, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (original, directory) = (original.path(), directory.path());
+        assert!(!is_stale_copy(original, &directory.join("missing")));
+        for visitors in [&[Visitor::User(7)][..], &[Visitor::User(8)], &[Visitor::Everybody], &[]] {
+            admit_only(original, visitors);
+            assert!(is_stale_copy(original, directory), "{visitors:?}");
+            copy(original, directory).unwrap();
+            assert!(!is_stale_copy(original, directory), "{visitors:?}");
+        }
     }
 }

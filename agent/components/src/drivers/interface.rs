@@ -148,6 +148,11 @@ pub(crate) trait Observer: Send + Sync {
         Judgement::Stands
     }
 
+    /// Whether [`Self::judge`] must be asked every second, even about a healthy version that is not on trial.
+    fn is_watchful(&self) -> bool {
+        false
+    }
+
     /// Does periodic work, every few seconds and at [`Self::next_look_at`]. `is_healthy` is the latest judgement.
     async fn look(&mut self, site: &mut Site<'_>, is_healthy: bool) -> Vec<Request> {
         Vec::new()

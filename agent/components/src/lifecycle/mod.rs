@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::drivers::{Drivers, Flow, Request, Site};
 use crate::error::WorkError;
-use crate::fence::{lacks_lease, lease_of};
+use crate::fence::{is_ending, lease_of};
 use crate::installation::Installation;
 use crate::jobs::Release;
 use crate::offer::{Change, Offer};
@@ -441,15 +441,14 @@ impl Lifecycle {
     pub(crate) async fn follow_lease(&mut self) {
         let Some(version) = self.processes.running() else { return };
         let Some(service) = self.processes.supervisor().current() else { return };
-        let data = self.installed.data();
-        let name = &self.installed.config().name;
-        if lacks_lease(data, name, &version.definition) {
+        let lease = lease_of(self.installed.data(), &self.installed.config().name, &version.definition);
+        if lease.as_ref().is_some_and(is_ending) {
             self.processes.set_must_start(false);
             self.stop_if_held().await;
             return;
         }
         let has_guard = is_fenced(&service.program.command);
-        let is_outdated = match lease_of(data, name, &version.definition) {
+        let is_outdated = match lease {
             Some(lease) => !has_guard && lease.deadline() != Some(Deadline::NEVER),
             None => has_guard,
         };
@@ -511,6 +510,10 @@ impl Lifecycle {
 
     pub(crate) fn stop_probes(&mut self) {
         self.probes.stop();
+    }
+
+    pub(crate) fn pace_probes(&self) {
+        self.probes.pace(&self.drivers);
     }
 
     /// Waits for the next report of any probe. Cancel-safe.

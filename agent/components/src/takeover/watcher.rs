@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::beat;
 use groundswell_running::service::image::foreign::Inventory;
 use groundswell_units::clock::unix_ms;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::folders;
@@ -56,7 +57,7 @@ pub async fn watch(data: PathBuf, statuses: Statuses) {
             }
             seen.error = error;
         }
-        sleep(LOOK_INTERVAL).await;
+        beat::wait(LOOK_INTERVAL).await;
     }
 }
 

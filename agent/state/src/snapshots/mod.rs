@@ -97,12 +97,16 @@ pub struct InUse {
     _lock: File,
 }
 
+fn root_of(data: &Path, component: &str) -> PathBuf {
+    data.join("snapshots").join(component)
+}
+
 impl Snapshots {
     pub fn new(data: &Path, component: &str) -> Self {
         // Fails only for an empty path.
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         Self {
-            root: data.join("snapshots").join(component),
+            root: root_of(&data, component),
             bounds: Bounds::of_component(&data, component).without_users_links(),
             data,
             settle_time: SETTLE_TIME,
@@ -110,6 +114,11 @@ impl Snapshots {
             format: Format::default(),
             spared: Vec::new(),
         }
+    }
+
+    /// Whether the component has never had a snapshot here.
+    pub fn are_absent(data: &Path, component: &str) -> bool {
+        root_of(data, component).try_exists().is_ok_and(|exists| !exists)
     }
 
     /// Makes new snapshots in this format.

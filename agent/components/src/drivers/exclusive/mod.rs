@@ -22,16 +22,22 @@ pub(super) struct Exclusive {
 
 #[async_trait]
 impl Driver for Exclusive {
+    /// Only the disk tells whether a service has a lease, and this is asked at each look.
     fn handles(&self, definition: &Definition) -> bool {
-        definition.is_exclusive || lease_of(&self.data, &self.name, definition).is_some()
+        definition.has_process()
     }
 
     async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
+        let lease = lease_of(&self.data, &self.name, &version.definition);
+        if lease.is_none() && !version.definition.is_exclusive {
+            return Ok(program);
+        }
+
         let swell = own_copy(Path::new(OWN_BINARY), &self.data).await?;
         if version.definition.is_exclusive {
             program.command.splice(..0, LeaseFile::of_seat(&self.data, self.name.as_str()).words(&swell));
         }
-        if let Some(lease) = lease_of(&self.data, &self.name, &version.definition) {
+        if let Some(lease) = lease {
             program.command.splice(..0, lease.words(&swell));
         }
         Ok(program)

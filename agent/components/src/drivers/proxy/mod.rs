@@ -5,6 +5,7 @@
 
 mod failed_routes;
 mod hashed_files;
+mod lull;
 mod retry;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::failed_routes::FailedRoutes;
 use self::hashed_files::HashedFiles;
+use self::lull::Lull;
 use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::front_page::FrontPage;
@@ -48,6 +50,7 @@ pub(super) struct Proxy {
     demand: watch::Receiver<Demand>,
     log: ProxyLog,
     asked_at: Option<Instant>,
+    lull: Lull,
     /// The version on trial may give failed requests to the old one.
     retries_on_old: bool,
     failed_routes: FailedRoutes,
@@ -244,6 +247,7 @@ impl Proxy {
             demand,
             log: ProxyLog::default(),
             asked_at: None,
+            lull: Lull::default(),
             retries_on_old: false,
             failed_routes: FailedRoutes::default(),
             hashed_files: HashedFiles::default(),
@@ -365,10 +369,18 @@ impl Observer for Proxy {
             }
             return Vec::new();
         }
+        let [proxies, _] = site.supervisor().pids();
+        let is_settled = is_proven(site)
+            && self.next_look_at(site).is_none()
+            && version.definition.load_targets().is_none();
+        if is_settled && self.lull.covers(&proxies) {
+            return Vec::new();
+        }
         let elapsed = self.asked_at.map_or(POLL_INTERVAL, |at| at.elapsed());
         self.asked_at = Some(Instant::now());
 
         let reports = self.exchange(site, routes(site)).await;
+        self.lull.note(proxies, &reports);
         let is_old = reports.iter().any(|report| !report.checks_users);
         site.installed().outbox().show(|status| &mut status.traits.has_old_proxy, is_old);
         site.installed().outbox().show(|status| &mut status.front_page, front_page(version, &reports));

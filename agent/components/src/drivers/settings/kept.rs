@@ -176,6 +176,9 @@ fn may_still_run(installed: &Installation, kept: &KeptSettings) -> bool {
 /// Says for the status who keeps which settings, if anybody does.
 pub(super) fn describe(installed: &Installation) -> Option<String> {
     let kept = installed.outbox().status().kept.clone();
+    if kept.is_empty() {
+        return None;
+    }
     let mut parts = Vec::new();
     for reader in readers::keepers(installed) {
         if let Some(offer) = reader.kept_offer(&kept) {

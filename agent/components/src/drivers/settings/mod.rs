@@ -176,6 +176,10 @@ impl Observer for Settings {
         self.watch.judge(site.installed(), report)
     }
 
+    fn is_watchful(&self) -> bool {
+        self.watch.is_on()
+    }
+
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
         let mut requests = Vec::new();
         if site.installed().current().is_none() {

@@ -99,6 +99,10 @@ impl ReaderWatch {
         self.has_reader_changed = false;
     }
 
+    pub(super) fn is_on(&self) -> bool {
+        self.watched.is_some()
+    }
+
     pub(super) fn is_over(&self, site: &Site<'_>) -> bool {
         self.watched.is_some() && !self.should_watch(site)
     }
@@ -191,7 +195,7 @@ impl ReaderWatch {
         let subject = if super::delivered(installed).is_some_and(|offer| offer.variables.is_some()) {
             self.subject_of_application(installed, reader, &own)
         } else {
-            reader.and_then(|reader| self.subject_of(reader, &own))
+            reader.and_then(|reader| self.subject_of(&reader, &own))
         };
         Some(subject.unwrap_or(own))
     }
@@ -208,13 +212,13 @@ impl ReaderWatch {
         if is_beginning && self.demand.borrow().is_on_trial {
             return None;
         }
-        let first = judged.or_else(|| readers::meant_to_run(installed).into_iter().next())?;
-        let mut subject = self.subject_of(first, own)?;
+        let processes = readers::meant_to_run(installed);
+        let mut subject = self.subject_of(judged.as_ref().or(processes.first())?, own)?;
 
         let stand_in = subject.reader.as_mut()?;
         stand_in.is_baseline = is_baseline;
         stand_in.looks_back = is_beginning;
-        for Reader { name, status } in readers::meant_to_run(installed) {
+        for Reader { name, status } in processes {
             if name != stand_in.name
                 && let Some(log) = status.subject.and_then(|other| other.proxy.clone())
             {
@@ -242,12 +246,12 @@ impl ReaderWatch {
     }
 
     /// Returns the reader's subject, changed so that its samples count for the settings.
-    fn subject_of(&self, reader: Reader, own: &Subject) -> Option<Subject> {
+    fn subject_of(&self, reader: &Reader, own: &Subject) -> Option<Subject> {
         let Reader { name, status } = reader;
         let mut subject = Arc::unwrap_or_clone(status.subject.clone()?);
-        let restarts = self.watched.as_ref().and_then(|watched| watched.get(&name).copied());
+        let restarts = self.watched.as_ref().and_then(|watched| watched.get(name).copied());
         subject.reader = Some(StandIn {
-            name,
+            name: name.clone(),
             restarts_before: restarts.unwrap_or_else(|| status.service().restarts),
             further: BTreeMap::new(),
             is_baseline: false,

@@ -75,14 +75,9 @@ pub(super) fn named(settings: &Installation, name: &ComponentName) -> Option<Rea
 }
 
 pub(super) fn all(settings: &Installation) -> Vec<Reader> {
-    let mut readers = Vec::new();
-    for (name, status) in settings.statuses().all() {
-        let status = status.borrow();
-        if status.has_process && status.reads.contains(&settings.config().name) {
-            readers.push(Reader { name, status: status.clone() });
-        }
-    }
-    readers
+    let is_reader =
+        |status: &ComponentStatus| status.has_process && status.reads.contains(&settings.config().name);
+    settings.statuses().filter(is_reader).into_iter().map(|(name, status)| Reader { name, status }).collect()
 }
 
 /// Returns the readers that are meant to run with the current version.
