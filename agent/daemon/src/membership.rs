@@ -17,11 +17,11 @@ use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::state::retirement;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_running::beat;
 use groundswell_secrets::keyring::Keyring;
 use groundswell_state::copies::RESTORING_RING;
 use groundswell_storage::join_record::JoinRecord;
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::mailbox::Mailbox;
 use crate::peers::Peers;
@@ -202,7 +202,7 @@ impl Membership {
     /// large fleet the operator's agent has links to only a few members.
     pub(crate) async fn pass_on_join_requests(self: Arc<Self>, peers: Peers) {
         loop {
-            sleep(PASS_ON_EVERY).await;
+            beat::wait(PASS_ON_EVERY).await;
             let requests = self.hearing.take_due();
             if requests.is_empty() {
                 continue;

@@ -15,8 +15,9 @@ use groundswell_network::link::Link;
 use groundswell_protocol::state::retirement::{Doubt, FormerMembers};
 use groundswell_protocol::trust::census::Census;
 use groundswell_release::disk::{read_json, write_json};
+use groundswell_running::beat::Ticks;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::Instant;
 
 use crate::duties::now;
 use crate::mailbox::Mailbox;
@@ -58,13 +59,12 @@ impl Retirement {
     pub(crate) async fn run(mut self, link: Link, mailbox: Mailbox) {
         let identity = self.membership.identity.clone();
         // Links that come up at once save the first questions.
-        let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut looks = Ticks::starting_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
         let mut rounds = FuturesUnordered::new();
         loop {
             tokio::select! {
                 Ok(()) = self.documents.changed() => self.follow_census().await,
-                _ = looks.tick(), if rounds.len() < ROUNDS_AT_ONCE => {
+                () = looks.tick(), if rounds.len() < ROUNDS_AT_ONCE => {
                     let members = self.doubt.look(now(), &link.connected());
                     if !members.is_empty() && let Some(bundle) = self.membership.bundle() {
                         rounds.push(ask(&link, &identity, bundle, members));

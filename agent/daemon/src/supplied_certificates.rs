@@ -3,39 +3,73 @@
 //! Each arrives as a secret of settings. Its opened file lies in memory and outlives the agent, so a restart takes no
 //! certificate from the front.
 
+use std::collections::BTreeMap;
 use std::{fs, io};
 
 use groundswell_components::secret_path;
 use groundswell_config::Config;
 use groundswell_protocol::certificates::Certificate;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Https;
 use groundswell_settings::certificates::{Certified, SECRET, component_of};
 
-/// Returns the certificate of `name`, even if it has expired. An error is a sentence with its remedy.
-pub(crate) fn read(config: &Config, name: &str) -> Result<Certificate, String> {
-    let component = component_of(name);
-    let unusable = |why: String| format!("{component} cannot be used: {why}; run `swell deploy --force`");
-    let pem = match fs::read(secret_path(&config.data, &component, SECRET)) {
-        Ok(pem) => pem,
-        Err(_) if config.component(&component).is_none() => {
-            return Err(format!(
-                "it takes only listed components: list {component} in its agent.toml, and restart the agent"
-            ));
+/// Remembers what each name's file held, since the front's driver asks every few seconds.
+#[derive(Default)]
+pub(crate) struct SuppliedCertificates(BTreeMap<String, Parsed>);
+
+struct Parsed {
+    pem: Vec<u8>,
+    certificate: Result<Certificate, String>,
+}
+
+impl SuppliedCertificates {
+    /// Returns the certificate of `name`, even if it has expired. An error is a sentence with its remedy.
+    pub(crate) fn read(&mut self, config: &Config, name: &str) -> Result<Certificate, String> {
+        let component = component_of(name);
+        let pem = read_file(config, &component).inspect_err(|_| drop(self.0.remove(name)))?;
+        self.parse_if_new(name, pem, parse).map_err(|why| describe_unusable(&component, &why))
+    }
+
+    fn parse_if_new(
+        &mut self,
+        name: &str,
+        pem: Vec<u8>,
+        parse: impl FnOnce(&[u8]) -> Result<Certificate, String>,
+    ) -> Result<Certificate, String> {
+        if let Some(known) = self.0.get(name).filter(|known| known.pem == pem) {
+            return known.certificate.clone();
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(format!(
-                "its certificate has not arrived: `swell deploy` sends it, and `swell status {component}` shows where it is"
-            ));
-        }
-        Err(error) => return Err(unusable(error.to_string())),
-    };
-    let certified = Certified::parse(&pem).map_err(unusable)?;
+        let certificate = parse(&pem);
+        self.0.insert(name.to_owned(), Parsed { pem, certificate: certificate.clone() });
+        certificate
+    }
+}
+
+fn read_file(config: &Config, component: &ComponentName) -> Result<Vec<u8>, String> {
+    match fs::read(secret_path(&config.data, component, SECRET)) {
+        Ok(pem) => Ok(pem),
+        Err(_) if config.component(component).is_none() => Err(format!(
+            "it takes only listed components: list {component} in its agent.toml, and restart the agent"
+        )),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(format!(
+            "its certificate has not arrived: `swell deploy` sends it, and `swell status {component}` shows where it is"
+        )),
+        Err(error) => Err(describe_unusable(component, &error.to_string())),
+    }
+}
+
+fn parse(pem: &[u8]) -> Result<Certificate, String> {
+    let certified = Certified::parse(pem)?;
     Ok(Certificate {
         chain: certified.chain_pem(),
         key: certified.key_pem(),
         not_before: certified.not_before,
         not_after: certified.not_after,
     })
+}
+
+fn describe_unusable(component: &ComponentName, why: &str) -> String {
+    format!("{component} cannot be used: {why}; run `swell deploy --force`")
 }
 
 /// Says how to replace a certificate that is near its end, which no machine can do.
@@ -58,9 +92,25 @@ mod tests {
         let members = TestMembers::new(1);
         for (lines, said) in [("", "list shop.test.certificate"), ("allow.root = true", "has not arrived")] {
             assert!(
-                read(&members.config(0, lines), "shop.test").is_err_and(|why| why.contains(said)),
+                SuppliedCertificates::default()
+                    .read(&members.config(0, lines), "shop.test")
+                    .is_err_and(|why| why.contains(said)),
                 "{said}"
             );
         }
+    }
+
+    #[test]
+    fn a_file_is_parsed_again_only_when_it_has_changed() {
+        let mut supplied = SuppliedCertificates::default();
+        let mut parsed = 0;
+        for pem in ["old", "old", "old", "new", "new"] {
+            let parse = |pem: &[u8]| {
+                parsed += 1;
+                Err(String::from_utf8_lossy(pem).into_owned())
+            };
+            assert!(supplied.parse_if_new("shop.test", pem.into(), parse).is_err_and(|why| why == pem));
+        }
+        assert_eq!(parsed, 2);
     }
 }

@@ -12,10 +12,11 @@ use groundswell_components::upgrades::{open_apt, wait_for_lock};
 use groundswell_config::Config;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::beat;
 use groundswell_running::service::{package, proc};
 use groundswell_running::upgrade::{UpgradeError, apt, check_machine, restarts};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::finding::Finding;
 
@@ -51,7 +52,7 @@ impl Upgrades {
         let mut counted = None;
         let mut refresh_at = Instant::now();
         loop {
-            sleep(LOOK_EVERY).await;
+            beat::wait(LOOK_EVERY).await;
             let state = Some((apt::changed_at(), Path::new(restarts::REBOOT_FLAG).exists()));
             // Without the permission, even the lists are left to the machine's owner.
             let refreshes = self.is_allowed && Instant::now() >= refresh_at;

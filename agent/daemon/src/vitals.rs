@@ -14,6 +14,7 @@ use std::{io, thread};
 use futures::FutureExt as _;
 use groundswell_network::link::Link;
 use groundswell_network::transfer::Transfer;
+use groundswell_running::beat;
 use groundswell_running::notify;
 use tokio::time::sleep;
 
@@ -135,7 +136,7 @@ impl Vitals {
     async fn keep_asking<F: Future<Output = bool>>(&self, name: &str, ask: impl Fn() -> F) {
         let name: Arc<str> = name.into();
         loop {
-            sleep(ASK_EVERY).await;
+            beat::wait(ASK_EVERY).await;
             let _step = self.begin(&name);
             // A full queue gives no answer, and that may pass.
             while !ask().await {

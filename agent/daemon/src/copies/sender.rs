@@ -9,6 +9,7 @@ use groundswell_components::status::ComponentStatus;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_running::beat;
 use groundswell_state::Format;
 use groundswell_state::copies::holders_for;
 use groundswell_state::copies::sending::{Sending, Sent};
@@ -17,7 +18,7 @@ use groundswell_state::snapshots::{Reason, SetAside, Snapshot, Snapshots};
 use groundswell_storage::blocking;
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Copies;
 use crate::mailbox::{Mailbox, Request};
@@ -63,7 +64,7 @@ impl CopySender {
                 if status.copies == 0 && statuses.changed().await.is_err() {
                     return;
                 }
-                sleep(LOOK_EVERY).await;
+                beat::wait(LOOK_EVERY).await;
                 continue;
             }
 
@@ -78,7 +79,7 @@ impl CopySender {
                     self.send(snapshot, status.copies).await;
                     self.schedule_next_attempt();
                 }
-                _ => sleep(LOOK_EVERY).await,
+                _ => beat::wait(LOOK_EVERY).await,
             }
         }
     }

@@ -14,10 +14,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use groundswell_config::Dns;
+use groundswell_running::beat;
 use groundswell_running::firewall::is_container_bridge;
 use serde_json::Value;
 use tokio::net::UdpSocket;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::programs::run;
 
@@ -47,7 +48,7 @@ impl PacketRules {
     pub(super) async fn keep(self) {
         let mut has_warned = false;
         loop {
-            sleep(REVIEW_EVERY).await;
+            beat::wait(REVIEW_EVERY).await;
             if matches!(timeout(REVIEW_EVERY, are_in_force()).await, Ok(Ok(true))) {
                 has_warned = false;
                 continue;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use groundswell_config::Dns;
 use groundswell_release::disk::write_atomic;
+use groundswell_running::beat;
 use tokio::sync::watch;
 
 use super::dns::{self, Sockets};
@@ -118,7 +119,7 @@ pub(super) async fn keep_first(upstream: watch::Sender<Vec<SocketAddr>>) {
             last_problem = problem;
             last_files = Some(files);
         }
-        tokio::time::sleep(REVIEW_EVERY).await;
+        beat::wait(REVIEW_EVERY).await;
     }
 }
 

@@ -32,6 +32,7 @@ use groundswell_network::transfer::TransferEvent;
 use groundswell_protocol::node::Input;
 use groundswell_protocol::recording::Effect;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::beat::Ticks;
 use groundswell_running::notify;
 use groundswell_storage::store::journal::Outcomes;
 use tokio::sync::mpsc;
@@ -74,7 +75,7 @@ use crate::vitals::Vitals;
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the loop polls what changes without an event, while a switch is near or a device fetches.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often the launcher hears from this agent.
+/// How often the launcher hears from this agent while it waits for that. Otherwise each review of health will do.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the last beacon has to leave before the links are closed.
 const LAST_BEACON_TIME: Duration = Duration::from_millis(400);
@@ -171,14 +172,13 @@ impl Agent {
         mut signals: mpsc::Receiver<Shutdown>,
         vitals: &Vitals,
     ) -> Shutdown {
-        let mut housekeeping = interval(HOUSEKEEPING_INTERVAL);
-        let mut heartbeat = interval(HEARTBEAT_INTERVAL);
+        let mut housekeeping = Ticks::starting_now(HOUSEKEEPING_INTERVAL);
+        let mut heartbeat = Ticks::starting_now(HEARTBEAT_INTERVAL);
         let mut failover_records = self.shared.failovers.records();
         self.feed_first_inputs();
         let mut poll = interval(POLL_INTERVAL);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut health_review = interval(health::REVIEW_EVERY);
-        health_review.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut health_review = Ticks::starting_now(health::REVIEW_EVERY);
         let mut ending = None;
 
         loop {
@@ -191,6 +191,7 @@ impl Agent {
             let snapshot_at = self.reporting.deferred_snapshot_at().map(Instant::from_std);
             let is_device_fetching = self.device.is_some() && !self.staging.fetcher.is_idle();
             let needs_polling = self.node.may_switch_soon() || is_device_fetching;
+            let is_awaited = self.process.launcher.as_ref().is_some_and(|launcher| launcher.is_awaited());
             tokio::select! {
                 // The agent's end
                 Some(shutdown) = signals.recv() => {
@@ -231,7 +232,7 @@ impl Agent {
                     self.update_busy();
                     self.update_device();
                 }
-                _ = health_review.tick() => {
+                () = health_review.tick() => {
                     // A drill's copy of an application must not do the real one's jobs.
                     if !self.process.is_drill {
                         self.shared.schedules.update(&self.node, self.components.statuses());
@@ -239,9 +240,10 @@ impl Agent {
                     }
                     self.health.review(&self.observe_machine());
                     self.follow_upgrades();
+                    self.send_heartbeat();
                 }
-                _ = housekeeping.tick() => self.run_housekeeping(),
-                _ = heartbeat.tick(), if self.process.launcher.is_some() => self.send_heartbeat(),
+                () = housekeeping.tick() => self.run_housekeeping(),
+                () = heartbeat.tick(), if is_awaited => self.send_heartbeat(),
             }
         }
     }

@@ -15,6 +15,7 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_proxy::front::table::{Certificate, Service, Table};
 use groundswell_release::definition::{Authority, Https};
+use groundswell_running::beat;
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -29,7 +30,7 @@ use super::sites::{self, Site, fronted_names};
 use crate::certificates::{Certificates, Wanted, placeholder};
 use crate::discovery::{any_change, direct_ips};
 use crate::process::Shutdown;
-use crate::supplied_certificates;
+use crate::supplied_certificates::{self, SuppliedCertificates};
 
 /// For what changes without a notice: a port that is freed, a supplied certificate, the front's own state.
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
@@ -60,6 +61,7 @@ pub(crate) struct Driver {
     statuses: Statuses,
     exchange: Exchange,
     certificates: Certificates,
+    supplied: SuppliedCertificates,
     reports: watch::Sender<Vec<HostReport>>,
     started_at: Instant,
     sites: Vec<Site>,
@@ -89,6 +91,7 @@ impl Driver {
             statuses,
             exchange,
             certificates,
+            supplied: SuppliedCertificates::default(),
             reports: watch::Sender::default(),
             started_at: Instant::now(),
             sites: Vec::new(),
@@ -121,6 +124,7 @@ impl Driver {
 
             self.sites = sites::plan(&inputs.fleet, self.exchange.peers.own_node(), &inputs.config);
             self.certificates.forget(&inputs.closed_names);
+            self.supplied = SuppliedCertificates::default();
             if let Some(setup) = Setup::of(&self.sites, &inputs.config) {
                 self.subscribe(census);
                 self.serve(&setup, &inputs).await;
@@ -193,7 +197,7 @@ impl Driver {
                 _ = certificates.changed() => {}
                 _ = added.changed() => {}
                 () = any_change(&mut statuses) => {}
-                () = sleep(REVIEW_EVERY) => {}
+                () = beat::wait(REVIEW_EVERY) => continue,
             }
             sleep(GATHERING_TIME).await;
         }
@@ -295,7 +299,7 @@ impl Driver {
         }
     }
 
-    fn credentials(&self) -> BTreeMap<String, Credentials> {
+    fn credentials(&mut self) -> BTreeMap<String, Credentials> {
         let config = Arc::clone(&self.inputs.borrow().config);
         let ordered = self.certificates.watch();
         let mut all = BTreeMap::new();
@@ -307,7 +311,7 @@ impl Driver {
             let mut credentials = Credentials::default();
             if acme_directory(https).is_none() {
                 credentials.renewal_advice = Some(supplied_certificates::renewal_advice(https));
-                match supplied_certificates::read(&config, name) {
+                match self.supplied.read(&config, name) {
                     Ok(certificate) => credentials.certificate = Some(certificate),
                     Err(why) => credentials.error = Some(why),
                 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use groundswell_api::messages::AgentStatus;
 use groundswell_reporting::notifications::Notifier;
 use groundswell_reporting::notifications::claims::Witnesses;
+use groundswell_running::beat;
 use tokio::time::{Instant, sleep};
 
 use super::Exchange;
@@ -28,7 +29,7 @@ pub(crate) async fn notify_of_troubles<F: Future<Output = AgentStatus>>(
     let began = Instant::now();
     let mut sends_since = None::<Instant>;
     loop {
-        sleep(NOTIFY_EVERY).await;
+        beat::wait(NOTIFY_EVERY).await;
         let Some(receiver) = notifier.receivers().into_iter().next() else { continue };
         if sends_since.is_none_or(|since| since.elapsed() > STANDS_BY_FOR) {
             if claims.stands_by(&receiver).await {

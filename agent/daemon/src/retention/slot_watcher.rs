@@ -13,6 +13,8 @@ use groundswell_storage::slots::{Changes, Slots};
 const SCAN_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The pause after a scan is at least this multiple of its duration.
 const PAUSE_FACTOR: u32 = 200;
+/// No program runs in the other slots, and each is scanned before it is restored or removed.
+const SCANS_PER_FULL_SCAN: u64 = 30;
 
 /// The scan schedule. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +25,7 @@ struct WatchState {
     /// When the next scan is due, or `None` before the first.
     next: Option<Instant>,
     is_scanning: bool,
+    scans: u64,
     /// Number of changes in each version at its last warning.
     reported: BTreeMap<(ComponentName, Digest), usize>,
 }
@@ -47,10 +50,15 @@ impl SlotWatcher {
 
     pub(super) fn scan(&self, slots: &Slots) {
         let began = Instant::now();
-        slots.scan_for_changes();
+        if self.0.lock().unwrap_or_else(PoisonError::into_inner).scans.is_multiple_of(SCANS_PER_FULL_SCAN) {
+            slots.scan_for_changes();
+        } else {
+            slots.scan_active_for_changes();
+        }
         let found = slots.changes();
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.is_scanning = false;
+        state.scans += 1;
         state.next = Some(Instant::now() + SCAN_PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR));
 
         state.reported.retain(|(component, tree), _| {

@@ -36,6 +36,7 @@ const SEPARATE_MAX: usize = 3;
 pub struct Notifier {
     state: Arc<Mutex<State>>,
     unsaved: Arc<Notify>,
+    configured: Arc<Notify>,
     path: PathBuf,
 }
 
@@ -58,7 +59,7 @@ impl Notifier {
         let missed: Vec<RolloutRecord> = records.iter().rev().filter(is_missed).cloned().collect();
 
         let state = Arc::new(Mutex::new(State::new(stored, config, status)));
-        let notifier = Self { state, unsaved: Arc::default(), path };
+        let notifier = Self { state, unsaved: Arc::default(), configured: Arc::default(), path };
         notifier.observe(status, &missed);
         notifier
     }
@@ -92,6 +93,7 @@ impl Notifier {
         let mut state = self.state();
         state.origin.page.clone_from(&config.page);
         state.config = config;
+        self.configured.notify_one();
     }
 
     /// Takes in the node's status. `records` are of the rollouts that began or ended since the last call.
@@ -196,7 +198,11 @@ impl Notifier {
                     || AbortOnDropHandle::new(tokio::spawn(self.clone().serve(name.clone(), fleet.clone())));
                 tasks.entry(name.clone()).or_insert_with(serve);
             }
-            tokio::time::sleep(POLL * 4).await;
+            if tasks.is_empty() {
+                self.configured.notified().await;
+            } else {
+                tokio::time::sleep(POLL * 4).await;
+            }
         }
     }
 

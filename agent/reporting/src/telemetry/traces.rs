@@ -20,6 +20,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, Status};
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
+use tokio::sync::Notify;
 
 use super::otlp;
 use crate::notifications::claims::{Claim, ITEMS_MAX, Witnesses};
@@ -41,6 +42,7 @@ pub fn trace_id(rollout: RolloutId) -> String {
 #[derive(Clone)]
 pub struct Tracer {
     state: Arc<Mutex<State>>,
+    configured: Arc<Notify>,
     node: NodeId,
 }
 
@@ -82,7 +84,11 @@ struct Batch {
 
 impl Tracer {
     pub fn new(node: NodeId, endpoint: Option<Endpoint>) -> Self {
-        Self { state: Arc::new(Mutex::new(State { endpoint, ..State::default() })), node }
+        Self {
+            state: Arc::new(Mutex::new(State { endpoint, ..State::default() })),
+            configured: Arc::default(),
+            node,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -91,6 +97,7 @@ impl Tracer {
 
     pub fn configure(&self, endpoint: Option<Endpoint>) {
         self.state().endpoint = endpoint;
+        self.configured.notify_one();
     }
 
     /// Adds the event to its rollout's trace, if it is one that spans show.
@@ -137,6 +144,9 @@ impl Tracer {
     pub async fn run(self, fleet: impl Witnesses) {
         let mut pause = SEND_EVERY;
         loop {
+            while self.state().endpoint.is_none() {
+                self.configured.notified().await;
+            }
             tokio::time::sleep(pause).await;
             self.state().queue_finished(self.node);
             match self.send(&fleet).await {

@@ -87,6 +87,13 @@ impl Slots {
         }
     }
 
+    /// Scans only their active slots, which are those that programs run in.
+    pub fn scan_active_for_changes(&self) {
+        for component in self.opened() {
+            component.scan_active_for_changes();
+        }
+    }
+
     /// Changes in the active slots, as of the last scan.
     #[must_use]
     pub fn changes(&self) -> Vec<(ComponentName, Digest, Arc<Changes>)> {

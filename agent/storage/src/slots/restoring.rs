@@ -29,14 +29,23 @@ use groundswell_release::tree_files::Directory;
 impl Component {
     /// Scans all complete slots.
     pub fn scan_for_changes(&self) -> Vec<(Digest, Arc<Changes>)> {
-        let scan = |inventory: Arc<Inventory>| match self.scan_slot(&inventory) {
+        self.inventories().iter().filter_map(|inventory| self.scan_or_log(inventory)).collect()
+    }
+
+    pub(super) fn scan_active_for_changes(&self) {
+        if let Some(inventory) = self.active().and_then(|active| self.inventory(&active.tree)) {
+            self.scan_or_log(&inventory);
+        }
+    }
+
+    fn scan_or_log(&self, inventory: &Inventory) -> Option<(Digest, Arc<Changes>)> {
+        match self.scan_slot(inventory) {
             Ok(changes) => Some((inventory.tree, changes)),
             Err(error) => {
                 tracing::debug!(component = %self.0.name, slot = %inventory.path.display(), %error, "Could not scan a slot.");
                 None
             }
-        };
-        self.inventories().into_iter().filter_map(scan).collect()
+        }
     }
 
     /// Returns the active tree, and the changes that the last scan found in its slot.

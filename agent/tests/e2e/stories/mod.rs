@@ -12,6 +12,7 @@ mod maintenance;
 mod many;
 mod measuring;
 mod models;
+mod resting;
 mod scaling;
 mod settings;
 mod state;

@@ -73,6 +73,21 @@ fn scan_finds_changes_and_reports_none_for_an_intact_slot() {
 }
 
 #[test]
+fn a_scan_of_the_active_slot_reads_no_other() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
+    let versions = [1, 2].map(Version::numbered);
+    for version in &versions {
+        let slot = version.stage_by_chunks(&component).unwrap().path;
+        fs::write(slot.join("upload"), "new").unwrap();
+    }
+    component.activate(&versions[1].digest).unwrap();
+    component.scan_active_for_changes();
+    let added = versions.map(|version| component.inventory(&version.digest).unwrap().changes().added.len());
+    assert_eq!(added, [0, 1]);
+}
+
+#[test]
 fn restore_brings_back_released_files_and_salvages_changes() {
     let dir = tempdir().unwrap();
     let component = open(&dir);

@@ -1,0 +1,53 @@
+//! An agent whose services run and have no clients wakes up seldom, however many they are.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use crate::support::{Fleet, SLEEPS, component, until};
+
+const SERVICES: usize = 24;
+/// It has one of each of the agent's usual periods.
+const WINDOW: Duration = Duration::from_secs(10);
+const WAKE_UPS_PER_SECOND_MAX: u64 = 45;
+
+/// Returns how often each thread has gone to sleep. Those that only lost the processor to other tests do not count.
+fn sleeps_by_thread(pid: u32) -> BTreeMap<PathBuf, u64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the agent runs");
+    let sleeps = |thread: PathBuf| {
+        let status = std::fs::read_to_string(thread.join("status")).ok()?;
+        let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        Some((thread, count.trim().parse().ok()?))
+    };
+    threads.filter_map(|thread| sleeps(thread.ok()?.path())).collect()
+}
+
+fn wake_ups_per_second(pid: u32) -> u64 {
+    let began = Instant::now();
+    let before = sleeps_by_thread(pid);
+    std::thread::sleep(WINDOW);
+    let mut wake_ups = 0;
+    for (thread, sleeps) in sleeps_by_thread(pid) {
+        wake_ups += sleeps.saturating_sub(before.get(&thread).copied().unwrap_or(0));
+    }
+    wake_ups / began.elapsed().as_secs()
+}
+
+#[test]
+fn an_agent_at_rest_does_the_work_for_all_its_services_in_few_wake_ups() {
+    let names: Vec<String> = (0..SERVICES).map(|number| format!("web{number}")).collect();
+    let fleet = Fleet::running(1, &String::from_iter(names.iter().map(|name| component(name))));
+    for name in &names {
+        fleet.publish(name, "1", SLEEPS, "");
+    }
+    for name in &names {
+        fleet.until_confirmed(name, "1");
+    }
+
+    let pid = fleet.machine(0).pid().expect("an agent");
+    until("the agent rests", || {
+        let wake_ups = wake_ups_per_second(pid);
+        println!("{wake_ups} wake-ups a second");
+        (wake_ups <= WAKE_UPS_PER_SECOND_MAX).then_some(())
+    });
+}
