@@ -27,7 +27,11 @@ fn named_project(machines: usize, lines: &str) -> Fleet {
 #[track_caller]
 fn until_trusted(fleet: &Fleet, machine: usize, root: &Path) {
     let front = fleet.machine(machine).front("https");
-    until("a trusted answer", || fetch(front, "https://www.shop.test/", Some(root)).0 == 200);
+    until("a trusted answer", || {
+        let (status, text) = fetch(front, "https://www.shop.test/", Some(root));
+        println!("{status} {}", text.trim());
+        status == 200
+    });
 }
 
 fn held_by(fleet: &Fleet, machine: usize) -> String {
