@@ -181,7 +181,7 @@ impl Node {
         }
     }
 
-    /// Whether this node has recovered its facts about a rollout, from enough jurors whose agents understand it.
+    /// Whether this node has recovered its facts about a rollout, from enough voters whose agents understand it.
     pub(super) fn has_recovered_for(&self, rollout: &Rollout) -> bool {
         let Some(synced_versions) = self
             .signer
@@ -192,6 +192,12 @@ impl Node {
             return true;
         };
         let knows = |synced_version: &AgentVersion| *synced_version >= rollout.needs;
+        // These would do for any rollout if they ran this agent. Few of them are jurors, and a sync through a tunnel covers
+        // only what all agents of a large fleet understand.
+        let electors = synced_versions.values().filter(|synced_version| knows(synced_version)).count();
+        if rollout.roster.is_large && electors as u64 >= u64::from(self.electors().confirmers()) {
+            return true;
+        }
         let jurors = synced_versions
             .iter()
             .filter(|(node, synced_version)| knows(synced_version) && rollout.roster.is_juror(node))

@@ -171,8 +171,9 @@ impl Node {
             return;
         }
         let every = self.sync_every(now);
-        // This node may just have been opened, or lost a link.
-        let latest = if every == SYNC_EVERY_ACTIVE { every } else { every.max(SYNC_EVERY_IDLE) };
+        // This node may just have been opened, lost a link, or got a rollout in which it may not sign yet.
+        let is_urgent = every == SYNC_EVERY_ACTIVE || every == SYNC_EVERY_RECOVERING && self.is_large();
+        let latest = if is_urgent { every } else { every.max(SYNC_EVERY_IDLE) };
         self.syncs.next_at = self.syncs.next_at.map(|at| at.min(now + latest));
         if self.syncs.next_at.is_some_and(|at| now < at) {
             return;
@@ -254,6 +255,9 @@ impl Node {
             if awaited.count() >= RECOVERY_SYNCS_MAX || self.links.is_empty() {
                 return None;
             }
+            if let Some(juror) = self.draw_juror_for_recovery() {
+                return Some(juror);
+            }
             let first = self.draw(self.members.electors.len());
             let (before, after) = self.members.electors.split_at(first);
             let helps = |node: &&NodeId| **node != self.me && self.helps_recovery(node);
@@ -269,6 +273,18 @@ impl Node {
         let partner = self.draw_member()?;
         self.syncs.distant.note_draw(partner);
         Some(partner)
+    }
+
+    /// A tunnel tells this node the agent of a juror, so a sync with one can cover a rollout that needs a new agent.
+    fn draw_juror_for_recovery(&mut self) -> Option<NodeId> {
+        if self.is_recovering() {
+            return None;
+        }
+        let rollout = self.rollouts.unfinished().find(|rollout| !self.has_recovered_for(rollout))?;
+        let helps =
+            |juror: &&NodeId| **juror != self.me && self.helps_recovery(juror) && !self.syncs.is_with(juror);
+        let jurors = Vec::from_iter(rollout.roster.jury.iter().filter(helps).copied());
+        jurors.get(self.draw(jurors.len())).copied()
     }
 
     fn draw_neighbour(&mut self) -> Option<NodeId> {

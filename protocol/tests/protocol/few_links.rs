@@ -94,6 +94,17 @@ fn a_release_completes_with_any_number_of_electors_and_no_vote_is_gossiped() {
     }
 }
 
+/// A sync through a tunnel covers only what released agents understand, and that is enough for such a release.
+#[test]
+fn a_release_in_a_large_fleet_needs_no_further_recovery() {
+    let mut fleet = started(Fixtures::with_electors(100, 100));
+    let rollout = publish(&mut fleet, 20, |_| {});
+    let canary = fleet.rank_order(rollout)[0];
+    assert!(fleet.run_until(Span::seconds(2), |fleet| fleet.stage(canary, rollout) == Some(Stage::Trial)));
+    let syncs = sent(&fleet).filter(|frame| matches!(frame, Frame::Digest { equal: false, .. })).count();
+    assert!(syncs < 100, "{syncs}");
+}
+
 #[test]
 fn a_bad_release_is_stopped_in_its_first_wave() {
     let mut fleet = large_fleet();
