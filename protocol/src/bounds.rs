@@ -55,6 +55,8 @@ pub const ROLLOUTS_OF_COMPONENT_MAX: usize = 4 * AUDIENCES_MAX;
 pub const COMPONENTS_MAX: usize = 256;
 /// Remembered documents that need a newer agent.
 pub const NEWER_DOCUMENTS_MAX: usize = 16;
+/// A node that knows the agents of so many peers remembers only those of further neighbours and jurors.
+pub const TUNNEL_VERSIONS_MAX: usize = 256;
 /// Outcomes of retired rollouts.
 pub const TOMBSTONES_MAX: usize = 64;
 pub const POLICIES_MAX: usize = 1_024;

@@ -291,6 +291,7 @@ impl Node {
                 | Input::Counted { .. }
                 | Input::Receiving(_)
                 | Input::Usage { .. }
+                | Input::PeerRuns { .. }
         ) {
             self.schedule.mark_changed();
         }

@@ -14,7 +14,7 @@ use super::Node;
 use super::event::{Event, Refusal};
 use super::outbox::Outbox;
 use super::syncing::send_facts;
-use crate::bounds::{BEACON_IDLE, NEWER_DOCUMENTS_MAX};
+use crate::bounds::{BEACON_IDLE, NEWER_DOCUMENTS_MAX, TUNNEL_VERSIONS_MAX};
 use crate::facts::{Fact, Key, RolloutId, SignedFact, Statement};
 use crate::identity::NodeId;
 use crate::small_map::SmallMap;
@@ -157,6 +157,10 @@ impl Node {
         version: AgentVersion,
         out: &mut impl Outbox,
     ) {
+        if self.needs_overlay() && self.is_always_on(&peer) && !self.links.contains(&peer) {
+            return self.note_version_in_tunnel(peer, version);
+        }
+        self.schedule.mark_changed();
         let before = self.versions.shared_with(&peer);
         self.versions.peers.insert(peer, version);
         let is_partner = self.is_full_mesh() || self.links.contains(&peer) || self.syncs.is_with(&peer);
@@ -166,6 +170,15 @@ impl Node {
         }
         self.send_newer_documents(peer, version, out);
         self.ask_for_sightings(peer, out);
+    }
+
+    /// A juror of a large fleet meets thousands of members. What matters are the agents of jurors, also of future ones.
+    fn note_version_in_tunnel(&mut self, peer: NodeId, version: AgentVersion) {
+        let is_juror = self.rollouts.iter().any(|rollout| rollout.roster.is_juror(&peer));
+        let has_room = self.versions.peers.len() < TUNNEL_VERSIONS_MAX;
+        if is_juror || has_room || self.versions.of(&peer).is_some() {
+            self.versions.peers.insert(peer, version);
+        }
     }
 
     /// Sends a peer the documents that it is too old for, so that it can report them. The first agents cannot.

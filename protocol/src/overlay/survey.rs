@@ -108,8 +108,9 @@ impl Overlay {
         self.survey.rounds.next_at = now + GREETING_PAUSE;
     }
 
-    /// Reports the version in a member's first letter since its start.
-    pub(super) fn note_met(&mut self, now: Time, node: NodeId, letter: &Letter) {
+    /// Reports the version in a member's first letter since its start. A large fleet remembers no meetings, so there it is
+    /// the first letter in each tunnel.
+    pub(super) fn note_met(&mut self, now: Time, node: NodeId, letter: &Letter, is_first_in_tunnel: bool) {
         let is_surveyed = self.ring.len() <= DIRECT_FLEET_MAX;
         let is_new_run = is_surveyed && self.survey.met.get(&node) != Some(&letter.stamp.run);
         if is_new_run {
@@ -119,7 +120,9 @@ impl Overlay {
             self.survey.note_version(node, letter.agent);
             // It may have been the last released agent.
             self.linking.review_soon(now);
-            self.actions.push(Action::Runs { node, version: letter.agent });
+        } else if is_surveyed || !is_first_in_tunnel {
+            return;
         }
+        self.actions.push(Action::Runs { node, version: letter.agent });
     }
 }

@@ -289,6 +289,7 @@ impl Overlay {
 
     fn handle_letter(&mut self, now: Time, from: NodeId, letter: Letter, way_back: Vec<Position>) {
         let tunnel = self.tunnels.entry(now, from);
+        let is_first = tunnel.latest_echo.is_none_or(|(_, run)| run != letter.stamp.run);
         if !tunnel.admit_run(&letter) {
             self.counters.refused += 1;
             return;
@@ -304,7 +305,7 @@ impl Overlay {
         if answers_greeting && let Some(echo) = letter.echo {
             self.lag.note_greeting(now.since(echo.at));
         }
-        self.note_met(now, from, &letter);
+        self.note_met(now, from, &letter, is_first);
         let sent = self.flush_tunnel(now, from);
         // The peer could not trust the greeting, and has yet to learn who is there.
         if sent == 0 && (letter.wants_answer || has_greeted) {
