@@ -245,6 +245,20 @@ impl Roster {
         self.seats.find(&self.jury, node).and_then(|seat| usize::try_from(seat).ok())
     }
 
+    /// A short name for a juror or a member: the jurors by seat, and after them the members by rank.
+    pub fn number_of(&self, node: &NodeId) -> Option<u32> {
+        let seat = self.seats.find(&self.jury, node);
+        seat.or_else(|| self.rank(node)?.checked_add(u32::try_from(self.jury.len()).ok()?))
+    }
+
+    /// The reverse of [`Self::number_of`].
+    pub fn numbered(&self, number: u32) -> Option<NodeId> {
+        match (number as usize).checked_sub(self.jury.len()) {
+            Some(rank) => self.members.get(rank).copied(),
+            None => self.jury.get(number as usize).copied(),
+        }
+    }
+
     /// How many members there are.
     pub fn count(&self) -> u32 {
         u32::try_from(self.members.len()).unwrap_or(u32::MAX)
