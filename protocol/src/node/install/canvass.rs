@@ -3,12 +3,12 @@
 //! A beacon that has passed relays may rise and still be old. So the member asks jurors a question with a new random
 //! number, and counts only answers that repeat it. A juror does not answer while the member's wave has no room.
 //!
-//! Half a fleet may ask at once. Each member therefore begins at another seat, asks few more jurors than it needs, and
-//! announces its trial to the same ones.
+//! Half a fleet may ask at once. Each member therefore asks few more jurors than it needs: its neighbours, who cost no
+//! relay anything, and the others from a seat of its own. It announces its trial to the same ones.
 
 use super::{Installer, Node};
 use crate::bounds::{CANVASS_PAUSE_MAX, CANVASS_PAUSE_MIN, CANVASS_WIDENS_BY};
-use crate::facts::{Key, RolloutId};
+use crate::facts::{Key, RolloutId, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::node::event::Stage;
@@ -21,8 +21,9 @@ use crate::wire::frame::{Frame, News};
 #[derive(Debug)]
 pub(super) struct Canvass {
     nonce: u64,
-    first_seat: usize,
-    /// How many other jurors are asked, from that seat on.
+    /// The other jurors, in the order in which they are asked.
+    seats: Vec<u8>,
+    /// How many of them are asked.
     width: usize,
     /// The jurors whose news shows nothing that this node lacks.
     agreed: SmallSet<NodeId>,
@@ -44,12 +45,17 @@ impl<O: Outbox> Installer<'_, O> {
         if !self.node.is_routed() || self.goes_by_hub() {
             return None;
         }
+        let nonce = self.node.generator.draw();
+        let first_seat = self.node.draw(self.rollout().roster.jury.len());
         let roster = &self.rollout().roster;
-        let seats = roster.jury.len();
+        let mut jurors = Vec::from_iter((0..=u8::MAX).zip(&roster.jury));
+        jurors.rotate_left(first_seat);
+        jurors.retain(|(_, juror)| **juror != self.node.me);
+        jurors.sort_by_key(|(_, juror)| !self.node.links.contains(juror));
         let needed = roster.quorum.confirmers() as usize;
         Some(Box::new(Canvass {
-            nonce: self.node.generator.draw(),
-            first_seat: self.node.draw(seats),
+            nonce,
+            seats: jurors.into_iter().map(|(seat, _)| seat).collect(),
             width: needed + needed.div_ceil(6),
             agreed: SmallSet::default(),
         }))
@@ -59,7 +65,6 @@ impl<O: Outbox> Installer<'_, O> {
     /// asks more jurors and waits longer, so that repeats do not keep slow jurors from answering.
     pub(super) fn next_round(&mut self, since: Time) -> Vec<NodeId> {
         let waited = self.now.since(since);
-        let me = self.node.me;
         let rollout = self.node.rollouts.at_mut(self.position);
         let Some(canvass) = &mut rollout.install.canvass else { return Vec::new() };
         if waited >= CANVASS_PAUSE_MIN {
@@ -67,8 +72,8 @@ impl<O: Outbox> Installer<'_, O> {
         }
         rollout.install.deadline = Some(self.now + waited.clamp(CANVASS_PAUSE_MIN, CANVASS_PAUSE_MAX));
         let jury = &rollout.roster.jury;
-        let in_turn = jury.iter().cycle().skip(canvass.first_seat).take(jury.len());
-        in_turn.filter(|juror| **juror != me).take(canvass.width).copied().collect()
+        let asked = canvass.seats.iter().take(canvass.width);
+        asked.filter_map(|seat| jury.get(usize::from(*seat))).copied().collect()
     }
 
     pub(super) fn ask_for_news(&mut self, since: Time) {
@@ -110,6 +115,10 @@ impl Node {
             return;
         }
         let heads = self.heads(tracked.needs);
+        // The member's disk may have been restored, and syncs may not carry its vote (S10). Whatever it signs from now on
+        // outranks a first `Staged`.
+        let vote = self.registers.get(&Key::Vote(rollout, member));
+        let vote = vote.filter(|vote| vote.rank > Vote::rank_of(1, VoteState::Staged, u32::MAX));
         let news = News {
             rollout,
             nonce,
@@ -118,8 +127,7 @@ impl Node {
             policy: heads.policy,
             census: heads.census,
             clock: self.clocks.own(now),
-            // The member's disk may have been restored, and syncs may not carry its vote (S10).
-            your_vote: self.registers.get(&Key::Vote(rollout, member)).map(|vote| vote.signed.clone()),
+            your_vote: vote.map(|vote| vote.signed.clone()),
         };
         out.send(member, Frame::News(news).encode());
     }
