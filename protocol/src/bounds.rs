@@ -291,6 +291,19 @@ pub const LARGE_PERIOD_MIN: Span = Span::seconds(5);
 pub const CANVASS_WIDENS_BY: usize = 6;
 /// Between two frames of votes and beacons to a partner in a circle.
 pub const CIRCLE_EVERY: Span = Span::milliseconds(330);
+/// In a large fleet, nobody stands in for a silent partner until a rollout has been here so long.
+pub const CIRCLE_FORMS_WITHIN: Span = Span::seconds(2);
+/// In a large fleet, so many votes and beacons for one partner are offered by name. Fewer are not worth the two more frames.
+pub const CIRCLE_OFFERS_FROM: usize = 8;
+/// The other peers are asked for an offered vote, beacon or ballot after this.
+pub const PULL_TIMEOUT: Span = Span::seconds(1);
+/// Such facts that a node awaits, and the further peers that it remembers for each. Beyond either, it asks at once.
+pub const PULLS_MAX: usize = 16_384;
+pub const PULL_OFFERERS_MAX: usize = 16;
+/// How long a juror of a large fleet relies on the leader to spread its ballot.
+pub const BALLOT_PATIENCE: Span = Span::seconds(3);
+/// How long the leader gathers the ballots that come after the quorum.
+pub const LATE_BALLOTS_WAIT: Span = Span::seconds(1);
 /// Jurors to which a member hands a beacon, and a vote that changes its state.
 pub const BEACON_COPIES: usize = 2;
 pub const VOTE_COPIES: usize = 3;

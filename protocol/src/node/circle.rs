@@ -2,7 +2,8 @@
 //!
 //! They stand in a *circle*: a rollout's jury, or all members where all count. Each has four partners in it, and a few
 //! times a second sends them what has risen, unless it came from there. So a fact crosses each pair of partners once,
-//! in a frame with many others, and its author sends it to only two or three.
+//! in a frame with many others, and its author sends it to only two or three. In a large fleet, many facts at once are
+//! only [offered](super::pulling), so that each reaches a juror from one partner alone.
 //!
 //! Facts are signed, so a partner can only withhold them. Beacons that are missed are asked for in [`super::inquiry`].
 //! Votes come back by sync, or, where only the jury counts, when two jurors compare what they hold.
@@ -14,7 +15,10 @@ use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use super::syncing::send_facts;
-use crate::bounds::{CIRCLE_EVERY, COMPARE_VOTES_EVERY, DIRECT_FLEET_MAX, LIVE_LINGER, VOTE_MARKS_MAX};
+use crate::bounds::{
+    CIRCLE_EVERY, CIRCLE_FORMS_WITHIN, CIRCLE_OFFERS_FROM, COMPARE_VOTES_EVERY, DIRECT_FLEET_MAX,
+    LIVE_LINGER, VOTE_MARKS_MAX,
+};
 use crate::facts::{Fact, Key, RolloutId, Statement};
 use crate::identity::NodeId;
 use crate::small_map::{SmallMap, SmallSet};
@@ -36,6 +40,13 @@ impl Circle {
 
     pub(super) fn len(&self) -> usize {
         self.risen.len()
+    }
+
+    /// The peer has the fact that this register holds.
+    pub(super) fn note_holder(&mut self, key: &Key, peer: NodeId) {
+        if let Some(holders) = self.risen.get_mut(key) {
+            holders.insert(peer);
+        }
     }
 }
 
@@ -133,16 +144,35 @@ impl Node {
         }
         for (partner, rollouts) in rollouts_of {
             let version = self.versions.of(&partner).unwrap_or(self.versions.own());
-            let is_wanted = |fact: &&Arc<Fact>| {
-                self.registers.needs(fact) <= version
-                    && rollouts.iter().any(|rollout| rollout.depends_on(fact))
-            };
             let lacking = risen.iter().filter(|(_, holders)| !holders.contains(&partner));
-            let facts = lacking.filter_map(|(key, _)| self.registers.get(key)).filter(is_wanted);
-            send_facts(partner, &facts.cloned().collect::<Vec<_>>(), false, false, out);
+            let held = lacking.filter_map(|(key, _)| self.registers.get(key));
+            let facts = held.filter(|fact| self.registers.needs(fact) <= version).cloned().collect();
+            self.pass_to_partner(partner, &rollouts, facts, out);
         }
         // Partners that send at the same moment would send each other the same.
         self.circle.next_at = now + pause - Span(self.generator.below(pause.0 / 4));
+    }
+
+    /// Sends or offers each fact under the first of these rollouts that depends on it.
+    fn pass_to_partner(
+        &self,
+        partner: NodeId,
+        rollouts: &[&Rollout],
+        mut facts: Vec<Arc<Fact>>,
+        out: &mut impl Outbox,
+    ) {
+        facts.retain(|fact| rollouts.iter().any(|rollout| rollout.depends_on(fact)));
+        if !self.reads_packed(&partner) {
+            return send_facts(partner, &facts, false, false, out);
+        }
+        for rollout in rollouts {
+            let its_own = Vec::from_iter(facts.extract_if(.., |fact| rollout.depends_on(fact)));
+            if rollout.roster.is_large && its_own.len() >= CIRCLE_OFFERS_FROM {
+                self.offer_for(rollout, partner, &its_own, out);
+            } else {
+                self.send_for(rollout, partner, &its_own, false, out);
+            }
+        }
     }
 
     /// The next one on each side, and one that is a stride away. Beside a silent one, the next that is heard stands in.
@@ -152,13 +182,17 @@ impl Node {
         let size = circle.len();
         let stride = (2 * size).isqrt();
         let period = rollout.roster.juror_period(&rollout.manifest.plan);
+        // At first few are heard, and each stand-in would cost a tunnel.
+        let has_listened = !rollout.roster.is_large || now >= rollout.timers.since + CIRCLE_FORMS_WITHIN;
         let mut partners = Vec::new();
         for direction in [1, size - 1] {
             let at = |steps: usize| circle[(own + direction * steps) % size];
             for steps in [1, stride] {
                 partners.push(at(steps));
-                partners
-                    .extend((steps..size).map(at).find(|node| self.freshness.is_fresh(node, now, period)));
+                if has_listened {
+                    let is_heard = |node: &NodeId| self.freshness.is_fresh(node, now, period);
+                    partners.extend((steps..size).map(at).find(is_heard));
+                }
             }
         }
         partners.sort_unstable();
@@ -207,7 +241,7 @@ impl Node {
         let differs =
             |(rank, mark): (u32, &u16)| self.vote_at(tracked, rank).filter(|vote| mark_of(vote) != *mark);
         let votes: Vec<_> = (first..tracked.roster.count()).zip(marks).filter_map(differs).cloned().collect();
-        send_facts(juror, &votes, false, false, out);
+        self.send_for(tracked, juror, &votes, false, out);
     }
 
     fn vote_at(&self, rollout: &Rollout, rank: u32) -> Option<&Arc<Fact>> {

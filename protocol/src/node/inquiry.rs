@@ -10,7 +10,6 @@
 use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
-use super::syncing::send_facts;
 use crate::bounds::{
     INQUIRY_EVERY_MAX, INQUIRY_PAUSE_MAX, INQUIRY_RANKS_MAX, INQUIRY_RANKS_SCANNED, JURY_MAX, MISSED_PERIODS,
 };
@@ -152,7 +151,7 @@ impl Node {
         let others = alive.into_iter().filter(|node| *node != self.me);
         let beacons = others.filter_map(|node| self.newest_beacon(&node, |needs| needs <= tracked.needs));
         facts.extend(beacons.cloned());
-        send_facts(from, &facts, false, false, out);
+        self.send_for(tracked, from, &facts, false, out);
     }
 }
 

@@ -13,7 +13,8 @@
 //! - Open members slow down as their number grows, to stay within [`crate::bounds::JURY_BEACONS_PER_SECOND`].
 //! - Jurors decide whether a member's wave has room for it, when it asks them for fresh news.
 //!
-//! Manifests, ballots, proposals and commands spread by gossip, and large documents by [offers](super::offers).
+//! Manifests, ballots, proposals and commands spread by gossip, and large documents by [offers](super::offers). In a large
+//! fleet, the ballots that open a wave go [through the leader](super::openings).
 
 use std::sync::Arc;
 
@@ -25,13 +26,12 @@ use crate::bounds::{
     BEACON_COPIES, BEACON_QUIET, COUNT_EVERY, DIRECT_FLEET_MAX, FULL_MESH_MAX, JURY_MAX, LEADER_TIMEOUT,
     VOTE_COPIES,
 };
-use crate::facts::{Fact, Key, Statement, Vote, VoteState};
+use crate::facts::{Fact, Key, RolloutId, Statement, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::measure::panel::Panel;
 use crate::measure::reading::Standing;
 use crate::mutations::swappable;
 use crate::rollout::gate::{jurors_on_trial_max, wave_capacity};
-use crate::rollout::roster::Roster;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
@@ -202,10 +202,10 @@ impl Node {
             let vote = self.registers.get(&Key::Vote(rollout.id, self.me));
             let vote = vote.filter(|vote| !rollout.is_routine_report(vote));
             let facts: Vec<_> = std::iter::once(fact).chain(vote).cloned().collect();
-            reports.push((Arc::clone(&rollout.roster), facts));
+            reports.push((rollout.id, facts));
         }
-        for (roster, facts) in reports {
-            self.send_to_jury(now, &roster, &facts, BEACON_COPIES, out);
+        for (rollout, facts) in reports {
+            self.send_to_jury(now, rollout, &facts, BEACON_COPIES, out);
         }
     }
 
@@ -223,7 +223,7 @@ impl Node {
             && let Some(rollout) =
                 self.rollouts.get(vote.rollout).filter(|rollout| rollout.only_jury_counts())
         {
-            let roster = Arc::clone(&rollout.roster);
+            let roster = &rollout.roster;
             let period = roster.quiet_period(&rollout.manifest.plan, rollout.derived.open);
             let is_repeated_soon = roster.is_large && period <= BEACON_QUIET;
             // New numbers alone decide nothing at once, and the next ones make up for a loss.
@@ -231,7 +231,7 @@ impl Node {
                 || vote.beat == 0 && vote.state != VoteState::Staged
                 || vote.beat == Vote::BAKED_WITH_READINGS;
             let copies = if is_urgent { VOTE_COPIES } else { BEACON_COPIES };
-            self.send_to_jury(now, &roster, std::slice::from_ref(fact), copies, out);
+            self.send_to_jury(now, vote.rollout, std::slice::from_ref(fact), copies, out);
             if is_urgent && vote.node == self.me && !is_repeated_soon {
                 self.beacons.speed_up_after_vote();
             }
@@ -242,7 +242,7 @@ impl Node {
             let frame =
                 Frame::Facts { facts: vec![fact.signed.clone()], confirm: false, last: false }.encode();
             out.send_all(self.members.always_on().iter().copied().filter(|node| *node != self.me), frame);
-        } else {
+        } else if !self.hand_in_ballot(now, fact, out) {
             self.publish(fact, out);
         }
     }
@@ -321,27 +321,33 @@ impl Node {
     pub(super) fn send_to_jury(
         &mut self,
         now: Time,
-        roster: &Roster,
+        rollout: RolloutId,
         facts: &[Arc<Fact>],
         copies: usize,
         out: &mut impl Outbox,
     ) {
-        let mut jurors: Vec<NodeId> = roster.jury.iter().copied().filter(|juror| *juror != self.me).collect();
-        if self.is_routed() {
-            // Other jurors each time, so that no few can withhold everything. A neighbour costs no relay anything.
-            let first = self.draw(jurors.len());
-            jurors.rotate_left(first);
-            let neighbour = jurors.iter().rposition(|juror| self.links.contains(juror));
-            if let Some(neighbour) = neighbour {
-                jurors.swap(0, neighbour);
-            }
-            let is_in_circle = roster.is_juror(&self.me);
-            jurors.truncate(if is_in_circle { 1 } else { copies });
-            if let Some(new) = facts.first() {
-                self.pass_round(now, new);
-            }
+        let Some(position) = self.rollouts.position(rollout) else { return };
+        let mut jurors = self.rollouts.at(position).roster.jury.clone();
+        let is_in_circle = jurors.contains(&self.me);
+        jurors.retain(|juror| *juror != self.me);
+        if !self.is_routed() {
+            let facts = facts.iter().map(|fact| fact.signed.clone()).collect();
+            let frame = Frame::Facts { facts, confirm: false, last: false };
+            return out.send_all(jurors.into_iter(), frame.encode());
         }
-        let facts = facts.iter().map(|fact| fact.signed.clone()).collect();
-        out.send_all(jurors.into_iter(), Frame::Facts { facts, confirm: false, last: false }.encode());
+        // Other jurors each time, so that no few can withhold everything. A neighbour costs no relay anything.
+        let first = self.draw(jurors.len());
+        jurors.rotate_left(first);
+        let neighbour = jurors.iter().rposition(|juror| self.links.contains(juror));
+        if let Some(neighbour) = neighbour {
+            jurors.swap(0, neighbour);
+        }
+        jurors.truncate(if is_in_circle { 1 } else { copies });
+        if let Some(new) = facts.first() {
+            self.pass_round(now, new);
+        }
+        for juror in jurors {
+            self.send_for(self.rollouts.at(position), juror, facts, false, out);
+        }
     }
 }

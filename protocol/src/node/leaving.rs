@@ -87,9 +87,8 @@ impl Node {
             return;
         }
         let watching = self.rollouts.unfinished().filter(|rollout| rollout.roster.rank(&from).is_some());
-        let rosters: Vec<_> = watching.map(|rollout| Arc::clone(&rollout.roster)).collect();
-        for roster in rosters {
-            self.send_to_jury(now, &roster, std::slice::from_ref(fact), BEACON_COPIES, out);
+        for rollout in Vec::from_iter(watching.map(|rollout| rollout.id)) {
+            self.send_to_jury(now, rollout, std::slice::from_ref(fact), BEACON_COPIES, out);
         }
     }
 

@@ -23,6 +23,8 @@
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
 //! | `versions` | mixed agent versions |
 //! | `large_fleet`, `circle`, `distant` | without a full mesh: who gets votes and beacons, their way there, and far syncs |
+//! | `packing`, `pulling` | without a full mesh: the short form of a rollout's facts; offering them by name |
+//! | `openings` | in a large fleet: the way of the ballots that open a wave |
 //! | `offers`, `publishers` | without a full mesh: documents from neighbour to neighbour; finding who has published |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
 //! | `waiver`, `leaving` | going on without absent jurors; an orderly end of the agent |
@@ -54,9 +56,12 @@ mod leaving;
 mod measured;
 mod merge;
 mod offers;
+mod openings;
 pub mod outbox;
+mod packing;
 mod placing;
 mod publishers;
+mod pulling;
 mod quiet;
 pub mod reader;
 pub mod record;
@@ -169,6 +174,7 @@ pub struct Node {
     relays: Relays,
     circle: circle::Circle,
     offers: offers::Offers,
+    pulls: pulling::Pulls,
     links: SmallSet<NodeId>,
     addresses: Vec<String>,
     clocks: Clocks,

@@ -63,6 +63,7 @@ pub(super) fn node(
         syncs: Syncs::default(),
         relays: Relays::default(),
         offers: super::offers::Offers::default(),
+        pulls: super::pulling::Pulls::default(),
         circle: super::circle::Circle::default(),
         links: SmallSet::default(),
         addresses: Vec::new(),

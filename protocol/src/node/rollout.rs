@@ -9,6 +9,7 @@ use super::devices::DeviceProgress;
 use super::event::{Event, Hold};
 use super::inquiry::Inquiry;
 use super::install::Install;
+use super::openings::Openings;
 use super::outbox::Outbox;
 use super::publishers::Publishers;
 use super::reader::Reader;
@@ -73,6 +74,7 @@ pub(super) struct Rollout {
     pub(super) timers: JurorTimers,
     pub(super) inquiry: Inquiry,
     pub(super) comparison: VoteComparison,
+    pub(super) openings: Openings,
     pub(super) publishers: Publishers,
     pub(super) install: Install,
     /// Since when the rollout has ended and the install has had nothing to do.
@@ -169,6 +171,7 @@ impl Rollout {
             },
             inquiry: Inquiry::default(),
             comparison: VoteComparison::default(),
+            openings: Openings::default(),
             publishers: Publishers::default(),
             install: Install::default(),
             settled_at: None,

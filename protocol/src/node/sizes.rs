@@ -6,8 +6,8 @@ use super::Node;
 use super::rollout::Rollout;
 use crate::bounds::{
     AUDIENCES_MAX, CENSUSES_MAX, COMPONENTS_MAX, DIRECTIVES_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX,
-    OFFERS_MAX, PENDING_MAX, PIN_REGISTERS_MAX, POLICIES_MAX, ROLLOUTS_HELD_MAX, ROLLOUTS_OF_COMPONENT_MAX,
-    SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
+    OFFERS_MAX, PENDING_MAX, PIN_REGISTERS_MAX, POLICIES_MAX, PULLS_MAX, ROLLOUTS_HELD_MAX,
+    ROLLOUTS_OF_COMPONENT_MAX, SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
 };
 use crate::placement::grantor::Grantor;
 use crate::trust::names::ComponentName;
@@ -56,6 +56,7 @@ impl Node {
             size("relays held back", self.relays.len(), registers.saturating_mul(2)),
             size("facts to pass round", self.circle.len(), registers.saturating_mul(2)),
             size("offered documents", self.offers.len(), OFFERS_MAX),
+            size("offered facts", self.pulls.len(), PULLS_MAX),
             size("bindings", self.bindings.len(), lead.saturating_mul(bound.len())),
             size("tombstones", self.tombstones.iter().count(), TOMBSTONES_MAX),
             size("policies", self.trust.policy_count(), POLICIES_MAX),

@@ -351,6 +351,17 @@ impl Node {
             Frame::Facts { facts, confirm, last } => {
                 self.handle_facts(now, from, version, facts, *confirm, *last, out);
             }
+            Frame::PackedFacts { rollout, batch, confirm } => {
+                if let Some(facts) = self.unpack(now, from, *rollout, batch, out) {
+                    self.handle_facts(now, from, version, &facts, *confirm, false, out);
+                }
+            }
+            Frame::FactsOffer { rollout, listing } => {
+                self.handle_facts_offer(now, from, *rollout, listing, out);
+            }
+            Frame::FactsRequest { rollout, listing } => {
+                self.answer_facts_request(from, *rollout, listing, out);
+            }
             Frame::Missed { rollout, seats, ranks } => {
                 self.answer_inquiry(now, from, *rollout, *seats, ranks, out);
             }
@@ -491,6 +502,10 @@ impl Node {
                 Ok(Some(fact)) => {
                     self.accept_foreign_fact(now, &fact, out);
                     self.pass_round(now, &fact);
+                    for peer in self.pulls.settle(&fact) {
+                        self.circle.note_holder(&fact.key, peer);
+                    }
+                    self.note_ballot(now, from, &fact);
                     self.offer_document(&fact);
                     self.forward_last_beacon(now, from, &fact, out);
                     if let Some(session) = self.syncs.session_mut(&from, version) {

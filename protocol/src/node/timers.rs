@@ -10,6 +10,7 @@
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
 //! | circle | `CIRCLE_EVERY` | Votes and beacons that have risen go to the partners. |
 //! | offer | `OFFER_TIMEOUT` | The next peer that has offered a document is asked for it. |
+//! | pull | `PULL_TIMEOUT` | The other peers that have offered a vote, beacon or ballot are asked for it. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | eviction | `START_RETRY`, `SWITCH_TIMEOUT` | One that has failed, or was not answered, is repeated. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
@@ -24,6 +25,8 @@
 //! | proposal | `PROPOSE_EVERY` | The leader repeats its proposal. |
 //! | leader | `FRESH_PERIODS`, `LEADER_TIMEOUT` | A juror votes to replace a silent or stalled leader. |
 //! | hold | `hold_s` | A juror votes to stop a rollout that makes no progress. |
+//! | ballot | `BALLOT_PATIENCE` | A juror of a large fleet gossips a ballot that the leader has not spread. |
+//! | late ballots | `LATE_BALLOTS_WAIT` | The leader offers the ballots that came after the quorum. |
 //! | publisher | doubling, to `SOURCE_PAUSE_MAX` | The publisher tells a few jurors that it has the files. |
 //! | **Per install, one at a time** | | |
 //! | staging retry | `STAGE_RETRY`, doubling | Fetching or building is tried again. |
@@ -60,6 +63,7 @@ impl Node {
         at(self.relays.deadline());
         at(self.circle.deadline());
         at(self.offers.deadline());
+        at(self.pulls.deadline());
         at(self.leasing.deadline);
         at(self.roll.deadline());
         at(self.devices_deadline());
@@ -70,6 +74,7 @@ impl Node {
         }
         for rollout in self.rollouts.iter() {
             at((!rollout.ended()).then_some(rollout.review_at));
+            at(rollout.openings.deadline());
             at(rollout.publishers.deadline());
             at(rollout.install.deadline);
         }
@@ -106,6 +111,8 @@ impl Node {
         self.sync_if_due(now, out);
         self.relay_if_due(now, out);
         self.circulate_if_due(now, out);
+        self.spread_ballots_if_due(now, out);
+        self.repeat_pulls_if_due(now, out);
         self.exchange_offers_if_due(now, out);
         self.tell_keepers_if_due(now, out);
         self.serve_devices_if_due(now, out);

@@ -142,6 +142,14 @@ impl Node {
         self
     }
 
+    /// Whether this agent and its neighbours are later than 0.4. In a large fleet, they are all that it knows for sure.
+    pub(super) fn is_among_unreleased_agents(&self) -> bool {
+        let is_old =
+            |node: &NodeId| self.versions.of(node).is_some_and(|runs| runs < AgentVersion::UNRELEASED);
+        self.versions.own >= AgentVersion::UNRELEASED
+            && !self.links.iter().any(|node| is_old(node) && self.is_always_on(node))
+    }
+
     /// In a large fleet a juror has too few links to recover from known versions alone. An agent that is older than the
     /// policy requires cannot follow the fleet in any case.
     pub(super) fn update_assumed_version(&mut self) {

@@ -144,6 +144,9 @@ fn describe_frame(bytes: &[u8]) -> String {
         }
         Ok(Frame::Want { keys }) => format!("a request for {} facts", keys.len()),
         Ok(Frame::Facts { facts, .. }) => format!("{} facts", facts.len()),
+        Ok(Frame::PackedFacts { rollout, .. }) => format!("packed facts of {}", rollout.0.short()),
+        Ok(Frame::FactsOffer { rollout, .. }) => format!("an offer of facts of {}", rollout.0.short()),
+        Ok(Frame::FactsRequest { rollout, .. }) => format!("a request for facts of {}", rollout.0.short()),
         Ok(Frame::LeaseRequest { round, claim: Some(_) }) => format!("a request for lease {round}"),
         Ok(Frame::LeaseRequest { round, claim: None }) => {
             format!("the release of lease {}", round.saturating_sub(1))

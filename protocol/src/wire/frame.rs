@@ -9,7 +9,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::codec;
 use crate::bounds::{
-    FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, OFFER_ENTRIES_MAX, PUBLISHERS_MAX,
+    FACTS_PER_FRAME_MAX, FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, OFFER_ENTRIES_MAX, PUBLISHERS_MAX,
     SUMMARY_ENTRIES_MAX, VOTE_MARKS_MAX,
 };
 use crate::device::patch::{Patch, Sketch};
@@ -167,6 +167,25 @@ pub enum Frame {
     Present {
         is_on_trial: bool,
     },
+    /// Like `Facts`, for votes, beacons and ballots in [their short form](super::packed).
+    PackedFacts {
+        rollout: RolloutId,
+        /// At most `FRAME_MAX` bytes.
+        batch: Vec<u8>,
+        confirm: bool,
+    },
+    /// Names such facts that the sender holds.
+    FactsOffer {
+        rollout: RolloutId,
+        /// A [listing](super::listing) of at most `FRAME_MAX` bytes.
+        listing: Vec<u8>,
+    },
+    /// Asks for offered facts.
+    FactsRequest {
+        rollout: RolloutId,
+        /// As in `FactsOffer`.
+        listing: Vec<u8>,
+    },
 }
 
 /// What a juror knew when it was asked. The link or tunnel vouches for its sender.
@@ -239,6 +258,10 @@ impl Frame {
             Self::RollCall | Self::Present { .. } => true,
             Self::NewsRequest { .. } | Self::News(_) => true,
             Self::VotesHeld { marks, .. } => marks.len() <= VOTE_MARKS_MAX as usize,
+            Self::PackedFacts { batch, .. } => batch.len() <= FRAME_MAX,
+            Self::FactsOffer { listing, .. } | Self::FactsRequest { listing, .. } => {
+                listing.len() <= FRAME_MAX
+            }
             Self::Offer { entries } => entries.len() <= OFFER_ENTRIES_MAX,
             Self::DocumentRequest { sketch, .. } => sketch.is_valid(),
             Self::Patch { .. } | Self::Published { .. } | Self::PublisherRequest { .. } => true,

@@ -3,6 +3,8 @@
 mod budgets;
 mod documents;
 mod files;
+mod openings;
+mod pulling;
 
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::event::{Event, Stage};
@@ -12,6 +14,7 @@ use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::plan::Rung;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::{Frame, News};
 
 use crate::fleet::Fleet;
@@ -22,7 +25,15 @@ use crate::fleet::labelled::MINUTE;
 const SECOND: Span = Span::seconds(1);
 
 fn started(fixtures: Fixtures) -> Fleet {
+    started_with_released(fixtures, |_| false)
+}
+
+/// The machines that `is_released` picks run the last released agent.
+fn started_with_released(fixtures: Fixtures, is_released: impl Fn(usize) -> bool) -> Fleet {
     let mut fleet = Fleet::of(fixtures);
+    for (_, machine) in fleet.machines.iter_mut().enumerate().filter(|(node, _)| is_released(*node)) {
+        machine.version = AgentVersion::RELEASED;
+    }
     fleet.network.link_distances = Some(&[1, 4, 11]);
     fleet.network.exchanges_versions = true;
     fleet.install_first();
@@ -52,7 +63,8 @@ fn deliver(fleet: &mut Fleet, from: usize, to: usize, frame: &Frame) -> Vec<Fram
     let from = fleet.machines[from].id;
     let effects =
         fleet.input(to, Input::Received { from, via: Via::Direct, frame: &frame.encode() }).unwrap();
-    frames_of(&effects).map(|bytes| Frame::decode(bytes).unwrap()).collect()
+    let frames = frames_of(&effects).map(|bytes| Frame::decode(bytes).unwrap());
+    frames.map(|frame| fleet.checker.unpacked(fleet.fixtures.fleet, frame)).collect()
 }
 
 fn sent(fleet: &Fleet) -> impl Iterator<Item = &Frame> {

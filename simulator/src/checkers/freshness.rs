@@ -114,6 +114,9 @@ impl JurorContact {
                 }
             }
             Frame::Want { .. }
+            | Frame::PackedFacts { .. }
+            | Frame::FactsOffer { .. }
+            | Frame::FactsRequest { .. }
             | Frame::NewsRequest { .. }
             | Frame::VotesHeld { .. }
             | Frame::Offer { .. }

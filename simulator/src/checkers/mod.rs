@@ -313,12 +313,11 @@ impl Checkers {
             }
             Ok(DecodedFrame::Direct(frame)) => match &*frame {
                 Frame::Digest { beacon: Some(fact), .. } => self.check_sent_signed(now, machine, fact),
-                Frame::Facts { facts, .. } => {
-                    for fact in facts {
+                other => {
+                    for fact in self.reader.facts_in(self.fleet, other).iter() {
                         self.check_sent_signed(now, machine, fact);
                     }
                 }
-                _ => {}
             },
             Err(error) => {
                 let what = format!("sends an undecodable frame: {error}");
@@ -406,7 +405,13 @@ impl Checkers {
         if !self.listening[machine as usize] {
             return;
         }
-        let Ok(decoded) = self.reader.decode(self.fleet, frame) else { return };
+        let Ok(mut decoded) = self.reader.decode(self.fleet, frame) else { return };
+        if let DecodedFrame::Direct(direct) = &decoded
+            && let Frame::PackedFacts { confirm, .. } = **direct
+        {
+            let facts = self.reader.facts_in(self.fleet, direct).into_owned();
+            decoded = DecodedFrame::Direct(Arc::new(Frame::Facts { facts, confirm, last: false }));
+        }
         for ((_, rollout), state) in self.node_rollouts.range_mut(machine_range(machine)) {
             if let (Some(contact), Some(model)) = (&mut state.contact, self.releases.get(rollout)) {
                 contact.on_frame(from, &decoded, |node| model.seat(node));

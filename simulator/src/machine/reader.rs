@@ -3,6 +3,7 @@
 //! It gives the same results as the production reader: a hit compares all bytes of a fact, or the signature, key and
 //! body digest. The caches are bounded, and evicted entries are recomputed.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,7 +16,8 @@ use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::census::{Census, Members};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::FleetId;
-use groundswell_protocol::wire::frame::BadFrame;
+use groundswell_protocol::wire::frame::{BadFrame, Frame};
+use groundswell_protocol::wire::packed::Packer;
 
 use super::message::Payload;
 use super::records::RecordKey;
@@ -125,6 +127,20 @@ impl CachingReader {
         }
     }
 
+    /// The facts of a frame that carries several, packed or not. Other frames have none.
+    pub fn facts_in<'a>(&self, fleet: FleetId, frame: &'a Frame) -> Cow<'a, [SignedFact]> {
+        match frame {
+            Frame::Facts { facts, .. } => Cow::Borrowed(facts),
+            Frame::PackedFacts { rollout, batch, .. } => {
+                let roster = self.caches().rosters.get(rollout).cloned();
+                let unpack =
+                    |roster: Arc<Roster>| Packer { fleet, rollout: *rollout, roster: &roster }.unpack(batch);
+                Cow::Owned(roster.and_then(unpack).unwrap_or_default())
+            }
+            _ => Cow::Borrowed(&[]),
+        }
+    }
+
     /// The key of a record on disk: see `Record::key`.
     pub fn record_key(&self, fleet: FleetId, record: &Record) -> RecordKey {
         match record {
@@ -160,7 +176,6 @@ impl CachingReader {
     }
 
     fn decode_bytes(&self, fleet: FleetId, bytes: &[u8]) -> Result<DecodedFrame, BadFrame> {
-        use groundswell_protocol::wire::frame::Frame;
         Ok(match Frame::decode(bytes)? {
             Frame::Gossip(signed) => DecodedFrame::Gossip(self.fact(fleet, &signed)),
             frame => DecodedFrame::Direct(Arc::new(frame)),

@@ -110,7 +110,7 @@ impl EventKind {
             },
             Some(Ok(DecodedFrame::Direct(frame))) => match &**frame {
                 Frame::Facts { facts, .. } if facts.first().is_some_and(is_beacon) => Self::JuryBeacon,
-                Frame::Facts { .. } => Self::Facts,
+                Frame::Facts { .. } | Frame::PackedFacts { .. } => Self::Facts,
                 Frame::Seen { .. } => Self::Seen,
                 Frame::Placement(_) => Self::Placement,
                 _ => Self::Sync,

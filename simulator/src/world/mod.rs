@@ -204,7 +204,8 @@ impl World {
         on_line: Box<dyn FnMut(&str)>,
     ) -> (Outcome, Option<Trace>) {
         let mut world = Self::new(scenario, seed, on_line, RunOptions::default());
-        world.recorder = TraceRecorder::of(Trace::new(&world.scenario, &world.fleet, &world.releases));
+        let trace = Trace::new(&world.scenario, &world.fleet, &world.releases);
+        world.recorder = TraceRecorder::of(trace, world.fleet.id, Arc::clone(&world.reader));
         let (outcome, trace, _) = world.run(seed);
         (outcome, trace)
     }

@@ -17,7 +17,6 @@ use crate::node::event::Stage;
 use crate::node::outbox::Outbox;
 use crate::node::record::{Installed, SlotRecord};
 use crate::node::rollout::Rollout;
-use crate::node::syncing::send_facts;
 use crate::sorted::SortedMultimap;
 use crate::time::Time;
 use crate::wire::frame::Entry;
@@ -280,7 +279,7 @@ impl<O: Outbox> Installer<'_, O> {
         mark!(AnnouncementRepeated if !acknowledged.is_empty());
         if let Some(vote) = self.node.registers.get(&Key::Vote(rollout.id, me)) {
             for juror in jury.iter().filter(|juror| **juror != me && !acknowledged.contains(juror)) {
-                send_facts(*juror, std::slice::from_ref(vote), true, false, self.out);
+                self.node.send_for(rollout, *juror, std::slice::from_ref(vote), true, self.out);
             }
         }
     }

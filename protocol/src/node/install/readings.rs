@@ -1,6 +1,7 @@
 //! Under `judge = 2` and `3`: fails a release whose rule fires here, and keeps the numbers in this node's vote current.
 
 use super::Installer;
+use crate::bounds::REPORT_EVERY;
 use crate::facts::{Statement, Vote, VoteState};
 use crate::measure::alarm::{blames_release, is_no_worse_than};
 use crate::measure::reading::Standing;
@@ -279,6 +280,9 @@ impl<O: Outbox> Installer<'_, O> {
             }
             _ => return,
         };
+        // A machine that runs no version has no numbers. It repeats itself only for jurors that have restarted.
+        let has_no_numbers = state == VoteState::Staged && self.active_slot().is_none();
+        let period = if has_no_numbers { period.max(REPORT_EVERY) } else { period };
         let now = self.now;
         let role = Some((state != VoteState::Staged, self.state().attempt));
         let reported = self.reported_mut();

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::device::message::Message;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{BallotValue, Fact, Key, RolloutId, SignedFact, Statement, VoteState};
+use groundswell_protocol::facts::{
+    BallotKind, BallotValue, Fact, Key, RolloutId, SignedFact, Statement, VoteState,
+};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Record;
 use groundswell_protocol::node::reader::Reader;
@@ -14,6 +16,7 @@ use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::frame::Frame;
+use groundswell_protocol::wire::packed::Packer;
 
 use super::machine::{DiskOp, Machine};
 
@@ -56,6 +59,9 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
         Frame::Device(Message::CheckIn(check_in)) => check_in.votes,
         Frame::Device(Message::Answer(answer)) => answer.facts,
         Frame::Want { .. }
+        | Frame::PackedFacts { .. }
+        | Frame::FactsOffer { .. }
+        | Frame::FactsRequest { .. }
         | Frame::Device(_)
         | Frame::Placement(_)
         | Frame::Seen { .. }
@@ -87,10 +93,21 @@ impl Checker {
         }
     }
 
+    /// Turns `PackedFacts` into `Facts`, and leaves other frames as they are.
+    pub(crate) fn unpacked(&self, fleet: FleetId, frame: Frame) -> Frame {
+        let Frame::PackedFacts { rollout, batch, confirm } = frame else { return frame };
+        let packer = Packer { fleet, rollout, roster: &self.published[&rollout].roster };
+        Frame::Facts {
+            facts: packer.unpack(&batch).expect("what a node packs can be read"),
+            confirm,
+            last: false,
+        }
+    }
+
     /// Checks a node's own facts in an outgoing frame: they are durable (S9), contradict nothing sent earlier (S10),
     /// and name one leader per term (S3).
     pub(crate) fn check_frame(&mut self, fleet: FleetId, by: &Machine, frame: &[u8]) {
-        let frame = Frame::decode(frame).expect("what a node sends is a frame");
+        let frame = self.unpacked(fleet, Frame::decode(frame).expect("what a node sends is a frame"));
         self.missed_requests += u64::from(matches!(frame, Frame::Missed { .. }));
         for signed in facts_of(frame) {
             let fact = by.reader.fact(fleet, &signed).expect("what a node sends are facts");
@@ -123,6 +140,16 @@ impl Checker {
         }
     }
 
+    /// The leader of a large fleet counts its own ballot before any neighbour has fetched it.
+    fn log_own_ballots(&mut self, fleet: FleetId, by: &Machine) {
+        for rollout in Vec::from_iter(self.published.keys().copied()) {
+            let key = Record::fact_key(&Key::Ballot(rollout, by.id, BallotKind::Open));
+            if let Some(Record::Fact(signed)) = by.disk.durable.get(&key) {
+                self.log_signature(&by.reader.fact(fleet, signed).expect("a kept fact"));
+            }
+        }
+    }
+
     /// How many of the rollout's jurors have signed an opening beyond `rank`.
     fn openers(&self, rollout: RolloutId, rank: u32, fleet: FleetId) -> u32 {
         let beyond = self.signed.iter().filter(|(key, (_, body))| {
@@ -146,6 +173,7 @@ impl Checker {
             return;
         }
         self.switches += 1;
+        self.log_own_ballots(fleet, by);
         let of_tree = |p: &&Published| p.trees.contains(&tree) && p.component == *component;
         let newest = self.published.iter().filter(|(_, p)| of_tree(p)).max_by_key(|(_, p)| p.order);
         let (rollout, published) = newest.expect("S1: only signed trees activate");

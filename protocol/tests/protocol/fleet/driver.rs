@@ -10,12 +10,13 @@ impl Fleet {
                 Effect::Send { to, frame } => {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
                     self.log_frame(&frame);
-                    if (self.network.drops)(&unwrapped(&frame)) {
+                    if (self.network.drops)(&self.checker.unpacked(fleet, unwrapped(&frame))) {
                         continue;
                     }
                     // Cloned machines share a key, so both receive the frame.
                     for other in (0..self.machines.len()).filter(|other| *other != node) {
                         if self.machines[other].id == to {
+                            assert_readable(&frame, self.machines[other].version);
                             self.check_in_bytes += self.machines[other].line.map_or(0, |_| frame.len());
                             self.transmit(node, other, Via::Direct, &frame);
                         }
@@ -183,7 +184,7 @@ impl Fleet {
 
     fn log_frame(&mut self, frame: &[u8]) {
         if let Some(sent) = &mut self.sent {
-            sent.push(unwrapped(frame));
+            sent.push(self.checker.unpacked(self.fixtures.fleet, unwrapped(frame)));
         }
     }
 
@@ -197,6 +198,18 @@ impl Fleet {
             let delay = 1 + self.generator.below(self.network.jitter_ms + 1);
             self.schedule(to, delay, MachineEvent::Frame { from, via, bytes: frame.to_vec() });
         }
+    }
+}
+
+/// A released agent would refuse these frames, and blame their sender.
+fn assert_readable(bytes: &[u8], agent: AgentVersion) {
+    if agent < AgentVersion::UNRELEASED {
+        let frame = unwrapped(bytes);
+        let is_new = matches!(
+            frame,
+            Frame::PackedFacts { .. } | Frame::FactsOffer { .. } | Frame::FactsRequest { .. }
+        );
+        assert!(!is_new, "{agent} cannot read {frame:?}");
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
+use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BallotValue, Fact, SignedFact, Statement, VoteState};
 use groundswell_protocol::node::event::Event;
 use groundswell_protocol::node::{Input, Record, Via};
+use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::frame::Frame;
 
 use super::Trace;
@@ -15,6 +17,7 @@ use super::traffic::{FrameKind, gossiped_body, kind};
 use crate::checkers::Violation;
 use crate::generator::fold;
 use crate::machine::effects::Effect;
+use crate::machine::reader::CachingReader;
 use crate::time::Moment;
 
 /// The lane for operator actions: publishing and commands.
@@ -34,6 +37,8 @@ pub struct TraceRecorder(Option<Box<Recording>>);
 
 struct Recording {
     trace: Trace,
+    fleet: FleetId,
+    reader: Arc<CachingReader>,
     beacons: BTreeMap<u64, Moment>,
     tracked: VecDeque<(Moment, u64)>,
 }
@@ -71,8 +76,10 @@ fn body_kind(body: &[u8]) -> FrameKind {
 
 impl TraceRecorder {
     /// Records into `trace`.
-    pub fn of(trace: Trace) -> Self {
-        Self(Some(Box::new(Recording { trace, beacons: BTreeMap::new(), tracked: VecDeque::new() })))
+    pub fn of(trace: Trace, fleet: FleetId, reader: Arc<CachingReader>) -> Self {
+        let recording =
+            Recording { trace, fleet, reader, beacons: BTreeMap::new(), tracked: VecDeque::new() };
+        Self(Some(Box::new(recording)))
     }
 
     /// Whether anything is recorded.
@@ -288,7 +295,7 @@ impl Recording {
 
     fn frame_arrives(&mut self, now: Moment, from: u32, frame: &[u8]) -> Trigger {
         let kind = kind(frame);
-        let Some(facts) = facts_of(kind, frame) else { return Trigger::Frame(kind, from) };
+        let Some(facts) = self.facts_of(kind, frame) else { return Trigger::Frame(kind, from) };
         let mut best: Option<(u8, Moment, u64)> = None;
         for fact in &facts {
             let name = fact_hash(&fact.body);
@@ -397,7 +404,7 @@ impl Recording {
             if !known && let Ok(Frame::Gossip(fact)) = Frame::decode(frame) {
                 self.on_first_send(&fact);
             }
-        } else if let Some(facts) = facts_of(kind, frame) {
+        } else if let Some(facts) = self.facts_of(kind, frame) {
             for fact in &facts {
                 if self.is_signed_by(node, fact) && self.trace.causes.origin(fact_hash(&fact.body)).is_none()
                 {
@@ -405,6 +412,14 @@ impl Recording {
                 }
             }
         }
+    }
+
+    /// The facts of a frame that carries several.
+    fn facts_of(&self, kind: FrameKind, frame: &[u8]) -> Option<Vec<SignedFact>> {
+        if kind != FrameKind::Facts {
+            return None;
+        }
+        Some(self.reader.facts_in(self.fleet, &Frame::decode(frame).ok()?).into_owned())
     }
 
     fn on_first_send(&mut self, fact: &SignedFact) {
@@ -434,16 +449,5 @@ impl Recording {
                 self.tracked.push_back((now, name));
             }
         }
-    }
-}
-
-/// The facts of a frame that carries several.
-fn facts_of(kind: FrameKind, frame: &[u8]) -> Option<Vec<SignedFact>> {
-    if kind != FrameKind::Facts {
-        return None;
-    }
-    match Frame::decode(frame) {
-        Ok(Frame::Facts { facts, .. }) => Some(facts),
-        _ => None,
     }
 }

@@ -107,9 +107,9 @@ pub(super) fn kind(frame: &[u8]) -> FrameKind {
             _ => FrameKind::Unknown,
         },
         1 => FrameKind::Digest,
-        2 => FrameKind::Summary,
-        3 | 6 => FrameKind::Want,
-        4 => FrameKind::Facts,
+        2 | 27 => FrameKind::Summary,
+        3 | 6 | 28 => FrameKind::Want,
+        4 | 26 => FrameKind::Facts,
         5 => FrameKind::Seen,
         _ => FrameKind::Unknown,
     }
@@ -220,6 +220,11 @@ mod tests {
         assert_eq!(kind(&missed.encode()), FrameKind::Want);
         let facts = Frame::Facts { facts: Vec::new(), confirm: false, last: true };
         assert_eq!(kind(&facts.encode()), FrameKind::Facts);
+        let rollout = RolloutId(Digest([0; 32]));
+        let packed = Frame::PackedFacts { rollout, batch: Vec::new(), confirm: false };
+        assert_eq!(kind(&packed.encode()), FrameKind::Facts);
+        assert_eq!(kind(&Frame::FactsOffer { rollout, listing: Vec::new() }.encode()), FrameKind::Summary);
+        assert_eq!(kind(&Frame::FactsRequest { rollout, listing: Vec::new() }.encode()), FrameKind::Want);
         assert_eq!(kind(&Frame::Seen { entries: Vec::new() }.encode()), FrameKind::Seen);
     }
 

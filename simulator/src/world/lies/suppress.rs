@@ -8,15 +8,15 @@ use super::super::World;
 use crate::machine::message::Payload;
 use crate::scenario::Lie;
 
-fn facts(frame: &Payload) -> Vec<SignedFact> {
-    match Frame::decode(frame.bytes()) {
-        Ok(Frame::Gossip(fact)) => vec![fact],
-        Ok(Frame::Facts { facts, .. }) => facts,
-        _ => Vec::new(),
-    }
-}
-
 impl World {
+    fn facts_of(&self, frame: &Payload) -> Vec<SignedFact> {
+        match Frame::decode(frame.bytes()) {
+            Ok(Frame::Gossip(fact)) => vec![fact],
+            Ok(direct) => self.reader.facts_in(self.fleet.id, &direct).into_owned(),
+            Err(_) => Vec::new(),
+        }
+    }
+
     fn has_lie(&self, node: u32, lie: Lie) -> bool {
         self.liars.contains(&(node, lie))
     }
@@ -32,7 +32,7 @@ impl World {
             return false;
         }
         (to.is_some() && self.has_lie(node, Lie::Withholds))
-            || facts(frame).iter().any(|fact| self.suppresses_fact(node, fact))
+            || self.facts_of(frame).iter().any(|fact| self.suppresses_fact(node, fact))
     }
 
     fn suppresses_fact(&self, node: u32, fact: &SignedFact) -> bool {
@@ -66,6 +66,6 @@ impl World {
             Ok((_, Statement::Beacon(beacon))) => beacon.active.iter().any(|active| active.stop),
             _ => false,
         };
-        !facts(frame).iter().any(stops)
+        !self.facts_of(frame).iter().any(stops)
     }
 }

@@ -116,3 +116,12 @@ fn a_large_fleet_survives_losses_and_liars_on_few_links() {
     }
     assert!(play_checked(shipped("bad-release", 100)).exposed <= 2);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_release_in_five_waves_costs_a_hundred_machines_few_bytes() {
+    let costs = play_checked(shipped("calm-day", 100)).network.expect("links are modelled");
+    let [member, juror] =
+        [costs.members, costs.jurors].map(|role| role.expect("there are both").rollout_bytes.mean);
+    assert!(member <= 250_000 && juror <= 750_000, "{costs}");
+}
