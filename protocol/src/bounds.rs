@@ -304,6 +304,10 @@ pub const PULL_OFFERERS_MAX: usize = 16;
 pub const BALLOT_PATIENCE: Span = Span::seconds(3);
 /// How long the leader gathers the ballots that come after the quorum.
 pub const LATE_BALLOTS_WAIT: Span = Span::seconds(1);
+/// A member of a large fleet that has not voted so long after a rollout's arrival says that it is there.
+pub const PRESENCE_WAIT: Span = Span::seconds(2);
+/// A member that has been silent since the rollout began still gets this long once it is open.
+pub const ABSENT_GRACE: Span = Span::seconds(5);
 /// Jurors to which a member hands a beacon, and a vote that changes its state.
 pub const BEACON_COPIES: usize = 2;
 pub const VOTE_COPIES: usize = 3;

@@ -221,7 +221,7 @@ impl Node {
         self.newest_beacon(&self.me, |needs| needs <= agent).map(|fact| (fact.needs, fact.signed.clone()))
     }
 
-    fn sign_beacon(&mut self, now: Time, agent: AgentVersion, out: &mut impl Outbox) -> Arc<Fact> {
+    pub(super) fn sign_beacon(&mut self, now: Time, agent: AgentVersion, out: &mut impl Outbox) -> Arc<Fact> {
         self.beacons.count = self.beacons.count.saturating_add(1).min(Beacon::LAST - 1);
         self.beacons.last_at = Some(now);
         if agent.is_first() {

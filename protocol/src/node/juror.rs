@@ -69,6 +69,9 @@ impl Node {
         };
         // Taken out so that it can be borrowed beside the node; it returns to the same position.
         let mut rollout = self.rollouts.remove(position);
+        if rollout.roster.is_large {
+            rollout.view.expect_presence(self.is_among_unreleased_agents());
+        }
         rollout.recount(&self.registers, self.me, &around, now, out);
         if rollout.is_juror {
             self.inquire_if_due(&mut rollout, now, out);

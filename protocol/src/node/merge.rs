@@ -242,7 +242,11 @@ impl Node {
             members: rollout.roster.count(),
         });
         rollout.record_earlier_beacons(&self.freshness);
+        let id = rollout.id;
         self.rollouts.insert(rollout);
+        if let Some(position) = self.rollouts.position(id) {
+            self.plan_word_of_presence(position, now);
+        }
         for other in self.rollouts.iter_mut() {
             other.review_at = now;
             other.stale |=

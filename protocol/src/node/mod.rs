@@ -24,7 +24,7 @@
 //! | `versions` | mixed agent versions |
 //! | `large_fleet`, `circle`, `distant` | without a full mesh: who gets votes and beacons, their way there, and far syncs |
 //! | `packing`, `pulling` | without a full mesh: the short form of a rollout's facts; offering them by name |
-//! | `openings` | in a large fleet: the way of the ballots that open a wave |
+//! | `openings`, `presence` | in a large fleet: the way of the ballots that open a wave; a member's word that it is there |
 //! | `offers`, `publishers` | without a full mesh: documents from neighbour to neighbour; finding who has published |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
 //! | `waiver`, `leaving` | going on without absent jurors; an orderly end of the agent |
@@ -60,6 +60,7 @@ mod openings;
 pub mod outbox;
 mod packing;
 mod placing;
+mod presence;
 mod publishers;
 mod pulling;
 mod quiet;
@@ -405,6 +406,9 @@ impl Node {
             rollout.timers.term_since = now;
             rollout.panel.iter_mut().for_each(|panel| panel.start(now));
             rollout.devices.view.restart(now);
+        }
+        for position in self.rollouts.positions() {
+            self.plan_word_of_presence(position, now);
         }
         self.book.entries.renew_all(now);
         self.freeze.start(now);

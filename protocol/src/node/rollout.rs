@@ -75,6 +75,8 @@ pub(super) struct Rollout {
     pub(super) inquiry: Inquiry,
     pub(super) comparison: VoteComparison,
     pub(super) openings: Openings,
+    /// When this member says that it is there.
+    pub(super) present_at: Option<Time>,
     pub(super) publishers: Publishers,
     pub(super) install: Install,
     /// Since when the rollout has ended and the install has had nothing to do.
@@ -172,6 +174,7 @@ impl Rollout {
             inquiry: Inquiry::default(),
             comparison: VoteComparison::default(),
             openings: Openings::default(),
+            present_at: None,
             publishers: Publishers::default(),
             install: Install::default(),
             settled_at: None,
@@ -386,7 +389,7 @@ impl Rollout {
         if self.counts_votes() {
             for (node, at) in freshness.heard() {
                 if let Some(rank) = self.roster.rank(node) {
-                    self.view.record_beacon(rank, at);
+                    self.view.record_earlier_beacon(rank, at);
                 }
                 if let Some(seat) = self.roster.seat(node) {
                     self.view.jurors().record(seat, at);

@@ -27,6 +27,7 @@
 //! | hold | `hold_s` | A juror votes to stop a rollout that makes no progress. |
 //! | ballot | `BALLOT_PATIENCE` | A juror of a large fleet gossips a ballot that the leader has not spread. |
 //! | late ballots | `LATE_BALLOTS_WAIT` | The leader offers the ballots that came after the quorum. |
+//! | presence | `PRESENCE_WAIT`, or later | A member of a large fleet says that it is there. |
 //! | publisher | doubling, to `SOURCE_PAUSE_MAX` | The publisher tells a few jurors that it has the files. |
 //! | **Per install, one at a time** | | |
 //! | staging retry | `STAGE_RETRY`, doubling | Fetching or building is tried again. |
@@ -75,6 +76,7 @@ impl Node {
         for rollout in self.rollouts.iter() {
             at((!rollout.ended()).then_some(rollout.review_at));
             at(rollout.openings.deadline());
+            at(rollout.present_at);
             at(rollout.publishers.deadline());
             at(rollout.install.deadline);
         }
@@ -107,6 +109,7 @@ impl Node {
         self.heartbeat_if_due(now, out);
         self.vote_to_stop_parts(out);
         self.beacon_if_due(now, out);
+        self.say_present_if_due(now, out);
         self.watch_for_freeze(now, out);
         self.sync_if_due(now, out);
         self.relay_if_due(now, out);

@@ -289,6 +289,11 @@ impl Roster {
         if self.only_jury_counts() { plan.beacon_period().max(BEACON_QUIET) } else { plan.beacon_period() }
     }
 
+    /// The time over which the members of a large fleet say that they are there, so that the jury can keep up.
+    pub(crate) fn presence_spread(&self) -> Span {
+        Span(u64::from(self.always_on_below(self.count())) * 1000 / JURY_BEACONS_PER_SECOND)
+    }
+
     /// Lengthens a period of the plan to what the jury of a large fleet can bear.
     pub(crate) fn bearable(&self, period: Span) -> Span {
         if self.is_large { period.max(LARGE_PERIOD_MIN) } else { period }

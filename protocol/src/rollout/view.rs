@@ -1,5 +1,6 @@
 //! A juror's classification and tally of the open members. Its clock pauses while too few jurors are fresh.
 
+mod absent;
 mod capacity;
 mod counts;
 mod deferred;
@@ -12,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
+use self::absent::Spoken;
 use self::counts::Counts;
 pub(crate) use self::counts::MemberClass;
 pub use self::counts::Tally;
@@ -162,6 +164,8 @@ pub struct View {
     heard: LastHeard,
     /// The ranks whose newest beacon says that they end in order.
     left: BTreeSet<usize>,
+    spoken: Spoken,
+    expects_presence: bool,
     jurors: LastHeard,
     counts: Counts,
     /// The first rank of the current ring, and the counts of those below it.
@@ -196,6 +200,7 @@ impl View {
 
     pub fn record_vote(&mut self, rank: u32, attempt: u8, state: VoteState, baked: bool) {
         put(&mut self.votes, rank, (attempt, state));
+        self.spoken.insert(rank);
         let index = rank as usize;
         if baked && self.baked.len() <= index {
             self.baked.resize(index + 1, false);
@@ -218,6 +223,12 @@ impl View {
 
     /// Returns whether the member's class may change.
     pub fn record_beacon(&mut self, rank: u32, at: Time) -> bool {
+        self.spoken.insert(rank);
+        self.record_earlier_beacon(rank, at)
+    }
+
+    /// Like [`Self::record_beacon`], for one from before the rollout.
+    pub fn record_earlier_beacon(&mut self, rank: u32, at: Time) -> bool {
         self.heard.record(rank as usize, at);
         self.left.remove(&(rank as usize));
         let was_silent =
@@ -371,6 +382,9 @@ impl View {
                     silent.insert(rank, LastContact { zone, at });
                 }
                 Some(seen) if seen.is_on_trial() => {}
+                // It has spoken once, and is silent by design.
+                None if context.roster.is_large
+                    && context.roster.juror_ranks.binary_search(&rank).is_err() => {}
                 _ => witnesses.push(LastContact { zone, at }),
             }
         }
@@ -489,7 +503,10 @@ impl View {
                 let late = for_longer_than(stage);
                 let overdue = for_longer_than(stage.max(hold));
                 let absent = for_longer_than(OVERDUE_MAX);
-                if let Some(deferral) = deferral.filter(|_| alive || !late) {
+                let is_off = !is_me && self.absent_from(context, rank, since).is_some_and(&mut wait_until);
+                if is_off {
+                    MemberClass::Lost
+                } else if let Some(deferral) = deferral.filter(|_| alive || !late) {
                     deferral.class()
                 } else if !alive || absent {
                     mark!(StagedTooLate if late);
@@ -562,7 +579,8 @@ impl View {
             seen.watched = true;
             self.by_silence.entry(silent_at.0 / SECOND).or_default().push(rank);
         }
-        self.store(rank, MemberView { counted, next, silent: freshness_matters && !fresh, ..seen });
+        let silent = freshness_matters && !fresh || counted == MemberClass::Lost && vote.is_none();
+        self.store(rank, MemberView { counted, next, silent, ..seen });
     }
 
     fn store(&mut self, rank: u32, seen: MemberView) {

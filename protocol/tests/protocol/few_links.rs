@@ -1,5 +1,6 @@
 //! Fleets without a full mesh. Each machine has six links, and its other frames arrive as through a tunnel.
 
+mod absent;
 mod budgets;
 mod documents;
 mod files;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use groundswell_protocol::bounds::{SILENCE, UNHEARD_MAX};
+use groundswell_protocol::bounds::{ABSENT_GRACE, SILENCE, UNHEARD_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Failure, RolloutId, Vote, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -27,6 +27,8 @@ pub(super) const CLOCK_FAST_PERMILLE: u64 = 20;
 #[derive(Clone, Copy, Debug, Default)]
 struct VoteHistory {
     tried: Option<Moment>,
+    /// When it first switched to the release, of which f + 1 jurors knew.
+    switched: Option<Moment>,
     healthy: Option<Moment>,
     failed: bool,
     /// It was healthy with every rule within its limit.
@@ -89,6 +91,8 @@ pub(super) struct ReleaseModel {
     pub(super) only_jury_counts: bool,
     /// A bake counts only once its member has said that it is over.
     needs_word_of_bake: bool,
+    /// Jurors replace a member sooner if they have not heard of it since the rollout began.
+    expects_presence: bool,
     opens: BTreeMap<NodeId, u32>,
     /// Each increase in open ranks, with its time.
     opened: Vec<(u32, Moment)>,
@@ -156,6 +160,7 @@ impl ReleaseModel {
             everybody_judges: roster.everybody_judges,
             only_jury_counts: roster.only_jury_counts(),
             needs_word_of_bake: roster.is_large && release.plan.bake_s > 0,
+            expects_presence: roster.is_large,
             opens: BTreeMap::new(),
             opened: Vec::new(),
             votes: BTreeMap::new(),
@@ -327,6 +332,9 @@ impl ReleaseModel {
         cannot_tell: impl Fn(&NodeId) -> bool,
     ) -> Option<usize> {
         let count = self.members();
+        if self.expects_presence {
+            self.votes.entry(node).or_default().switched.get_or_insert(now);
+        }
         if !self.begun.insert(node)
             || self.only_jury_counts
             || self.open() > count
@@ -410,7 +418,14 @@ impl ReleaseModel {
             let history = self.votes.get(node).copied().unwrap_or_default();
             let since = self.opened.iter().find(|(open, _)| *open > rank).map(|(_, at)| *at);
             let to_begin = u64::from(self.plan.stage_s).min(UNHEARD_MAX.0 / 1000);
-            let late = !begun && since.is_some_and(|since| passed(since, to_begin));
+            let is_absent = |opened: Moment| {
+                let grace_ends =
+                    opened.after_milliseconds(ABSENT_GRACE.0 * (1000 - CLOCK_FAST_PERMILLE) / 1000);
+                self.expects_presence
+                    && grace_ends <= now
+                    && history.switched.is_none_or(|at| grace_ends <= at)
+            };
+            let late = !begun && since.is_some_and(|since| passed(since, to_begin) || is_absent(since));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
             let has_baked = history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)));
             let has_word = history.says_baked || !self.needs_word_of_bake;
