@@ -193,7 +193,7 @@ impl ReaderWatch {
         }
         let reader = self.reader_to_measure(installed, version);
         let subject = if super::delivered(installed).is_some_and(|offer| offer.variables.is_some()) {
-            self.subject_of_application(installed, reader, &own)
+            self.subject_of_application(installed, reader.as_ref(), &own)
         } else {
             reader.and_then(|reader| self.subject_of(&reader, &own))
         };
@@ -204,7 +204,7 @@ impl ReaderWatch {
     fn subject_of_application(
         &self,
         installed: &Installation,
-        judged: Option<Reader>,
+        judged: Option<&Reader>,
         own: &Subject,
     ) -> Option<Subject> {
         let is_baseline = judged.is_none();
@@ -213,7 +213,7 @@ impl ReaderWatch {
             return None;
         }
         let processes = readers::meant_to_run(installed);
-        let mut subject = self.subject_of(judged.as_ref().or(processes.first())?, own)?;
+        let mut subject = self.subject_of(judged.or(processes.first())?, own)?;
 
         let stand_in = subject.reader.as_mut()?;
         stand_in.is_baseline = is_baseline;
