@@ -68,17 +68,23 @@ fn a_machine_that_runs_no_version_seldom_repeats_that() {
     assert_eq!(writes(&fleet), before);
 }
 
-#[test]
-fn when_a_whole_wave_votes_each_juror_gets_each_vote_about_once() {
-    let mut fleet = started(Fixtures::with_electors(80, 16));
+/// Returns how many healthy votes are sent if the whole fleet is one wave.
+fn copies_of_votes(mut fleet: Fleet) -> usize {
     let rollout = publish(&mut fleet, 20, |manifest| {
         manifest.plan.ladder = vec![Rung::Permille(1000)];
         manifest.plan.whole_waves = true;
         manifest.plan.bake_s = 0;
         manifest.plan.beacon_ms = 2_000;
     });
-    assert!(fleet.run_until(Span::seconds(10), |fleet| fleet.all_at(rollout, Stage::Confirmed)));
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.all_at(rollout, Stage::Confirmed)));
+
     let is_healthy = |statement: &Statement| matches!(statement, Statement::Vote(vote) if vote.state == VoteState::Healthy);
-    let copies = sent(&fleet).flat_map(statements_in).filter(is_healthy).count();
-    assert!(copies <= 80 * 16 * 3 / 2, "{copies}");
+    sent(&fleet).flat_map(statements_in).filter(is_healthy).count()
+}
+
+#[test]
+fn even_a_small_jury_gets_fewer_copies_of_votes_than_with_released_agents() {
+    let pulled = copies_of_votes(started(Fixtures::with_electors(80, 16)));
+    let pushed = copies_of_votes(started_with_released(Fixtures::with_electors(80, 16), |_| true));
+    assert!(pulled * 6 <= pushed * 5, "{pulled} against {pushed}");
 }
