@@ -31,6 +31,8 @@ use crate::link::{Dialer, Link, other_transport, send_join_request};
 
 /// How often the next candidate is asked.
 const ROUND: Duration = Duration::from_millis(400);
+/// The same for a machine that lacks nothing. Losing its last link ends this pause.
+const RESTING_ROUND: Duration = Duration::from_secs(10);
 const IN_FLIGHT_MAX: usize = 8;
 /// The pause before a candidate is asked again is the time since the start divided by this, within the bounds below.
 const PAUSE_DIVISOR: u32 = 30;
@@ -124,6 +126,7 @@ impl Asking {
         let mut asked = FuturesUnordered::new();
         let mut in_flight = BTreeSet::new();
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut rests_with_links = false;
         while !(self.is_device && self.hearing.is_enrolled()) {
             tokio::select! {
                 _ = rounds.tick() => {
@@ -135,6 +138,16 @@ impl Asking {
                         let own_addresses = self.addresses_to_tell(&address);
                         asked.push(tokio::spawn(ask(hearing, dialer, self.record.clone(), address, own_addresses)));
                     }
+                    let has_links = !self.link.connected().is_empty();
+                    let may_rest = self.may_rest(has_links);
+                    if may_rest {
+                        rounds.reset_after(RESTING_ROUND);
+                    }
+                    rests_with_links = may_rest && has_links;
+                }
+                () = self.link.until_unlinked(), if rests_with_links => {
+                    rests_with_links = false;
+                    rounds.reset();
                 }
                 Some(Ok((address, outcome))) = asked.next() => {
                     in_flight.remove(&address);
@@ -145,11 +158,25 @@ impl Asking {
         }
     }
 
+    fn takes_part(&self) -> bool {
+        self.hearing.is_enrolled() || self.record.token.invitation.guest
+    }
+
+    /// Returns whether this machine has what it would ask for, or is the fleet's only member.
+    fn may_rest(&self, has_links: bool) -> bool {
+        if self.is_device || self.isolation.has_begun() {
+            return false;
+        }
+        if has_links {
+            return self.takes_part();
+        }
+        self.hearing.is_enrolled() && !self.hearing.expects_links()
+    }
+
     /// Refreshes the candidates, and returns the one that has been due longest. Named ones win a tie.
     async fn next_candidate(&mut self, in_flight: &BTreeSet<Multiaddr>) -> Option<Multiaddr> {
-        let takes_part = self.hearing.is_enrolled() || self.record.token.invitation.guest;
         // A peer that is about to turn this node away also has a link for a moment; the next round will tell.
-        if takes_part && !self.link.connected().is_empty() {
+        if self.takes_part() && !self.link.connected().is_empty() {
             return None;
         }
         if Instant::now() >= self.resolve_at {

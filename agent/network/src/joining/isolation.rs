@@ -27,6 +27,10 @@ impl Isolation {
         self.was_alone = is_alone;
         self.since.is_some_and(|since| now >= since + REPORT_AFTER)
     }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.since.is_some()
+    }
 }
 
 /// Explains the lack of links by what came of the join requests.

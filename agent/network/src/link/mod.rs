@@ -461,6 +461,12 @@ impl Link {
         self.shared.linked.borrow().keys().copied().collect()
     }
 
+    /// Waits until no node is linked, or the link has ended.
+    pub async fn until_unlinked(&self) {
+        let mut linked = self.shared.linked.clone();
+        let _ = linked.wait_for(|linked| linked.is_empty()).await;
+    }
+
     /// How each linked node is reached.
     pub fn routes(&self) -> Vec<Route> {
         self.shared.linked.borrow().values().copied().collect()

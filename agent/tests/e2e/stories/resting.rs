@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::support::{Fleet, SLEEPS, component, until};
+use crate::support::{Fleet, Machine, SLEEPS, component, until};
 
 const SERVICES: usize = 24;
 /// It has one of each of the agent's usual periods.
 const WINDOW: Duration = Duration::from_secs(10);
-const WAKE_UPS_PER_SECOND_MAX: u64 = 45;
 
 /// Returns how often each thread has gone to sleep. Those that only lost the processor to other tests do not count.
 fn sleeps_by_thread(pid: u32) -> BTreeMap<PathBuf, u64> {
@@ -33,6 +32,17 @@ fn wake_ups_per_second(pid: u32) -> u64 {
     wake_ups / began.elapsed().as_secs()
 }
 
+fn until_it_rests(machine: &Machine, wake_ups_per_second_max: u64) {
+    // The process that the test has started may be a launcher, which only sleeps.
+    let pid = until("the agent answers", || machine.status()).pid;
+    until("the agent rests", || {
+        let wake_ups = wake_ups_per_second(pid);
+        println!("{wake_ups} wake-ups a second");
+        assert!(wake_ups > 0, "process {pid} has no timers, so it is not the agent");
+        (wake_ups <= wake_ups_per_second_max).then_some(())
+    });
+}
+
 #[test]
 fn an_agent_at_rest_does_the_work_for_all_its_services_in_few_wake_ups() {
     let names: Vec<String> = (0..SERVICES).map(|number| format!("web{number}")).collect();
@@ -43,11 +53,11 @@ fn an_agent_at_rest_does_the_work_for_all_its_services_in_few_wake_ups() {
     for name in &names {
         fleet.until_confirmed(name, "1");
     }
+    until_it_rests(fleet.machine(0), 45);
+}
 
-    let pid = fleet.machine(0).pid().expect("an agent");
-    until("the agent rests", || {
-        let wake_ups = wake_ups_per_second(pid);
-        println!("{wake_ups} wake-ups a second");
-        (wake_ups <= WAKE_UPS_PER_SECOND_MAX).then_some(())
-    });
+#[test]
+fn a_machine_that_has_joined_stops_looking_for_peers_to_ask() {
+    let fleet = Fleet::joined(&["a"]);
+    until_it_rests(fleet.machine(0), 9);
 }
