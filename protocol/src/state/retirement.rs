@@ -19,6 +19,11 @@ pub const FORMER_MEMBERS_MAX: usize = 16_384;
 const GRACE: Span = Span::seconds(2);
 const PAUSE_MIN: Span = Span::seconds(5);
 const PAUSE_MAX: Span = Span::seconds(300);
+/// A large fleet closes links all the time, and each question costs a handshake. So a machine that keeps enough of its
+/// links follows up the others only after this long.
+const ROUTINE_PAUSE: Span = Span::seconds(60);
+/// A machine of a large fleet does not wait for that if it has lost so many links for each that it keeps.
+const LOST_PER_KEPT_MAX: usize = 4;
 /// How many lost links are followed up in a large fleet.
 const LOST_MAX: usize = 64;
 
@@ -140,11 +145,15 @@ impl Doubt {
 
     /// Takes the present links, about once a second. Returns the members to ask now, of which a few will do.
     pub fn look(&mut self, now: Time, links: &[NodeId]) -> Vec<NodeId> {
-        if self.note_links(links) {
+        let has_lost = self.note_links(links);
+        let is_unsure = !self.is_small_fleet() && (self.linked.is_empty() || !self.has_reached_any);
+        if has_lost && (self.is_small_fleet() || is_unsure) {
             self.pause = PAUSE_MIN;
             self.due = self.due.min(now + GRACE);
+        } else if has_lost {
+            self.pause = ROUTINE_PAUSE;
+            self.due = self.due.min(now + ROUTINE_PAUSE);
         }
-        let is_unsure = !self.is_small_fleet() && (self.linked.is_empty() || !self.has_reached_any);
         if self.missing.is_empty() && !is_unsure {
             self.due = now + PAUSE_MAX;
             return Vec::new();
@@ -208,13 +217,14 @@ impl Doubt {
         self.others.len() < FULL_MESH_MAX
     }
 
-    /// Whether it has no link, or hears no majority of the voters. Links show the latter only in a small fleet.
+    /// Whether it has no link, or hears no majority of the voters. Links show the latter only in a small fleet. In a
+    /// large one, machines that were retired together keep their few links with each other.
     fn is_cut_off(&self) -> bool {
         if self.linked.is_empty() {
             return true;
         }
         if !self.is_small_fleet() {
-            return false;
+            return self.missing.len() >= LOST_PER_KEPT_MAX * self.linked.len();
         }
         let is_heard =
             |node: &&NodeId| **node == self.me || self.linked.contains(node) || self.reached.contains(node);
@@ -328,10 +338,35 @@ mod tests {
         doubt.note_reached(&BTreeSet::from([node(100)]));
         assert!(rounds(&mut doubt, 1..1002, 1..7).is_empty());
 
-        assert!(rounds(&mut doubt, 1002..1004, 1..6).is_empty());
-        assert_eq!(look(&mut doubt, 1004, 1..6), [node(6)]);
+        assert!(rounds(&mut doubt, 1002..1062, 1..6).is_empty());
+        assert_eq!(look(&mut doubt, 1062, 1..6), [node(6)]);
         doubt.note_reached(&BTreeSet::from([node(6)]));
-        assert!(rounds(&mut doubt, 1005..2000, 1..6).is_empty());
+        assert!(rounds(&mut doubt, 1063..2000, 1..6).is_empty());
+    }
+
+    /// Has fifteen links, and has asked at its start.
+    fn settled_in_large_fleet() -> Doubt {
+        let mut doubt = doubt_among(500);
+        look(&mut doubt, 0, 1..16);
+        doubt.note_reached(&BTreeSet::from([node(100)]));
+        assert!(rounds(&mut doubt, 1..100, 1..16).is_empty());
+        doubt
+    }
+
+    #[test]
+    fn links_that_come_and_go_in_a_large_fleet_cost_one_round_a_minute() {
+        let mut doubt = settled_in_large_fleet();
+        let mut asked_at = Vec::new();
+        for (step, second) in (1..).zip((100..300).step_by(10)) {
+            asked_at.extend(rounds(&mut doubt, second..second + 10, 1 + step..16 + step));
+        }
+        assert_eq!(asked_at, [160, 220, 280]);
+    }
+
+    #[test]
+    fn machines_that_are_retired_together_ask_at_once_in_a_large_fleet_too() {
+        assert_eq!(rounds(&mut settled_in_large_fleet(), 100..110, 1..4), [102, 107]);
+        assert_eq!(rounds(&mut settled_in_large_fleet(), 100..110, 0..0), [102, 107]);
     }
 
     #[test]
