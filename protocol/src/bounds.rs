@@ -296,12 +296,13 @@ pub const CIRCLE_FORMS_WITHIN: Span = Span::seconds(2);
 /// In a large fleet, so many votes and beacons for one partner are offered by name. Fewer are not worth the two more frames.
 pub const CIRCLE_OFFERS_FROM: usize = 8;
 /// The other peers are asked for an offered vote, beacon or ballot after this.
-pub const PULL_TIMEOUT: Span = Span::seconds(1);
+pub const PULL_TIMEOUT: Span = Span::seconds(2);
 /// Such facts that a node awaits, and the further peers that it remembers for each. Beyond either, it asks at once.
 pub const PULLS_MAX: usize = 16_384;
 pub const PULL_OFFERERS_MAX: usize = 16;
-/// How long a juror of a large fleet relies on the leader to spread its ballot.
-pub const BALLOT_PATIENCE: Span = Span::seconds(3);
+/// How long a juror of a large fleet relies on the leader to spread its ballot. There and back are some fifteen hops, and
+/// gossip from all jurors would be the worst answer to a fleet that is merely slow.
+pub const BALLOT_PATIENCE: Span = Span::seconds(8);
 /// How long the leader gathers the ballots that come after the quorum.
 pub const LATE_BALLOTS_WAIT: Span = Span::seconds(1);
 /// A member of a large fleet that has not voted so long after a rollout's arrival says that it is there.

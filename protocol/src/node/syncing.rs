@@ -380,7 +380,7 @@ impl Node {
             Frame::Published { rollout } => self.handle_published(from, *rollout),
             Frame::PublisherRequest { rollout } => self.answer_publisher_request(now, from, *rollout, out),
             Frame::Publishers { rollout, nodes } => self.handle_publishers(from, *rollout, nodes),
-            Frame::Seen { entries } => self.handle_acknowledgement(from, entries),
+            Frame::Seen { entries } => self.handle_acknowledgement(now, from, entries),
             Frame::LeaseRequest { round, claim } => self.handle_lease_request(now, from, *round, *claim, out),
             Frame::LeaseAnswer { round, answer } => self.handle_lease_answer(now, from, *round, *answer, out),
             Frame::FirstLeaseRequest { round, claim } => {

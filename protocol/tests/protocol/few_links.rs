@@ -158,6 +158,32 @@ fn news_counts_only_from_jurors_with_the_nonce_and_without_a_halt() {
 }
 
 #[test]
+fn jurors_are_not_asked_again_while_their_answers_keep_coming() {
+    let mut fleet = started(Fixtures::with_electors(80, 16));
+    fleet.network.drops = |frame| matches!(frame, Frame::News(_));
+    let rollout = publish(&mut fleet, 20, |_| {});
+    let canary = until_canary(&mut fleet, rollout, Stage::Freshening);
+    let questions =
+        |fleet: &Fleet| sent(fleet).filter(|frame| matches!(frame, Frame::NewsRequest { .. })).count();
+    fleet.advance(Span::milliseconds(100));
+    let first_round = questions(&fleet);
+    let news = sent(&fleet).find(|frame| matches!(frame, Frame::News(_))).cloned().unwrap();
+
+    let jurors: Vec<usize> = (0..16).filter(|juror| *juror != canary).take(4).collect();
+    for juror in &jurors {
+        fleet.advance(Span::milliseconds(700));
+        deliver(&mut fleet, *juror, canary, &news);
+    }
+    assert_eq!(questions(&fleet), first_round);
+
+    // The same answer again is no progress.
+    fleet.advance(Span::milliseconds(700));
+    deliver(&mut fleet, jurors[0], canary, &news);
+    fleet.advance(Span::milliseconds(700));
+    assert!(questions(&fleet) > first_round);
+}
+
+#[test]
 fn a_member_that_dies_in_its_bake_is_never_good_though_its_beacon_is_fresh() {
     let mut fleet = large_fleet();
     let rollout = publish(&mut fleet, 20, |manifest| manifest.plan.bake_s = 5);

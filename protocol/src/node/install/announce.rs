@@ -445,7 +445,7 @@ impl Node {
         }
     }
 
-    pub(in crate::node) fn handle_acknowledgement(&mut self, from: NodeId, entries: &[Entry]) {
+    pub(in crate::node) fn handle_acknowledgement(&mut self, now: Time, from: NodeId, entries: &[Entry]) {
         let me = self.me;
         self.schedule.mark_changed();
         for rollout in self.rollouts.iter_mut() {
@@ -458,6 +458,7 @@ impl Node {
             let Some(vote) = self.registers.get(&Key::Vote(rollout.id, me)) else { continue };
             if entries.iter().any(|entry| entry.key == vote.short && entry.rank >= vote.rank) {
                 rollout.install.acknowledged.insert(from);
+                rollout.install.put_off_next_round(now);
             }
         }
     }

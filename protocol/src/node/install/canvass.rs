@@ -6,7 +6,7 @@
 //! Half a fleet may ask at once. Each member therefore asks few more jurors than it needs: its neighbours, who cost no
 //! relay anything, and the others from a seat of its own. It announces its trial to the same ones.
 
-use super::{Installer, Node};
+use super::{Install, Installer, Node};
 use crate::bounds::{CANVASS_PAUSE_MAX, CANVASS_PAUSE_MIN, CANVASS_WIDENS_BY};
 use crate::facts::{Key, RolloutId, Vote, VoteState};
 use crate::identity::NodeId;
@@ -37,6 +37,16 @@ impl Canvass {
     fn is_answered_by(&self, news: &News) -> bool {
         swappable!(is_answered_by());
         news.nonce == self.nonce
+    }
+}
+
+impl Install {
+    /// Call this for a juror's first good answer. While such answers keep coming, the others are slow and not lost, and a
+    /// repeat would slow them more.
+    pub(super) fn put_off_next_round(&mut self, now: Time) {
+        if self.canvass.is_some() {
+            self.deadline = self.deadline.max(Some(now + CANVASS_PAUSE_MIN));
+        }
     }
 }
 
@@ -157,10 +167,12 @@ impl Node {
         if let Some(Ok(Some(vote))) = news.your_vote.as_ref().map(|signed| self.validate_if_new(signed)) {
             self.accept_foreign_fact(now, &vote, out);
         }
-        if let Some(canvass) =
-            self.rollouts.get_mut(news.rollout).and_then(|held| held.install.canvass.as_mut())
+        let Some(Rollout { install, .. }) = self.rollouts.get_mut(news.rollout) else { return };
+        if let Some(canvass) = &mut install.canvass
+            && !canvass.agreed.contains(&juror)
         {
             canvass.agreed.insert(juror);
+            install.put_off_next_round(now);
             self.schedule.mark_changed();
         }
     }

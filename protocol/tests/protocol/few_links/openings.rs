@@ -41,9 +41,9 @@ fn a_wave_opens_although_the_leader_gets_no_ballot() {
     let mut fleet = large_fleet();
     fleet.network.drops = |frame| statements_in(frame).any(|statement| is_ballot(&statement));
     let rollout = publish_slow(&mut fleet);
-    fleet.advance(Span::seconds(2));
+    fleet.advance(BALLOT_PATIENCE);
     assert_eq!(gossiped_ballots(&fleet), 0);
-    assert!(fleet.run_until(Span::seconds(2), |fleet| is_open_everywhere(fleet, rollout)));
+    assert!(fleet.run_until(SECOND, |fleet| is_open_everywhere(fleet, rollout)));
 }
 
 #[test]
