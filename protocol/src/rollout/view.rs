@@ -506,7 +506,9 @@ impl View {
                 let is_off = !is_me && self.absent_from(context, rank, since).is_some_and(&mut wait_until);
                 if is_off {
                     MemberClass::Lost
-                } else if let Some(deferral) = deferral.filter(|_| alive || !late) {
+                } else if let Some(deferral) = deferral
+                    && (alive || !late)
+                {
                     deferral.class()
                 } else if !alive || absent {
                     mark!(StagedTooLate if late);
