@@ -115,7 +115,7 @@ impl Screening {
     }
 
     /// Reads and answers a stranger's one request. `Ok` leaves the decision to the gate, which also reports strangers
-    /// that made no request.
+    /// that want a link.
     async fn serve_stranger(
         &self,
         handler: &dyn JoinHandler,
@@ -129,8 +129,11 @@ impl Screening {
                 drive(muxer, read(&mut stream, &[JOIN, check_ins::KIND], REQUEST_BYTES_MAX)).await?;
             io::Result::Ok((stream, request))
         };
-        let Ok(Ok((mut stream, (kind, request)))) = timeout(SHORT_TIMEOUT, received).await else {
-            return Ok(());
+        let (mut stream, (kind, request)) = match timeout(SHORT_TIMEOUT, received).await {
+            Ok(Ok(received)) => received,
+            // A member that asks at several addresses hangs up on the slower ones, and its key there is a temporary one.
+            Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+            _ => return Ok(()),
         };
         if kind == check_ins::KIND {
             let device = check_ins::signer(&request, &sender).ok_or(io::ErrorKind::InvalidData)?;
@@ -269,6 +272,41 @@ async fn ask_to_join(muxer: &mut StreamMuxerBox, request: &[u8]) -> io::Result<V
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::link::{Link, LinkSettings};
+
+    struct Echo;
+
+    impl JoinHandler for Echo {
+        fn answer(&self, _: NodeId, _: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>> {
+            Some(request.to_vec())
+        }
+
+        fn is_guest(&self, _: &NodeId) -> bool {
+            false
+        }
+
+        fn set_linked_guests(&self, _: &BTreeSet<NodeId>) {}
+
+        fn guest_request(&self) -> Option<Vec<u8>> {
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_hangs_up_before_its_request_is_not_reported_as_a_stranger() {
+        let mut settings = LinkSettings::new([1; 32], "0123456789abcdef");
+        settings.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
+        settings.join_handler = Some(Arc::new(Echo));
+        let (link, _events, _pieces) = Link::start(settings).await.unwrap();
+        let address: Multiaddr = link.own_addresses()[0].parse().unwrap();
+
+        let dialer = Dialer::default();
+        let (_, muxer) = connect(&dialer, address.clone(), [2; 32]).await.unwrap();
+        muxer.close().await.unwrap();
+        let (_, answer) = send_join_request(&dialer, address, [3; 32], b"hello").await.unwrap();
+        assert_eq!(answer, b"hello");
+        assert_eq!(link.traffic().peers_refused, 0);
+    }
 
     #[test]
     fn one_address_cannot_use_up_the_rate_and_many_cannot_exceed_it() {
