@@ -4,7 +4,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-REPOSITORY = Path(__file__).resolve().parents[2]
+# On a test machine this library is at /harness, which has too few parents to index.
+REPOSITORY = Path(__file__).resolve().parent.parent.parent
 Json = Any
 Word = str | int | Path
 
