@@ -17,12 +17,18 @@ machines_make_folder() {
 
 # machines_start [DEBIAN PACKAGE]...: installs the programs of $binaries, and ends in $top/work.
 machines_start() {
-    local name package
+    local package
     machines_make_folder
-    mkdir -p "$top"/{bin,work}
     strip_programs "$binaries" "$top"
     package=$("$repository/deploy/build-packages" --quick --format deb "$top" "$top")
-    _machines_install "$package" "$@"
+    machines_start_with "$package" "$@"
+}
+
+# machines_start_with PACKAGE_FILE [DEBIAN PACKAGE]...: the same with a finished package. The operator's program is $top/swell.
+machines_start_with() {
+    local name
+    mkdir -p "$top"/{bin,work}
+    _machines_install "$@"
     printf '%s\n' "${boot_options[@]}" >"$top/boot-options"
     touch "$top/has-power"
     for name in "${names[@]}"; do

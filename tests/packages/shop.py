@@ -1,0 +1,50 @@
+"""`shop.py web` takes orders into PostgreSQL, and `shop.py worker` ships each of them once."""
+import os
+import signal
+import sys
+import threading
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import psycopg2
+
+VERSION = Path("version").read_text().strip()
+SHIP = """
+    WITH taken AS (UPDATE orders SET is_shipped = true WHERE NOT is_shipped RETURNING id)
+    INSERT INTO shipments SELECT id FROM taken"""
+
+
+def execute(statement: str, *values: object) -> None:
+    connection = psycopg2.connect(host="web-1", port=5433, user="postgres", password=os.environ["PASSWORD"])
+    with closing(connection), connection, connection.cursor() as cursor:
+        cursor.execute(statement, values)
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self) -> None:
+        text = f"version {VERSION}"
+        self.send_response_only(200)
+        self.send_header("Content-Length", str(len(text)))
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        execute("INSERT INTO orders (sent_ms) VALUES (%s)", int(self.path.partition("?")[2]))
+        self.do_GET()
+
+
+def ship() -> None:
+    ending = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: ending.set())
+    while not ending.wait(2):
+        execute(SHIP)
+
+
+if sys.argv[1] == "worker":
+    ship()
+else:
+    ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
