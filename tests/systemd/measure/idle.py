@@ -15,7 +15,7 @@ def join() -> None:
     Path("plan.toml").write_text(PLAN + "trial_s = 2")
 
 
-def deploy(name: str) -> None:
+def define(name: str) -> None:
     Path(name).mkdir()
     Path(name, "component.toml").write_text(f"""name = '{name}'
         user = 'swell-{name}'
@@ -23,7 +23,10 @@ def deploy(name: str) -> None:
         live.http = '/'
         host = '{name}.test'
         https.authority = 'own'""")
-    fleet.deploy(name)
+
+
+def agent_process() -> Path:
+    return Path("/proc", shell("pgrep --newest --full '^swell agent'").strip())
 
 
 def sleeps_by_thread(process: Path) -> dict[Path, int]:
@@ -37,7 +40,7 @@ def ticks(process: Path) -> int:
 
 def measure(applications: int) -> None:
     # Asking the agent would keep it busy for a while, so this reads /proc.
-    process = Path("/proc", shell("pgrep --newest --full '^swell agent'").strip())
+    process = agent_process()
     ticks_before = ticks(process)
     sleeps_before = sleeps_by_thread(process)
     time.sleep(REST_S)
@@ -50,7 +53,8 @@ def measure(applications: int) -> None:
 def main() -> None:
     join()
     for count in range(1, 51):
-        deploy(f"site{count}")
+        define(f"site{count}")
+        fleet.deploy(f"site{count}")
         if count in (5, 50):
             until(lambda: not status()["attention"], pause=2)
             time.sleep(SETTLING_S)
