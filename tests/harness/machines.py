@@ -20,7 +20,8 @@ from harness.agents import Machine
 from harness.checks import REPOSITORY, Word, call, expect, number_after, run, shell
 
 BRIDGE = "br0"
-DISK = "600m"
+# On a much smaller one, the versions that a new machine gathers in its first hour make it foresee a full disk.
+DISK = "4g"
 # Where a bare machine sees its folder, since the front's user may be unable to reach the real one.
 OWN_FOLDER = "/run/machine"
 NAMESPACES = ["--net", "--mount", "--uts", "--ipc", "--pid"]
@@ -182,7 +183,8 @@ class BareMachine(NetworkMachine):
 
     def power_on(self) -> int:
         Path(self.name, "boot_id").write_text(f"{uuid.uuid4()}\n")
-        # Otherwise the agents would add the front's user to this host.
+        # Otherwise the agents would add the front's user to this host. They go into a copy of /etc, since a mount over
+        # one file vanishes when the host replaces that file, as useradd does.
         Path(self.name, "passwd").write_text(
             "root:x:0:0::/root:/bin/sh\nswell-_front:x:64000:64000::/:/bin/false\nnobody:x:65534:65534::/:/bin/false\n"
         )
@@ -190,8 +192,9 @@ class BareMachine(NetworkMachine):
         script = f"""mount -t tmpfs run /run
             mkdir {OWN_FOLDER}
             mount --rbind {self.name} {OWN_FOLDER}
-            mount --bind {self.name}/passwd /etc/passwd
-            mount --bind {self.name}/group /etc/group
+            cp --archive /etc /run/etc
+            cp --remove-destination {self.name}/passwd {self.name}/group /run/etc
+            mount --bind /run/etc /etc
             mount -t tmpfs shm /dev/shm
             mount --bind {self.name}/boot_id /proc/sys/kernel/random/boot_id
             hostname {self.name}
