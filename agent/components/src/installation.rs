@@ -684,14 +684,25 @@ impl Installation {
         }
     }
 
+    /// Goes by the last version where none is installed: a machine whose replica has moved away may have the only
+    /// copies of the versions that a rollback needs.
+    fn default_keep(&self) -> Keep {
+        let last = self.record.versions.last().map(|version| version.tree);
+        let version = self.current().or(last).and_then(|tree| self.record.version(tree));
+        if version.is_some_and(|version| version.definition.is_some()) {
+            DEFAULT_KEEP
+        } else {
+            Keep::default()
+        }
+    }
+
     /// Shows in the status what follows from the record and the current definition. Also updates the record's rule
     /// for old versions.
     pub(crate) fn publish(&mut self) {
         let current = self.current();
         let released = current.and_then(|tree| self.record.released(tree));
         let definition = self.config.resolve(released.as_ref());
-        let default_keep = if released.is_some() { DEFAULT_KEEP } else { Keep::default() };
-        self.record.keep = self.config.keep.unwrap_or(default_keep);
+        self.record.keep = self.config.keep.unwrap_or_else(|| self.default_keep());
 
         let mut objection = None;
         let mut reader_state = ReaderState::default();

@@ -108,6 +108,29 @@ fn replicas_are_placed_drained_updated_scaled_and_replaced() {
 }
 
 #[test]
+fn a_replica_that_has_moved_can_be_rolled_back() {
+    let fleet = begin_with(3, |machine| format!("dns = '{}'", dns_of(machine)));
+    fleet.write("web/component.toml", format!("{SERVER}replicas = 1\n"));
+    for text in ["one", "two"] {
+        fleet.write("web/text", text);
+        fleet.exits(&format!("{DEPLOY} --release-version {text}"), 0);
+    }
+    let first = until_served(&fleet, 1, "two").pop_last().unwrap();
+
+    fleet.exits(&format!("fleet drain {}", fleet.machine(first).node()), 0);
+    until("the end of the first replica", || {
+        let components = fleet.machine(first).status()?.node.components;
+        components.iter().all(|component| component.installed.active.is_none()).then_some(())
+    });
+    for machine in fleet.machines() {
+        fleet.exits(&format!("component clean web --agent {}", machine.socket().display()), 0);
+    }
+
+    fleet.exits("rollback web --yes", 0);
+    until_served(&fleet, 1, "one");
+}
+
+#[test]
 #[ignore = "measurement"]
 fn a_hundred_components_spread_over_twelve_agents() {
     let fleet = begin(12);
