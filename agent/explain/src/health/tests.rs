@@ -378,6 +378,22 @@ fn a_failed_release_needs_attention_only_while_nothing_takes_its_place() {
 }
 
 #[test]
+fn a_rollback_that_machines_cannot_begin_needs_attention() {
+    let mut agent = fleet();
+    let mut rollout = sample::rollout("web", 3);
+    rollout.tally.overdue = 1;
+    agent.node.rollouts = vec![rollout.clone()];
+    assert!(attention(&agent).is_empty(), "its plan stops an ordinary release");
+
+    agent.rollbacks = vec![rollout.rollout];
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert_eq!(item.title, format!("the rollback of web to {} is late", rollout.version));
+
+    agent.node.rollouts[0].tally.overdue = 0;
+    assert!(attention(&agent).is_empty());
+}
+
+#[test]
 fn no_start_is_advised_for_what_the_agent_keeps_stopped() {
     let mut agent = fleet();
     fail(&mut agent, 1);

@@ -1,5 +1,5 @@
-//! Finds failed releases that leave no wanted version running: first releases and rollbacks. No machine reports them
-//! as a trouble.
+//! Finds releases that leave no wanted version running: failed first releases, and rollbacks that fail or cannot begin.
+//! No machine reports them as a trouble.
 
 use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::TroubleKind;
@@ -60,6 +60,31 @@ impl Survey<'_> {
             machines: vec![vote.node],
             rollout: Some(rollout.rollout),
             remedies: vec![logs],
+            advice: Some(advice),
+            ..Item::new(TroubleKind::RolloutHeld, title, why)
+        })
+    }
+
+    /// No timer stops a rollback, so one whose files no machine has would wait for ever.
+    pub(super) fn late_rollback(&self, rollout: &RolloutStatus) -> Option<Item> {
+        if rollout.ending.is_some() || !self.agent.rollbacks.contains(&rollout.rollout) {
+            return None;
+        }
+        let late = rollout.tally.overdue;
+        if late == 0 {
+            return None;
+        }
+
+        let title = format!("the rollback of {} to {} is late", rollout.component, rollout.version);
+        let why = format!("it has not begun on {late} of its machines within the time that its plan allows");
+        let argument = audiences::name_for_commands(&self.agent.node, rollout);
+        let advice = format!(
+            "run `swell rollout explain {argument}` on such a machine; if no machine has the files any more, deploy them \
+             again with `swell deploy --force`"
+        );
+        Some(Item {
+            component: Some(rollout.component.clone()),
+            rollout: Some(rollout.rollout),
             advice: Some(advice),
             ..Item::new(TroubleKind::RolloutHeld, title, why)
         })

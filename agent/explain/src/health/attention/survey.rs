@@ -82,6 +82,8 @@ impl<'a> Survey<'a> {
         for rollout in &status.rollouts {
             if rollout.ending.is_none() && needs_operator(rollout) {
                 items.push(self.held_rollout(rollout));
+            } else {
+                items.extend(self.late_rollback(rollout));
             }
             items.extend(self.failed_release(rollout));
         }
