@@ -111,22 +111,28 @@ fn replicas_are_placed_drained_updated_scaled_and_replaced() {
 fn a_replica_that_has_moved_can_be_rolled_back() {
     let fleet = begin_with(3, |machine| format!("dns = '{}'", dns_of(machine)));
     fleet.write("web/component.toml", format!("{SERVER}replicas = 1\n"));
-    for text in ["one", "two"] {
+    for text in ["one", "two", "three"] {
         fleet.write("web/text", text);
         fleet.exits(&format!("{DEPLOY} --release-version {text}"), 0);
     }
-    let first = until_served(&fleet, 1, "two").pop_last().unwrap();
+    let first = until_served(&fleet, 1, "three").pop_last().unwrap();
 
     fleet.exits(&format!("fleet drain {}", fleet.machine(first).node()), 0);
-    until("the end of the first replica", || {
-        let components = fleet.machine(first).status()?.node.components;
-        components.iter().all(|component| component.installed.active.is_none()).then_some(())
-    });
-    for machine in fleet.machines() {
-        fleet.exits(&format!("component clean web --agent {}", machine.socket().display()), 0);
-    }
+    until("the end of the first replica", || fleet.get(first, "/").err());
+    assert!(!until_served(&fleet, 1, "three").contains(&first));
 
-    fleet.exits("rollback web --yes", 0);
+    // The rollback alone would prove nothing, since an upload stays for a while.
+    let clean = format!("component clean web --agent {}", fleet.machine(first).socket().display());
+    let kept = until("a clean-up without an active version", || {
+        let versions = fleet.json(&clean)["versions"].as_array()?.clone();
+        versions.iter().all(|version| version["reason"] != "active").then_some(versions)
+    });
+    assert!(
+        kept.iter().any(|version| version["version"] == "one" && version["removed"] == false),
+        "{kept:?}"
+    );
+
+    fleet.exits("rollback web one --yes", 0);
     until_served(&fleet, 1, "one");
 }
 
