@@ -255,7 +255,7 @@ impl World {
     }
 
     fn is_at_rest_since(&self, since: Moment) -> bool {
-        let since = since.max(self.calm_since).max(self.replicas.disturbed_at);
+        let since = since.max(self.calm_since).max(self.replicas.disturbed_at).max(self.links.last_outage());
         let is_linked = |node| !self.machines[node as usize].is_on() || self.links.connected(0, node);
         self.now.milliseconds_since(since) >= REST_MILLISECONDS
             && self.faults.are_over()

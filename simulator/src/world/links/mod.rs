@@ -23,6 +23,9 @@ const UPLINK_QUEUE_MICROS: u64 = 5_000_000;
 /// Frames held by a clog arrive within this time of its end.
 const CLOG_SPREAD_MICROS: u64 = 20_000;
 
+/// A burst of loss that lasts this long is an outage of the uplink. It is half the silence after which replicas move.
+const OUTAGE_MILLISECONDS: u64 = 6_000;
+
 /// How often a stream sends a frame before it gives up, and how many of those tries cost a round trip.
 const STREAM_TRIES: u64 = 64;
 const STREAM_DELAYS_MAX: u64 = 3;
@@ -33,7 +36,8 @@ pub type FaultId = u64;
 struct Interface {
     rng: Generator,
     zone: u16,
-    in_loss_burst: bool,
+    /// When the current burst of loss began.
+    burst_since: Option<Moment>,
     /// When the send queue will be empty.
     free_at: Moment,
     up_bytes: u64,
@@ -76,6 +80,7 @@ pub struct Links {
     cuts: Vec<(FaultId, Route)>,
     clogs: Vec<(FaultId, Route, Moment)>,
     impairments: Vec<(FaultId, MachineSet, Impairment)>,
+    last_outage: Moment,
     stats: LinkStats,
 }
 
@@ -120,7 +125,7 @@ impl Links {
         let interface = |(index, zone): (u64, &u16)| Interface {
             rng: root.split("weather", index),
             zone: *zone,
-            in_loss_burst: false,
+            burst_since: None,
             free_at: Moment::default(),
             up_bytes: spec.up_bytes,
             down_bytes: spec.down_bytes,
@@ -133,6 +138,7 @@ impl Links {
             interfaces,
             sides: vec![0; zones.len()],
             all_open: true,
+            last_outage: Moment::default(),
             cuts: Vec::new(),
             clogs: Vec::new(),
             impairments: Vec::new(),
@@ -258,6 +264,11 @@ impl Links {
         self.fixed_latency_micros(from, to) + self.spec.jitter_micros / 2
     }
 
+    /// When a long burst of loss last cut a machine off. Links with bursts do that without any fault of the scenario.
+    pub fn last_outage(&self) -> Moment {
+        self.last_outage
+    }
+
     /// Sends a frame of `bytes` bytes and returns its arrivals.
     pub fn transmit(&mut self, now: Moment, from: u32, to: u32, bytes: u64) -> Arrivals {
         let interface = &mut self.interfaces[from as usize];
@@ -286,14 +297,22 @@ impl Links {
         let fixed = self.fixed_latency_micros(from, to) + impairment.delay_micros;
         let spec = &self.spec;
         let interface = &mut self.interfaces[from as usize];
-        interface.in_loss_burst = impairment.bursts.is_some_and(|bursts| {
-            if interface.in_loss_burst {
+        let is_in_burst = impairment.bursts.is_some_and(|bursts| {
+            if interface.burst_since.is_some() {
                 !FrameDraw::BurstChange.chance(draws, bursts.end)
             } else {
                 FrameDraw::BurstChange.chance(draws, bursts.begin)
             }
         });
-        let bursting = impairment.bursts.filter(|_| interface.in_loss_burst).map_or(0, |bursts| bursts.loss);
+        let burst_since = interface.burst_since.unwrap_or(now);
+        if now.milliseconds_since(burst_since) >= OUTAGE_MILLISECONDS {
+            self.last_outage = now;
+        }
+        interface.burst_since = is_in_burst.then_some(burst_since);
+        let bursting = match impairment.bursts {
+            Some(bursts) if is_in_burst => bursts.loss,
+            _ => 0,
+        };
         let begins = interface.free_at.max(now);
         let full = begins.0 - now.0 > UPLINK_QUEUE_MICROS;
         if full || FrameDraw::Loss.chance(draws, impairment.loss + bursting) {

@@ -106,6 +106,17 @@ fn bursts_lose_frames_in_a_row() {
 }
 
 #[test]
+fn only_a_long_burst_is_an_outage() {
+    let bursts = Some(Bursts { begin: 1000, end: 0, loss: 1000 });
+    let mut links = links(LinkSpec { bursts, ..LinkSpec::default() });
+    links.transmit(Moment::seconds(10), 0, 1, 100);
+    links.transmit(Moment::seconds(15), 0, 1, 100);
+    assert_eq!(links.last_outage(), Moment::default());
+    links.transmit(Moment::seconds(16), 0, 1, 100);
+    assert_eq!(links.last_outage(), Moment::seconds(16));
+}
+
+#[test]
 fn faults_do_not_shift_the_draws_of_other_frames() {
     let spec = LinkSpec { loss_permille: 200, bursts: None, ..LinkSpec::default() };
     let mut calm = links(spec.clone());
