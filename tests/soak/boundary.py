@@ -118,12 +118,14 @@ class Boundary:
             found.append("runs a worker" if has_worker else "runs no worker")
 
         instances = (machine.api("/v1/instances/db") or {}).get("instances", [])
-        if environment.versions and all(instance["machine"] != machine.name for instance in instances):
+        if environment.versions and all(instance["node"] != machine.node for instance in instances):
             found.append("runs no db")
+        # The name of a new member arrives later than its id.
+        allowed_nodes = {other.node for other in self.machines_in(environment)}
         for instance in instances:
             self.fleet.counts["checked"]["instance"] += 1
             # A service without a twin may be shared.
-            if self.environment_of(instance["machine"]) is not environment and environment.versions:
+            if instance["node"] not in allowed_nodes and environment.versions:
                 found.append(f"finds db on {instance['machine']}")
         return [f"{machine.name} {trouble}" for trouble in found]
 
