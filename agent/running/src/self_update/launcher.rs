@@ -27,6 +27,10 @@ const JOURNAL_LOCK_ATTEMPTS: u32 = 100;
 const JOURNAL_LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// How long an agent may take to stop. It first finishes the hook that it is in.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// Without these glibc keeps the memory that a large release needed, in up to eight heaps for each core. It reads them
+/// when a program starts. `groundswell.service` sets the same, for agents that have no launcher.
+const ALLOCATOR_DEFAULTS: [(&str, &str); 3] =
+    [("MALLOC_ARENA_MAX", "2"), ("MALLOC_MMAP_THRESHOLD_", "524288"), ("MALLOC_TRIM_THRESHOLD_", "1048576")];
 
 /// The parent process of an agent that updates itself.
 pub struct Launcher {
@@ -130,11 +134,14 @@ impl Launcher {
         let channel = Some(UnixStream::from_std(ours)?);
         let path =
             greeting.program.as_ref().map_or(OWN_BINARY.into(), |program| self.data.join(&program.path));
+        let allocator_settings =
+            ALLOCATOR_DEFAULTS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
         let child = Command::new(path)
             .arg0("swell")
             .args(std::env::args_os().skip(1))
             .arg(LAUNCHED_FLAG)
             .env_remove("NOTIFY_SOCKET")
+            .envs(allocator_settings)
             .stdin(OwnedFd::from(theirs))
             .spawn()?;
         Ok(Child { pid: Pid::from_child(&child), channel, last_report: None, is_signalled: false })

@@ -1,4 +1,4 @@
-//! An agent whose services run and have no clients wakes up seldom, however many they are.
+//! An agent whose services run and have no clients wakes up seldom, however many they are. It keeps little memory.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -60,4 +60,18 @@ fn an_agent_at_rest_does_the_work_for_all_its_services_in_few_wake_ups() {
 fn a_machine_that_has_joined_stops_looking_for_peers_to_ask() {
     let fleet = Fleet::joined(&["a"]);
     until_it_rests(fleet.machine(0), 9);
+}
+
+#[test]
+fn an_agent_without_systemd_gets_the_allocator_settings_of_the_unit() {
+    let unit = include_str!("../../../../deploy/groundswell.service");
+    let settings =
+        unit.lines().find_map(|line| line.strip_prefix("Environment=")).expect("the unit has some");
+
+    let fleet = Fleet::joined(&["a"]);
+    let pid = until("the agent answers", || fleet.machine(0).status()).pid;
+    let environment = std::fs::read_to_string(format!("/proc/{pid}/environ")).expect("the agent runs");
+    for setting in settings.split(' ') {
+        assert!(environment.split('\0').any(|variable| variable == setting), "the agent lacks {setting}");
+    }
 }
