@@ -307,6 +307,10 @@ impl Replica {
                 self.phase = Phase::Ending;
                 return;
             }
+            if self.is_deadlocked(context, now) {
+                self.phase = Phase::Ending;
+                return;
+            }
             if is_leaving || is_refused || is_surplus || has_failed {
                 self.claim(suggested.filter(|_| !is_leaving), now);
             }
@@ -332,6 +336,17 @@ impl Replica {
     fn has_outlived_lease(&self, context: &Context, now: Time) -> bool {
         let Phase::Restored(until) = self.phase else { return false };
         self.situation.is_exclusive && now >= until + context.lease(true).times(2)
+    }
+
+    /// Whether the claim of an exclusive replica, which does not hold its seat, has been neither won nor lost for two
+    /// leases. Rivals for the last free seat can split the grantors, who then have no other to suggest.
+    fn is_deadlocked(&self, context: &Context, now: Time) -> bool {
+        if !self.situation.is_exclusive || self.situation.is_added {
+            return false;
+        }
+        let has_rival = self.verdicts.values().any(|(_, verdict)| verdict.answer == SeatAnswer::Full);
+        let most_answer = self.verdicts.len() >= context.majority();
+        has_rival && most_answer && now >= self.since + context.lease(true).times(2)
     }
 
     /// The next moment at which time alone changes something, other than through a heartbeat.
