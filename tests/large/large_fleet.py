@@ -22,7 +22,19 @@ from harness.fleet import Fleet
 from harness.waiting import poll
 from members import Member, OneProcess, Processes
 
-COMPONENTS = "web,pool,store,ledger,assets,local,jobs,site,closed,shop,shop.test.certificate"
+# What a step deploys besides `web`. Each component costs an agent a descriptor, and a thousand agents share one limit.
+COMPONENTS_OF_STEPS = {
+    "replicas": ["pool"],
+    "schedule": ["jobs"],
+    "https": ["site", "shop.test.certificate"],
+    "policy": ["closed"],
+    "state": ["store"],
+    "failover": ["ledger"],
+    "sites": ["assets"],
+    "audiences": ["local"],
+    "budget": ["local"],
+    "environments": ["shop"],
+}
 T = TypeVar("T")
 # Progress goes by the real clock, for whoever watches.
 PROGRESS_SECONDS = 30
@@ -94,7 +106,10 @@ class LargeFleet(Fleet):
 
     def configure(self, machine: Member, token: str) -> None:
         options = self.options
-        words = ["--listen", machine.address, "--component", COMPONENTS]
+        components = {"web"}
+        for step in options.steps:
+            components.update(COMPONENTS_OF_STEPS.get(step, []))
+        words = ["--listen", machine.address, "--component", ",".join(sorted(components))]
         if machine.program == options.swell:
             words += ["--allow", "run"]
         if machine.zone:
