@@ -145,7 +145,8 @@ class NetworkMachine(Machine, ABC):
             send(pid, number)
 
     def signal_agent(self, number: signal.Signals) -> None:
-        for pid in self.agents()[-1:]:
+        """Never hits the launcher: nsenter stops along with it, and would not go on when it does."""
+        for pid in self.agents()[1:]:
             send(pid, number)
 
     def fronts(self) -> list[int]:

@@ -77,6 +77,8 @@ def harm(fleet: SoakFleet, kind: str, machine: NetworkMachine, last: Callable[[]
             case "crash":
                 kill_services(machine)
             case "freeze":
+                # Right after another fault, only the launcher may be there.
+                wait_for_agent(machine)
                 machine.signal_agent(signal.SIGSTOP)
                 last()
                 machine.signal_agent(signal.SIGCONT)
