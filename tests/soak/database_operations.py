@@ -160,7 +160,10 @@ class DatabaseOperations(Operations):
             # It may refuse to undo a move.
             is_excused = code == REFUSED or self._has_faults()
             fleet.report("note" if is_excused else "violation", "rotation fails", f"{how} exits with {code}")
-        self._insist("sync", "fleet", "sync")
+        is_synced = self._insist("sync", "fleet", "sync", final=REFUSED if how == "offline" else None)
+        if how == "offline" and not is_synced:
+            # The policy would undo the outcome of a rollout, and this is the remedy that the refusal names.
+            self._insist("rotation", "fleet", "rotate")
 
     def _home(self) -> NetworkMachine | None:
         home = self._fleet.database_home

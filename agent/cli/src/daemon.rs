@@ -29,7 +29,7 @@ use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use tokio::runtime::Runtime;
 
-use crate::moves;
+use crate::{moves, outcomes};
 
 pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
@@ -223,12 +223,14 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
-    /// Submits the policies, census and inventory that the agent lacks. Refuses a policy that would undo a move.
+    /// Submits the policies, census and inventory that the agent lacks. Refuses a policy that would undo a move, or
+    /// the outcome of a rollout.
     pub(crate) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         let policy = bundle.newest_policy();
         // Only a policy that lists the ended rollouts makes earlier signatures void.
         if policy.ended.is_some() {
             let status = self.status()?.node;
+            outcomes::check(&status, bundle)?;
             if status.policy < policy.version
                 && let Some((component, _)) = moves::at_risk(&status, bundle).first()
             {
@@ -241,7 +243,7 @@ impl Daemon {
         self.submit_documents(bundle)
     }
 
-    /// Submits like [`Self::submit_bundle`], for a caller that sees to the moves itself.
+    /// Submits like [`Self::submit_bundle`], for a caller that sees to the moves and outcomes itself.
     pub(crate) fn submit_documents(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         let known = self.runtime.block_on(self.client.trust())?;
         let is_new = |fact: &SignedFact| known.iter().all(|known| known.body != fact.body);

@@ -17,6 +17,8 @@ use crate::agents::{OutdatedAgents, describe_members};
 const ROLLOUT_ROLES: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
 const WITHOUT_AGENT: &str = "removed keys can still stop what runs: run `swell fleet rotate --agent AGENT`, \
                              so that the policy can say what had ended";
+const OUTDATED_LIST: &str = "the policy does not record how the latest rollouts ended, so an aborted one could go on: \
+                             hand it over with `swell fleet rotate --agent AGENT`, which records that";
 
 /// Whether an earlier rotation removed such a key. If it ran without an agent, the list can be added now.
 fn has_removed_key(bundle: &FleetBundle) -> bool {
@@ -63,7 +65,8 @@ impl PolicyEndings {
         let Some(status) = status else {
             let mut advice = Vec::new();
             if must_revoke {
-                advice.push(WITHOUT_AGENT.to_owned());
+                let note = if before.is_some() { OUTDATED_LIST } else { WITHOUT_AGENT };
+                advice.push(note.to_owned());
             }
             return Self { ended: before, advice };
         };

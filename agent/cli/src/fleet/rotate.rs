@@ -187,6 +187,10 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     if let Some((moves, daemon)) = moves.zip(handover.daemon.as_ref()) {
         advice.extend(moves.submit(daemon, &signers, context).map_err(handover::name_sync)?);
     }
+    if let Some(daemon) = &handover.daemon {
+        // The policy has every outcome that fits, and the advice names the others.
+        daemon.submit_documents(&bundle).map_err(handover::name_sync)?;
+    }
     let handed_over = handover.submit(&bundle)?;
 
     let policy = bundle.newest_policy();

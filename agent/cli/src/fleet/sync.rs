@@ -1,6 +1,7 @@
 //! `swell fleet sync`: exchanges newer policies and censuses between a fleet directory and an agent.
 
 use clap::Args;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
@@ -12,6 +13,7 @@ use super::renewal::Renewal;
 use super::{agent, handover, notes};
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::outcomes;
 
 /// Fetches newer policies and the member list from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
@@ -27,6 +29,9 @@ pub struct SyncArgs {
     /// If there is no fleet bundle here yet, trust the agent's bundle
     #[arg(long)]
     trust_agent: bool,
+    /// Hand over a policy even if it undoes the outcome of a rollout
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Serialize)]
@@ -52,13 +57,21 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     let own = directory.read_bundle()?;
     let bundle = handover::newest(&daemon, own.clone())?;
     bundle.write(&directory.bundle_path())?;
-    let moves = renew_moves(&daemon, &bundle, context)?;
+    let status = daemon.status()?.node;
+    if !args.force {
+        outcomes::check(&status, &bundle)?;
+    }
+    let moves = renew_moves(&daemon, &status, &bundle, context)?;
+    if args.force {
+        daemon.submit_documents(&bundle)?;
+    }
     handover::submit(&daemon, &bundle)?;
 
     let policy = bundle.newest_policy().version;
     let census = bundle.census().map(|census| census.version);
     let mut advice = notes::foreign_census_changes(&own, &bundle);
     advice.extend(moves);
+    advice.extend(outcomes::at_risk(&status, &bundle));
     if is_first {
         advice
             .push(format!("the agent reports that your fleet has the id {}: verify that", bundle.fleet().0));
@@ -72,9 +85,13 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
 
 /// Signs the moves again that the bundle's policy would undo, and returns notes on that. The policy goes to the agent
 /// even without the keys, since it may remove one that was stolen.
-fn renew_moves(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<Vec<String>, CliError> {
-    let status = daemon.status()?.node;
-    let Some(moves) = Renewal::find(&status, bundle) else { return Ok(Vec::new()) };
+fn renew_moves(
+    daemon: &Daemon,
+    status: &Status,
+    bundle: &FleetBundle,
+    context: &Context,
+) -> Result<Vec<String>, CliError> {
+    let Some(moves) = Renewal::find(status, bundle) else { return Ok(Vec::new()) };
     let keys = context.keys(RoleName::Operator).unwrap_or_default();
     if moves.signers(&keys).is_ok() {
         return moves.submit(daemon, &keys, context);

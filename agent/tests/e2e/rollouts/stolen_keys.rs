@@ -1,4 +1,4 @@
-//! Revoking a stolen release key with `swell fleet rotate`.
+//! Revoking a stolen key with `swell fleet rotate`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use groundswell_release::keys;
 
 use super::drafts::begin;
 use super::trees;
-use crate::support::{assert_holds_for, block_on};
+use crate::support::{Fleet, assert_holds_for, block_on, until};
 
 #[test]
 fn after_a_rotation_the_old_key_stops_nothing() {
@@ -34,4 +34,55 @@ fn after_a_rotation_the_old_key_stops_nothing() {
     let late = fleet.add_member("late");
     fleet.until_installed("1.0", &[late]);
     assert_holds_for(Duration::from_secs(2), "1.0 runs", || fleet.all_hold(&fleet.all(), "1.0"));
+}
+
+/// Replaces the role's key of that number, and returns what the command prints.
+fn replace_key(fleet: &Fleet, role: &str, number: u32, agent: &str) -> String {
+    let suffix = if number == 1 { String::new() } else { format!("-{number}") };
+    let old = fleet.ok(&format!("fleet key fleet/keys/{role}{suffix}.key"));
+    fleet.ok(&format!("fleet rotate --new {role} --remove {role}={} {agent}", old.trim()))
+}
+
+fn deploy(fleet: &Fleet, version: &str, options: &str) {
+    fleet.write("web/version", version);
+    fleet.ok(&format!("deploy web --yes --plan plan.toml --release-version {version} {options} @a"));
+}
+
+#[test]
+fn a_policy_that_was_signed_without_an_agent_undoes_no_outcome_unless_forced() {
+    let fleet = Fleet::joined(&["a"]);
+    let ending = |version: &str| {
+        let rollouts = fleet.status("a").node.rollouts;
+        rollouts.into_iter().find(|rollout| rollout.version == version).and_then(|rollout| rollout.ending)
+    };
+    let abort = |version: &str| {
+        deploy(&fleet, version, "--detach");
+        fleet.ok("rollout abort web --yes @a");
+        until("its end", || ending(version).is_some());
+    };
+    fleet.write("web/component.toml", "name = 'web'\nrun = ['sleep', '600']");
+    fleet.write("plan.toml", "bake_s = 0\ntrial_s = 1");
+    // From this policy on, the signatures of removed keys are void.
+    replace_key(&fleet, "operator", 1, "@a");
+    deploy(&fleet, "1", "");
+
+    replace_key(&fleet, "release", 1, "--agent none");
+    fleet.says("fleet sync @a", 6, &["web 1 is done", "swell fleet rotate"]);
+    fleet.ok("fleet rotate @a");
+
+    fleet.write("plan.toml", "bake_s = 0\ntrial_s = 600\nrevert_spread_s = 0");
+    abort("2");
+    let printed = replace_key(&fleet, "operator", 2, "--agent none");
+    assert!(printed.contains("an aborted one could go on"), "{printed}");
+    fleet.says("fleet sync @a", 6, &["web 2 was aborted"]);
+    fleet.says("fleet enrol a --labels rack=1 @a", 6, &["web 2 was aborted"]);
+    fleet.ok("fleet rotate @a");
+    fleet.until_status("a", "the new policy", |status| status.node.policy == 6);
+    assert_holds_for(Duration::from_secs(1), "2 stays stopped", || ending("2").is_some());
+
+    abort("3");
+    replace_key(&fleet, "operator", 3, "--agent none");
+    fleet.says("fleet sync --force @a", 0, &["policy 7", "web 3 was aborted"]);
+    fleet.ok("rollout abort web --yes @a");
+    until("its end", || ending("3").is_some());
 }
