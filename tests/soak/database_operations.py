@@ -133,7 +133,7 @@ class DatabaseOperations(Operations):
         elif is_retired():
             fleet.report("note", "replacement has not named its copy", home.name)
             window.since = clocks.BEGAN
-            self._insist("sync", "fleet", "sync", avoiding=heir)
+            self._insist("sync", "fleet", "sync", "--yes", avoiding=heir)
 
         if then == "returns" and is_retired():
             self._let_return(home)
@@ -160,7 +160,7 @@ class DatabaseOperations(Operations):
             # It may refuse to undo a move.
             is_excused = code == REFUSED or self._has_faults()
             fleet.report("note" if is_excused else "violation", "rotation fails", f"{how} exits with {code}")
-        is_synced = self._insist("sync", "fleet", "sync", final=REFUSED if how == "offline" else None)
+        is_synced = self._insist("sync", "fleet", "sync", "--yes", final=REFUSED if how == "offline" else None)
         if how == "offline" and not is_synced:
             # The policy would undo the outcome of a rollout, and this is the remedy that the refusal names.
             self._insist("rotation", "fleet", "rotate")

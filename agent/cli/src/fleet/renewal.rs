@@ -10,6 +10,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{AnySigner, sign_statement};
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -66,17 +67,26 @@ impl<'a> Renewal<'a> {
         daemon.submit_documents(self.bundle)?;
         self.sign(newest, &signers, daemon)?;
 
+        Ok(self.describe(context).iter().map(|moved| format!("{moved} was signed again")).collect())
+    }
+
+    /// Asks the operator whether these moves were made, since only the agent says so.
+    pub(super) fn confirm(&self, context: &Context) -> Result<(), CliError> {
+        let moves = self.describe(context).join(" and ");
+        let question =
+            format!("The agent reports {moves}. If that is true, sign it with the new operator keys?");
+        Ok(prompt::confirm(&question, &format!("{moves} was not signed again"))?)
+    }
+
+    fn describe(&self, context: &Context) -> Vec<String> {
         let wording = context.wording(self.status);
-        let mut notes = Vec::new();
+        let mut moves = Vec::new();
         for directive in &self.moves {
             if let Demand::Move { component, machines, .. } = &directive.demand {
-                notes.push(format!(
-                    "the move of {component} to {} was signed again",
-                    wording.machines(machines)
-                ));
+                moves.push(format!("the move of {component} to {}", wording.machines(machines)));
             }
         }
-        Ok(notes)
+        moves
     }
 
     fn sign(&self, policy: u32, signers: &[&AnySigner], daemon: &Daemon) -> Result<(), CliError> {

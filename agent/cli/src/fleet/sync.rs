@@ -19,7 +19,7 @@ use crate::outcomes;
 #[derive(Args, Debug)]
 #[command(
     after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
-If the operator keys have changed and the new ones are here, it signs each `swell component move` again.
+If the operator keys have changed and the new ones are here, it offers to sign each `swell component move` again.
 
 EXAMPLES:
   swell fleet sync
@@ -32,6 +32,9 @@ pub struct SyncArgs {
     /// Hand over a policy even if it undoes the outcome of a rollout
     #[arg(long)]
     force: bool,
+    /// Do not ask for confirmation before signing the moves that the agent reports
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Serialize)]
@@ -61,7 +64,7 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     if !args.force {
         outcomes::check(&status, &bundle)?;
     }
-    let moves = renew_moves(&daemon, &status, &bundle, context)?;
+    let moves = renew_moves(args, &daemon, &status, &bundle, context)?;
     if args.force {
         daemon.submit_documents(&bundle)?;
     }
@@ -86,6 +89,7 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
 /// Signs the moves again that the bundle's policy would undo, and returns notes on that. The policy goes to the agent
 /// even without the keys, since it may remove one that was stolen.
 fn renew_moves(
+    args: &SyncArgs,
     daemon: &Daemon,
     status: &Status,
     bundle: &FleetBundle,
@@ -94,6 +98,9 @@ fn renew_moves(
     let Some(moves) = Renewal::find(status, bundle) else { return Ok(Vec::new()) };
     let keys = context.keys(RoleName::Operator).unwrap_or_default();
     if moves.signers(&keys).is_ok() {
+        if !args.yes {
+            moves.confirm(context)?;
+        }
         return moves.submit(daemon, &keys, context);
     }
     daemon.submit_documents(bundle)?;

@@ -49,7 +49,11 @@ fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
     };
     let old_key = fleet.ok("fleet key fleet/keys/operator.key");
     fleet.ok(&format!("fleet rotate --new operator --remove operator={} --agent none", old_key.trim()));
-    fleet.says("fleet sync @a", 0, &["was signed again"]);
+    // Only the agent says that there was a move, so sync signs nothing unasked.
+    let policy = fleet.status("a").node.policy;
+    fleet.says("fleet sync @a", 2, &[&format!("the move of web to {second}"), "--yes"]);
+    assert_eq!(fleet.status("a").node.policy, policy);
+    fleet.says("fleet sync --yes @a", 0, &["was signed again"]);
     fleet.ok("fleet rotate @a");
     until_home();
     fleet.says("fleet rotate --new operator --threshold operator=2 @a", 0, &["was signed again"]);
