@@ -29,7 +29,7 @@ use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use tokio::runtime::Runtime;
 
-use crate::{moves, outcomes};
+use crate::losses::Losses;
 
 pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
@@ -223,27 +223,22 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
-    /// Submits the policies, census and inventory that the agent lacks. Refuses a policy that would undo a move, or
-    /// the outcome of a rollout.
+    /// Submits the policies, census and inventory that the agent lacks. Refuses a policy that would undo something.
     pub(crate) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), CliError> {
-        let policy = bundle.newest_policy();
-        // Only a policy that lists the ended rollouts makes earlier signatures void.
-        if policy.ended.is_some() {
-            let status = self.status()?.node;
-            outcomes::check(&status, bundle)?;
-            if status.policy < policy.version
-                && let Some((component, _)) = moves::at_risk(&status, bundle).first()
-            {
-                let what = format!("policy {} was not handed to the agent", policy.version);
-                let why = format!("it has other operator keys, and would undo the move of {component}");
-                let todo = "run `swell fleet sync` with the new operator keys, which signs the move again";
-                return Err(CliError::new(Code::Refused, what, why, todo));
-            }
-        }
+        self.check_losses(bundle)?;
         self.submit_documents(bundle)
     }
 
-    /// Submits like [`Self::submit_bundle`], for a caller that sees to the moves and outcomes itself.
+    /// Fails if the bundle's policy would undo something that the agent knows of.
+    pub(crate) fn check_losses(&self, bundle: &FleetBundle) -> Result<(), CliError> {
+        // Only a policy that lists the ended rollouts makes earlier signatures void.
+        if bundle.newest_policy().ended.is_none() {
+            return Ok(());
+        }
+        Losses::find(&self.status()?.node, bundle).check()
+    }
+
+    /// Submits like [`Self::submit_bundle`], for a caller that sees to the losses itself.
     pub(crate) fn submit_documents(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         let known = self.runtime.block_on(self.client.trust())?;
         let is_new = |fact: &SignedFact| known.iter().all(|known| known.body != fact.body);

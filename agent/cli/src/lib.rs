@@ -47,7 +47,7 @@
 //! | `backups`, `copies` | where backups and copies of state are, and their keys |
 //! | `catalog` | the releases that exist already: their sequences, audiences and files |
 //! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
-//! | `datasets`, `moves`, `outcomes` | which machines own a component's data, and which moves and outcomes a new policy would undo |
+//! | `datasets`, `moves`, `losses` | which machines own a component's data, which moves are in force, and what a new policy would undo |
 //! | `following` | a rollout's progress and outcome |
 //! | `ingress` | who can connect to what the releases open |
 //! | `last_lines` | the output that `status` and the page show beside a trouble |
@@ -101,6 +101,7 @@ mod ingress;
 mod init;
 mod last_lines;
 mod local_bundle;
+mod losses;
 mod maintenance;
 pub mod members;
 mod moves;
@@ -110,7 +111,6 @@ mod operations;
 mod operator;
 mod options;
 mod orders;
-mod outcomes;
 pub mod picture;
 mod pin;
 mod publishing;

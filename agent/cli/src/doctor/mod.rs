@@ -18,6 +18,7 @@ use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use crate::context::Context;
+use crate::losses;
 
 /// Checks your keys and the fleet for risks and misconfiguration
 #[derive(Args, Debug)]
@@ -105,7 +106,12 @@ pub(crate) fn run(args: &DoctorArgs, context: &Context) -> Result<CommandOutput,
     let agent_bundle = agent.as_ref().ok().map(|(_, bundle)| bundle);
     keys::check(&mut findings, agent_bundle, args.keys_backup.as_deref(), context)?;
     match &agent {
-        Ok((agent, _)) => fleet::check(&mut findings, agent, context),
+        Ok((agent, bundle)) => {
+            for loss in losses::refused_releases(&agent.node, bundle.newest_policy()) {
+                findings.add("signatures", Level::Problem, loss.what, loss.remedy);
+            }
+            fleet::check(&mut findings, agent, context);
+        }
         Err(error) => findings.add(
             "fleet",
             Level::Problem,

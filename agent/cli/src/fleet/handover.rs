@@ -65,7 +65,11 @@ pub(super) fn newest(daemon: &Daemon, bundle: FleetBundle) -> Result<FleetBundle
 
 /// Hands the agent a bundle that is on disk already.
 pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliError> {
-    daemon.submit_bundle(bundle).map_err(name_sync)?;
+    if let Err(mut refusal) = daemon.check_losses(bundle) {
+        refusal.todo += ". The fleet bundle on disk has your change, which goes to the agent with the policy";
+        return Err(refusal);
+    }
+    daemon.submit_documents(bundle).map_err(name_sync)?;
     if bundle.census().is_some_and(|census| census.members.len() > DIRECT_FLEET_MAX) {
         warn_of_old_agents(daemon);
     }

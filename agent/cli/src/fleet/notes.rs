@@ -1,18 +1,18 @@
 //! Warnings for the operator after a policy or census change.
 
-use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::census::{Census, Enrolment};
-use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_units::formatting::{count, truncated_join, truncated_list};
+use groundswell_units::formatting::truncated_join;
 
+use crate::losses::meets_threshold;
 use crate::moves::keeps_signatures;
 
-/// How many members, pins or flags one note names.
+/// How many members one note names.
 const NAMED_MAX: usize = 32;
 
 /// Lists members enrolled or retired outside the `own` fleet directory, which may indicate a stolen enrol key.
@@ -62,11 +62,6 @@ fn have_same_labels(old: &Enrolment, new: &Enrolment) -> bool {
         && old.description.labels == new.description.labels
 }
 
-/// Returns whether enough of `signers` have this role.
-fn meets_threshold<'a>(role: &Role, signers: impl Iterator<Item = &'a PublicKey>) -> bool {
-    signers.filter(|key| role.keys.contains(key)).count() >= usize::from(role.threshold)
-}
-
 /// Says what it means that the emergency role has come or gone.
 pub(super) fn emergency_role_change(before: &Policy, after: &Policy) -> Option<String> {
     let note = match (before.emergency(), after.emergency()) {
@@ -78,66 +73,6 @@ pub(super) fn emergency_role_change(before: &Policy, after: &Policy) -> Option<S
         _ => return None,
     };
     Some(note.to_owned())
-}
-
-/// Counts the pins that end early, because too few of their signatures count under the new policy.
-pub(super) fn ended_pins(status: &Status, policy: &Policy) -> Option<String> {
-    let mut reasons = Vec::new();
-    for signed in &status.pins {
-        let signers = signed.signed_by.iter().map(|signer| &signer.key);
-        let operators = policy.role_for(RoleName::Operator, Subject::pin(&signed.pin));
-        if signed.in_force && !meets_threshold(&operators, signers) {
-            reasons.push(format!("{:?}", signed.pin.reason));
-        }
-    }
-    if reasons.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "too few operator signatures count now for {} ({}), so releases may reach those machines: sign again with \
-         `swell pin`",
-        count(reasons.len() as u64, "pin"),
-        truncated_list(&reasons, NAMED_MAX)
-    ))
-}
-
-/// Names the flags whose kills end, because too few of their signatures count under the new policy.
-pub(super) fn ended_kills(status: &Status, policy: &Policy) -> Option<String> {
-    let mut flags = Vec::new();
-    for signed in &status.kills {
-        if !signed.kill.is_lifted && !meets_threshold(&policy.roles.operator, signed.keys.iter()) {
-            flags.push(signed.kill.flag.clone());
-        }
-    }
-    if flags.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "too few operator signatures count now for the kill of {}, so those flags are live again: repeat `swell flag kill`",
-        truncated_list(&flags, NAMED_MAX)
-    ))
-}
-
-/// Warns that drains and numbers of replicas end with the operator keys that signed them.
-pub(super) fn ended_directives(status: &Status, before: &Role, after: &Role) -> Option<String> {
-    let in_force = status.placement.directives.iter().filter(|directive| !directive.is_lifted);
-    let mut ended = Vec::new();
-    for directive in in_force {
-        match &directive.demand {
-            Demand::Scale { component, replicas, .. } => {
-                ended.push(format!("{component} scaled to {replicas}"));
-            }
-            Demand::Drain { node } => ended.push(format!("the drain of {}", node.short())),
-            // Moves are signed again.
-            Demand::Move { .. } => {}
-            Demand::Silence { .. } => ended.push("a silence".to_owned()),
-        }
-    }
-    if ended.is_empty() || keeps_signatures(before, after) {
-        return None;
-    }
-    let orders = truncated_list(&ended, NAMED_MAX);
-    Some(format!("these orders have ended if a removed or limited key gave them, so repeat them: {orders}"))
 }
 
 /// Warns of moves where no agent says whether there are any.

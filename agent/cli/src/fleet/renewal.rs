@@ -75,7 +75,7 @@ impl<'a> Renewal<'a> {
         let moves = self.describe(context).join(" and ");
         let question =
             format!("The agent reports {moves}. If that is true, sign it with the new operator keys?");
-        Ok(prompt::confirm(&question, &format!("{moves} was not signed again"))?)
+        Ok(prompt::confirm(&question, &format!("nothing was handed over, and {moves} was not signed again"))?)
     }
 
     fn describe(&self, context: &Context) -> Vec<String> {
@@ -96,14 +96,5 @@ impl<'a> Renewal<'a> {
             daemon.submit_fact(&fact.signed)?;
         }
         Ok(())
-    }
-
-    /// Says what follows if the policy is handed over without the keys.
-    pub(super) fn describe_unsigned(&self) -> String {
-        format!(
-            "the operator keys have changed, and the move of {} could not be signed again here. If it goes back to \
-             its former machine, run `swell component move NAME --to MACHINE` with the machine that has its data",
-            self.components
-        )
     }
 }

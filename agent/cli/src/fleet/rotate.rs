@@ -31,6 +31,7 @@ use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use super::renewal::Renewal;
 use crate::catalog::Agent;
 use crate::context::Context;
+use crate::losses;
 use crate::options::parse_days;
 
 const RENEW_CENSUS: &str =
@@ -306,11 +307,11 @@ fn consequences(
     };
 
     let mut advice = Vec::new();
-    advice.extend(notes::ended_directives(status, &old_policy.roles.operator, &policy.roles.operator));
+    // The agent may lack the policy before this one too.
+    let present = rotated.policy(status.policy).map_or(old_policy, AsRef::as_ref);
+    advice.extend(losses::orders(status, present, policy).iter().map(ToString::to_string));
     advice.extend(census_changes);
     advice.extend(notes::blocked_rollouts(status, policy));
-    advice.extend(notes::ended_kills(status, policy));
-    advice.extend(notes::ended_pins(status, policy));
     advice
 }
 

@@ -13,7 +13,7 @@ use super::renewal::Renewal;
 use super::{agent, handover, notes};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::outcomes;
+use crate::losses::Losses;
 
 /// Fetches newer policies and the member list from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
@@ -29,7 +29,7 @@ pub struct SyncArgs {
     /// If there is no fleet bundle here yet, trust the agent's bundle
     #[arg(long)]
     trust_agent: bool,
-    /// Hand over a policy even if it undoes the outcome of a rollout
+    /// Hand over a policy even if its keys undo a rollout, a move, a pin or another order
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation before signing the moves that the agent reports
@@ -61,20 +61,12 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     let bundle = handover::newest(&daemon, own.clone())?;
     bundle.write(&directory.bundle_path())?;
     let status = daemon.status()?.node;
-    if !args.force {
-        outcomes::check(&status, &bundle)?;
-    }
-    let moves = renew_moves(args, &daemon, &status, &bundle, context)?;
-    if args.force {
-        daemon.submit_documents(&bundle)?;
-    }
-    handover::submit(&daemon, &bundle)?;
+    let notes_on_policy = hand_over(args, &daemon, &status, &bundle, context)?;
 
     let policy = bundle.newest_policy().version;
     let census = bundle.census().map(|census| census.version);
     let mut advice = notes::foreign_census_changes(&own, &bundle);
-    advice.extend(moves);
-    advice.extend(outcomes::at_risk(&status, &bundle));
+    advice.extend(notes_on_policy);
     if is_first {
         advice
             .push(format!("the agent reports that your fleet has the id {}: verify that", bundle.fleet().0));
@@ -86,23 +78,39 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))
 }
 
-/// Signs the moves again that the bundle's policy would undo, and returns notes on that. The policy goes to the agent
-/// even without the keys, since it may remove one that was stolen.
-fn renew_moves(
+/// Hands the bundle to the agent, and signs the moves again if the keys for that are here. Returns notes on what it has
+/// signed, and on what the policy has undone.
+fn hand_over(
     args: &SyncArgs,
     daemon: &Daemon,
     status: &Status,
     bundle: &FleetBundle,
     context: &Context,
 ) -> Result<Vec<String>, CliError> {
-    let Some(moves) = Renewal::find(status, bundle) else { return Ok(Vec::new()) };
-    let keys = context.keys(RoleName::Operator).unwrap_or_default();
-    if moves.signers(&keys).is_ok() {
+    let mut losses = Losses::find(status, bundle);
+    let mut renewal = None;
+    if let Some(moves) = Renewal::find(status, bundle) {
+        let keys = context.keys(RoleName::Operator).unwrap_or_default();
+        if moves.signers(&keys).is_ok() {
+            losses = losses.without_moves();
+            renewal = Some((moves, keys));
+        }
+    }
+    if !args.force {
+        losses.check()?;
+    }
+
+    let mut notes = Vec::new();
+    if let Some((moves, keys)) = renewal {
         if !args.yes {
             moves.confirm(context)?;
         }
-        return moves.submit(daemon, &keys, context);
+        notes = moves.submit(daemon, &keys, context)?;
     }
-    daemon.submit_documents(bundle)?;
-    Ok(vec![moves.describe_unsigned()])
+    if args.force {
+        daemon.submit_documents(bundle)?;
+    }
+    handover::submit(daemon, bundle)?;
+    notes.extend(losses.iter().map(ToString::to_string));
+    Ok(notes)
 }

@@ -38,6 +38,7 @@ use groundswell_explain::model::applications::ApplicationRow;
 use groundswell_explain::model::releases::Releases;
 use groundswell_explain::schedules::ScheduleRow;
 use groundswell_protocol::node::status::Status;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::truncated_list;
@@ -48,6 +49,7 @@ use serde::Serialize;
 use self::layout::{ITEMS_SHOWN, MEMBERS_SHOWN, Verbosity};
 use self::sheet::{Rank, Sheet};
 use crate::context::Context;
+use crate::losses;
 
 pub(crate) use self::components::describe_written_files;
 pub(crate) use self::rollouts::rollout_line;
@@ -119,7 +121,7 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
     let last_lines = health::fetch_last_lines(fleet.attention.iter(), fleet.agent, context);
     let mut sheet = Sheet::for_stdout(verbosity, screen);
     render(&mut sheet, &fleet, &last_lines);
-    if let Some(why) = differing_directory(&agent.node, context) {
+    for why in directory_warnings(&agent.node, context) {
         sheet.add("notes", Rank::Headline, &format!("{} {why}", screen.warn("warning:")));
     }
     let report = Report {
@@ -188,9 +190,21 @@ struct Report<'a> {
     applications: &'a [ApplicationRow],
 }
 
+/// Returns the warnings that take the fleet directory's documents, if there are any here.
+fn directory_warnings(agent: &Status, context: &Context) -> Vec<String> {
+    let Ok(bundle) = context.directory.read_bundle() else { return Vec::new() };
+    let mut warnings = Vec::new();
+    warnings.extend(differing_directory(agent, &bundle, context));
+    if bundle.fleet() == agent.fleet
+        && let Some(policy) = bundle.policy(agent.policy)
+    {
+        warnings.extend(losses::refused_releases(agent, policy).iter().map(ToString::to_string));
+    }
+    warnings
+}
+
 /// Says so if the fleet directory is of another fleet, or has a change that this agent lacks.
-fn differing_directory(agent: &Status, context: &Context) -> Option<String> {
-    let bundle = context.directory.read_bundle().ok()?;
+fn differing_directory(agent: &Status, bundle: &FleetBundle, context: &Context) -> Option<String> {
     let path = context.directory.path().display();
     if bundle.fleet() != agent.fleet {
         return Some(format!("the directory {path} belongs to a different fleet than this agent"));

@@ -47,11 +47,18 @@ fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
             groups.any(|group| group.is_done && group.fixed == home && group.is_settled())
         });
     };
+    // From this policy on, the signatures of removed keys are void.
+    let old_key = fleet.ok("fleet key fleet/keys/release.key");
+    fleet.ok(&format!("fleet rotate --new release --remove release={} @a", old_key.trim()));
     let old_key = fleet.ok("fleet key fleet/keys/operator.key");
     fleet.ok(&format!("fleet rotate --new operator --remove operator={} --agent none", old_key.trim()));
     // Only the agent says that there was a move, so sync signs nothing unasked.
     let policy = fleet.status("a").node.policy;
     fleet.says("fleet sync @a", 2, &[&format!("the move of web to {second}"), "--yes"]);
+    // Without the new keys the move would end.
+    let bundle = std::fs::read(fleet.path("fleet/fleet.bundle")).unwrap();
+    fleet.write("colleague/fleet.bundle", bundle);
+    fleet.says("fleet sync --dir colleague @a", 6, &[&format!("the move of web to {second} ends")]);
     assert_eq!(fleet.status("a").node.policy, policy);
     fleet.says("fleet sync --yes @a", 0, &["was signed again"]);
     fleet.ok("fleet rotate @a");

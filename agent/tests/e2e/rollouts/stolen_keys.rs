@@ -86,3 +86,55 @@ fn a_policy_that_was_signed_without_an_agent_undoes_no_outcome_unless_forced() {
     fleet.ok("rollout abort web --yes @a");
     until("its end", || ending("3").is_some());
 }
+
+#[test]
+fn a_policy_that_was_signed_without_an_agent_ends_no_order_unless_forced() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    fleet.write("web/component.toml", "name = 'web'\nrun = ['sleep', '600']");
+    fleet.write("plan.toml", "bake_s = 0\ntrial_s = 600");
+    replace_key(&fleet, "operator", 1, "@a");
+    deploy(&fleet, "1", "--detach");
+    let give_orders = || {
+        fleet.ok("rollout pause web --yes @a");
+        fleet.ok("pin web --until 3d --reason audit @a");
+        fleet.ok("fleet drain b --reason disk @a");
+    };
+    let orders = ["web 1 is paused", "1 pin (\"audit\")", "the drain of b"];
+
+    give_orders();
+    replace_key(&fleet, "operator", 2, "--agent none");
+    fleet.says("fleet sync @a", 6, &orders);
+    assert_eq!(fleet.status("a").node.policy, 2);
+    fleet.says("fleet sync --force @a", 0, &orders);
+
+    give_orders();
+    replace_key(&fleet, "operator", 3, "--agent none");
+    fleet.says("fleet rotate @a", 0, &orders);
+
+    replace_key(&fleet, "release", 1, "--agent none");
+    fleet.says("fleet sync @a", 6, &["the rollout of web 1 stops"]);
+}
+
+#[test]
+fn a_release_that_new_machines_refuse_is_reported_until_that_is_mended() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.write("web/component.toml", "name = 'web'\nrun = ['sleep', '600']");
+    fleet.write("plan.toml", "bake_s = 0\ntrial_s = 1");
+    replace_key(&fleet, "operator", 1, "@a");
+    let is_reported = || fleet.ok("status @a").contains("new machines refuse it");
+
+    deploy(&fleet, "1", "");
+    replace_key(&fleet, "release", 1, "--agent none");
+    assert!(!is_reported());
+    fleet.says("fleet sync --force @a", 0, &["web 1 is done, but new machines refuse it"]);
+    assert!(is_reported());
+    fleet.says("doctor @a", 1, &["new machines refuse it"]);
+    deploy(&fleet, "2", "--force");
+    assert!(!is_reported());
+
+    replace_key(&fleet, "release", 2, "--agent none");
+    fleet.ok("fleet sync --force @a");
+    assert!(is_reported());
+    fleet.ok("fleet rotate @a");
+    assert!(!is_reported());
+}
