@@ -3,6 +3,7 @@
 The fleet begins with only the unnamed environment. A step is written VERB:MARK, where the mark is blue or green.
 """
 import argparse
+import contextlib
 import itertools
 import json
 import math
@@ -85,10 +86,25 @@ class EnvironmentSoak:
             case "relabel":
                 return has_spare_machine
             case "rollback":
-                return len(environment.versions) > (0 if environment.is_removed else 1)
+                if environment.is_removed:
+                    return len(environment.versions) > 0
+                return len(environment.versions) > 1 and bool(self.keepers(environment.versions[-2]))
             case "stop" | "start" | "remove" | "purge" | "variable":
                 return environment.wanted() is not None
         return True
+
+    def keepers(self, version: str) -> list[NetworkMachine]:
+        """Returns the machines that have this version of shop on their disks. Each keeps only a few old ones."""
+
+        def has_it(machine: NetworkMachine) -> bool:
+            for path in machine.data.glob("components/shop/slots/*/release.json"):
+                # The agent may be removing it.
+                with contextlib.suppress(FileNotFoundError):
+                    if json.loads(path.read_text())["version"] == version:
+                        return True
+            return False
+
+        return [machine for machine in self.fleet.all() if has_it(machine)]
 
     def ring(self, environment: Environment) -> list[str]:
         """Operators of a fleet with one environment do not name it."""
@@ -127,19 +143,23 @@ class EnvironmentSoak:
         environment.is_removed = False
 
     def rollback(self, environment: Environment) -> None:
+        options = ["--yes", *self.ring(environment)]
         if not environment.is_removed:
             self.boundary.rolled_back[environment.versions.pop()] = math.inf
+            # The command does not ask machines that have left the environment whether they have the files.
+            if not set(self.keepers(environment.versions[-1])) & set(self.boundary.machines_in(environment)):
+                options.append("--force")
         environment.is_removed = False
         # The oldest member remembers the most releases.
         via = self.fleet.all()[0]
-        self.fleet.must("rollback", "shop", "--yes", *self.ring(environment), via=via)
+        self.fleet.must("rollback", "shop", *options, via=via)
         has_fault = self.dice.random() < 0.3
         if has_fault:
             self.fault(environment)
         self.until_rollouts_end(via)
         # A crash on the only machine looks like a version that cannot run. The status must then ask for another try.
         if has_fault and "the rollback of shop to" in self.fleet.call("status", via=via)[1]:
-            self.fleet.must("rollback", "shop", environment.versions[-1], "--yes", *self.ring(environment), via=via)
+            self.fleet.must("rollback", "shop", environment.versions[-1], *options, via=via)
             self.until_rollouts_end(via)
 
     def until_rollouts_end(self, machine: NetworkMachine) -> None:
