@@ -194,6 +194,15 @@ impl Node {
         vote.is_some_and(|vote| matches!(vote.state, VoteState::Skip(_)))
     }
 
+    /// Whether a later part is installed here. Its stage cannot tell at the start, before that part has resumed.
+    pub(super) fn has_later_part(&self, rollout: &Rollout) -> bool {
+        rollout.other_parts().1.iter().any(|part| {
+            let Some(component) = self.components.get(&part.component) else { return false };
+            let slots = [&component.installed.trial, &component.installed.active];
+            slots.into_iter().flatten().any(|slot| slot.order == part.order)
+        })
+    }
+
     /// How long after a stop the later parts need to go back on all machines. `None` while one still runs here.
     pub(super) fn later_parts_time(&self, rollout: &Rollout) -> Option<Span> {
         swappable!(later_parts_time());

@@ -14,7 +14,11 @@ use super::rings::{fleet, two_rings};
 
 /// `base`, then `web`.
 pub(crate) fn parts(fleet: &Fleet) -> [Manifest; 2] {
-    let manifests = ["base", "web"].map(|name| fleet.manifest_of(name, 1, two_rings()));
+    parts_named(fleet, ["base", "web"])
+}
+
+fn parts_named(fleet: &Fleet, names: [&str; 2]) -> [Manifest; 2] {
+    let manifests = names.map(|name| fleet.manifest_of(name, 1, two_rings()));
     let parts =
         manifests.iter().map(|one| Part { component: one.component.clone(), order: one.order }).collect();
     let bundle = Bundle { id: Digest::of(b"bundle"), parts };
@@ -59,6 +63,26 @@ fn aborting_one_part_of_a_done_bundle_takes_all_back() {
     fleet.command(0, base, Instruction::Stop);
     [base, web].into_iter().for_each(|part| fleet.await_all(part, Stage::Reverted));
     assert!(fleet.entered(base, Stage::Reverting).first() > fleet.entered(web, Stage::Reverting).last());
+}
+
+#[test]
+fn a_machine_that_restarts_after_the_stop_keeps_the_reverse_order() {
+    // Components resume in the order of their names.
+    for names in [["base", "web"], ["web", "base"]] {
+        let mut fleet = fleet(4, 1);
+        let [first, last] = parts_named(&fleet, names).map(|part| fleet.publish_manifest(part));
+        [first, last].into_iter().for_each(|part| fleet.await_all(part, Stage::Confirmed));
+        fleet.command(0, first, Instruction::Stop);
+        fleet.advance(Span::milliseconds(200));
+        let waiting = (0..4).find(|node| fleet.stage(*node, last) == Some(Stage::Confirmed));
+        let node = waiting.expect("a machine whose turn has not come");
+        fleet.crash(node);
+        fleet.start(node);
+        [first, last].into_iter().for_each(|part| fleet.await_all(part, Stage::Reverted));
+        let last_is_back = times(&fleet, last, Stage::Reverted, |one| one == node);
+        let first_begins = times(&fleet, first, Stage::Reverting, |one| one == node);
+        assert!(last_is_back[0] < first_begins[0], "{names:?}: {last_is_back:?}, {first_begins:?}");
+    }
 }
 
 #[test]

@@ -107,8 +107,8 @@ impl<O: Outbox> Installer<'_, O> {
             self.out.activate(name, tree);
         } else if self.voted_failed() {
             self.revert(true, "it had failed before the agent ended");
-        } else if self.node.was_stopped(self.rollout().id) {
-            // It is down anyway, so it need not wait for its turn. With nothing older, running it beats an outage.
+        } else if self.node.was_stopped(self.rollout().id) && !self.node.has_later_part(self.rollout()) {
+            // It is down anyway, so it need not wait for other machines. With nothing older, running it beats an outage.
             self.revert_after_stop();
             if self.state().stage == Stage::Stuck {
                 self.out.activate(name, tree);
