@@ -14,7 +14,9 @@ const UNDER_WAY_MILLISECONDS: u64 = 250;
 impl Checkers {
     /// Call when a machine's disk loses what was durable.
     pub fn on_disk_lost(&mut self, now: Moment, machine: u32) {
-        self.lost_disks.insert(machine, now);
+        // A machine that is off already lost its frames in flight when it went off.
+        let at = self.off.get(&machine).copied().unwrap_or(now);
+        self.lost_disks.insert(machine, at);
     }
 
     /// Whether a vote after a lost disk differs from an earlier one that may have reached too few peers.
