@@ -1,6 +1,6 @@
 //! Simulates the operator, who submits releases, commands, censuses and policies.
 //!
-//! Each goes to one machine. If that machine crashes before it can answer, the operator submits it again.
+//! Each goes to one machine. If that machine crashes before it can answer or pass it on, the operator submits it again.
 
 use std::collections::BTreeMap;
 
@@ -120,10 +120,8 @@ impl World {
 
     /// Repeats submissions whose machine crashed before acknowledging them.
     pub(super) fn retry_submissions(&mut self) {
-        // A lone machine cannot pass the fact on, so it stays unacknowledged.
-        let has_peer = self.machines.iter().filter(|machine| machine.is_on()).nth(1).is_some();
         for mut submission in std::mem::take(&mut self.submissions) {
-            if !has_peer {
+            if !self.can_pass_on(&submission) {
                 submission.at = self.now;
             }
             if Some(self.machines[submission.node as usize].boot) != submission.boot {
@@ -136,6 +134,18 @@ impl World {
                 self.submissions.push(submission);
             }
         }
+    }
+
+    /// Until then the fact would be lost with its machine, so it stays unacknowledged.
+    fn can_pass_on(&self, submission: &Submission) -> bool {
+        let from = submission.node;
+        let mut peers =
+            (0..self.scenario.nodes).filter(|node| *node != from && self.machines[*node as usize].is_on());
+        if submission.bytes_of.is_some() {
+            // Losing the only source of a release is a fault that scenarios play on purpose.
+            return peers.next().is_some();
+        }
+        peers.any(|peer| self.links.connected(from, peer))
     }
 
     /// An operator whose resume is refused tries again, since a machine that is off may know of the pause.
