@@ -33,6 +33,8 @@ pub struct WorldView<'a> {
     pub overheard: &'a dyn Fn(u32, u32) -> bool,
     /// Whether a request from one machine to the other is answered.
     pub can_query: &'a dyn Fn(u32, u32) -> bool,
+    /// The rollouts whose members all get later releases that are done.
+    pub superseded: &'a [RolloutId],
     /// Multiplies deadlines, because facts spread more slowly without gossip.
     pub timeout_factor: u64,
 }
@@ -187,7 +189,7 @@ impl Checkers {
             };
             // Nodes ignore a release with too few signatures, so votes on it stop nothing. For rollbacks, see S24.
             let can = model.signed && !model.rolls_back && able.len() >= model.stoppers;
-            if !can || !model.must_stop(counts) || ended() {
+            if !can || !model.must_stop(counts) || view.superseded.contains(&model.rollout) || ended() {
                 model.evidence_since = None;
             } else {
                 let since = *model.evidence_since.get_or_insert(view.now);

@@ -160,6 +160,7 @@ impl Fixture {
             linked: &|_, _| true,
             overheard: &|_, _| false,
             can_query: &|_, _| true,
+            superseded: &[],
             timeout_factor: 1,
         });
     }

@@ -73,6 +73,8 @@ impl World {
         let awake = |machine: &Machine| machine.is_on() && !self.faults.is_frozen(machine.index);
         let on: Vec<bool> = self.machines.iter().map(awake).collect();
         let islands = self.links.islands(&on);
+        let superseded = self.releases.iter().filter(|release| self.is_superseded(release));
+        let superseded: Vec<_> = superseded.map(|release| release.rollout).collect();
         let view = WorldView {
             now: self.now,
             calm_since: self.calm_since,
@@ -88,6 +90,7 @@ impl World {
                 can_query(&self.scenario, &self.links, one, other)
                     && !self.liars.contains(&(other, Lie::Withholds))
             },
+            superseded: &superseded,
             timeout_factor: if self.scenario.gossip { 1 } else { TIMEOUT_FACTOR_WITHOUT_GOSSIP },
         };
         self.checkers.check_progress(&view);

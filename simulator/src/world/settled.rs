@@ -19,9 +19,12 @@ impl World {
     }
 
     pub(super) fn ending_of(&self, release: &Release) -> Option<Ending> {
-        self.known_ending(release).or_else(|| {
-            (self.has_audiences(release) && self.has_lost_its_members(release)).then_some(Ending::Superseded)
-        })
+        self.known_ending(release).or_else(|| self.is_superseded(release).then_some(Ending::Superseded))
+    }
+
+    /// Whether it has ended because later releases for parts of the fleet have taken all its members.
+    pub(super) fn is_superseded(&self, release: &Release) -> bool {
+        self.has_audiences(release) && self.has_lost_its_members(release)
     }
 
     /// Done or stopped.
