@@ -165,7 +165,7 @@ impl Machine {
         if let Some((records, slots)) = self.snapshot.clone() {
             self.disk.replace(records.into_iter().map(|record| (record.key(fleet).into(), record)));
             self.slots = slots;
-            self.slots_before_fault = None;
+            self.persist_slots();
         }
     }
 
@@ -175,7 +175,12 @@ impl Machine {
         self.state_corrupted = false;
         self.slots.clear();
         self.install(trees);
-        self.slots_before_fault = None;
+        self.persist_slots();
+    }
+
+    /// If the disk still forgets writes, the next crash goes back to these slots, as it does with the records.
+    fn persist_slots(&mut self) {
+        self.slots_before_fault = self.disk.loses_writes().then(|| self.slots.clone());
     }
 
     /// Puts each tree into a slot, and makes it active.
