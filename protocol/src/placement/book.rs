@@ -21,7 +21,7 @@ pub(super) struct Entry {
     pub(super) is_restarting: bool,
     /// Since when it has reported this state.
     pub(super) state_since: Time,
-    /// Since when it has held or claimed a seat which this grantor keeps for another.
+    /// Since when it has had the better right to a seat which this grantor keeps for another.
     disputes_since: Option<Time>,
 }
 
@@ -69,6 +69,18 @@ impl Seats {
         self.entries
             .iter()
             .any(|(other, entry)| other != node && entry.report.is_held && entry.report.seat == Some(seat))
+    }
+
+    /// A seat that is held goes before a mere claim. Between equals, the lower id does.
+    fn goes_before(&self, node: NodeId, report: &Report, rival: NodeId) -> bool {
+        if node == rival {
+            return false;
+        }
+        let is_rival_held = self.entries.get(&rival).is_some_and(|entry| entry.report.is_held);
+        if report.is_held == is_rival_held {
+            return node < rival;
+        }
+        report.is_held
     }
 
     /// Those that want a seat and have none here, by id.
@@ -166,11 +178,7 @@ impl Book {
         let was_only_claimed = !report.is_exclusive
             && before.is_some_and(|entry| entry.report.seat.is_some() && !entry.report.is_held);
         let rival = report.seat.and_then(|seat| seats.taken.get(&seat)).map(|lease| lease.holder);
-        // A mere claim is no match for a seat that is held.
-        let is_match = |rival: &NodeId| {
-            report.is_held || seats.entries.get(rival).is_some_and(|entry| !entry.report.is_held)
-        };
-        let rival = rival.filter(|rival| *rival != from && !report.is_exclusive && is_match(rival));
+        let rival = rival.filter(|rival| !report.is_exclusive && seats.goes_before(from, &report, *rival));
         let disputes_since =
             if rival.is_some() { before.and_then(|entry| entry.disputes_since).or(Some(now)) } else { None };
         let entry = Entry {
@@ -184,9 +192,9 @@ impl Book {
         };
         seats.entries.insert(from, entry);
 
-        // A holder gives up only if most grantors refuse it. If they are split evenly, all side with the lower id.
+        // A holder gives up only if most grantors refuse it. If they are split evenly, all take the same side.
         let is_deadlocked = disputes_since.is_some_and(|since| now >= since + context.lease(false));
-        if let Some(rival) = rival.filter(|rival| is_deadlocked && from < *rival) {
+        if is_deadlocked && let Some(rival) = rival {
             seats.release(&rival);
         }
 
@@ -269,33 +277,70 @@ mod tests {
     use crate::identity::PublicKey;
     use crate::trust::census::Census;
 
-    #[test]
-    fn a_seat_is_kept_for_a_holder_that_restarts_but_not_for_a_claim_that_is_given_up() {
-        let [first, second] = [1, 2].map(|number| PublicKey([number; 32]));
-        let context = Context {
-            me: first,
+    const FIRST: NodeId = PublicKey([1; 32]);
+    const SECOND: NodeId = PublicKey([2; 32]);
+
+    fn context() -> Context {
+        Context {
+            me: FIRST,
             census: Arc::new(Census::new(1, 1, Digest::of(b""), &[])),
-            grantors: vec![first],
+            grantors: vec![FIRST],
             groups: BTreeMap::new(),
             drained: BTreeSet::new(),
+        }
+    }
+
+    /// The group has one seat.
+    fn ask(book: &mut Book, now: Time, from: NodeId, seat: Option<u16>, is_held: bool) -> SeatAnswer {
+        let report = Report {
+            group: GroupId(1),
+            seat,
+            is_held,
+            is_exclusive: false,
+            is_leaving: false,
+            state: ReplicaState::Ready,
+            usage: None,
         };
+        book.judge(&context(), now, (from, false), report, (1, false))
+    }
+
+    #[test]
+    fn a_seat_is_kept_for_a_holder_that_restarts_but_not_for_a_claim_that_is_given_up() {
+        let now = Time(60_000);
         for (was_held, answer_to_first) in [(true, SeatAnswer::Full), (false, SeatAnswer::Try(0))] {
             let mut book = Book::new(Time(0));
-            let mut ask = |from, seat, is_held| {
-                let report = Report {
-                    group: GroupId(1),
-                    seat,
-                    is_held,
-                    is_exclusive: false,
-                    is_leaving: false,
-                    state: ReplicaState::Ready,
-                    usage: None,
-                };
-                book.judge(&context, Time(60_000), (from, false), report, (1, false))
-            };
-            assert_eq!(ask(second, Some(0), was_held), SeatAnswer::Granted);
-            ask(second, None, false);
-            assert_eq!(ask(first, None, false), answer_to_first);
+            assert_eq!(ask(&mut book, now, SECOND, Some(0), was_held), SeatAnswer::Granted);
+            ask(&mut book, now, SECOND, None, false);
+            assert_eq!(ask(&mut book, now, FIRST, None, false), answer_to_first);
+        }
+    }
+
+    #[test]
+    fn grantors_that_are_split_over_a_seat_all_take_the_same_side() {
+        let start = Time(60_000);
+        let later = start + context().lease(false);
+        // Each machine comes with whether it holds the seat.
+        let winners_and_losers = [
+            ((FIRST, true), (SECOND, true)),
+            ((FIRST, false), (SECOND, false)),
+            ((FIRST, true), (SECOND, false)),
+            ((SECOND, true), (FIRST, false)),
+        ];
+        for (winner, loser) in winners_and_losers {
+            for order in [[winner, loser], [loser, winner]] {
+                let mut book = Book::new(Time(0));
+                for now in [start, later] {
+                    for (node, is_held) in order {
+                        ask(&mut book, now, node, Some(0), is_held);
+                    }
+                }
+                assert_eq!(
+                    ask(&mut book, later, winner.0, Some(0), winner.1),
+                    SeatAnswer::Granted,
+                    "{order:?}"
+                );
+                assert_eq!(ask(&mut book, later, loser.0, Some(0), loser.1), SeatAnswer::Full, "{order:?}");
+            }
         }
     }
 }
