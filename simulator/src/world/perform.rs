@@ -302,6 +302,8 @@ impl World {
                 self.endings.insert((node, *rollout), Ending::Stopped);
                 self.abort_migration(node, *rollout);
             }
+            // A machine acts on a drain when it learns of it, even if an operator has lifted it since.
+            Event::Directed { .. } => self.replicas.disturbed_at = self.now,
             Event::Killed { kill } => self.count_kill(kill),
             Event::Refused { .. } => self.counters.refusals += 1,
             _ => {}

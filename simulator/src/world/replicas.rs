@@ -57,7 +57,7 @@ pub(super) struct Replicas {
     components: BTreeMap<ComponentName, Placed>,
     /// The latest in each register.
     directives: Vec<Directive>,
-    /// When a scenario's step or a rollout last did something.
+    /// When a scenario's step or a rollout last did something, or a machine learned of a directive.
     pub(super) disturbed_at: Moment,
     figures: ReplicaFigures,
 }
