@@ -287,12 +287,15 @@ impl Fleet {
         });
     }
 
-    /// Waits until every agent has its links and may sign.
+    /// Waits until every agent has its links, knows the versions of its peers, and may sign.
     #[track_caller]
     pub(crate) fn until_ready(&self) {
         let links = (self.machines.len() - 1).min(READY_LINKS) as u64;
         self.until_all("an agent that is ready", |status| {
-            status.node.signing == Signing::Yes && status.counters.links >= links
+            // If a peer's version is lost on the way, it comes only when the link has been made anew.
+            let knows_versions =
+                status.node.members.iter().all(|member| !member.linked || member.agent.is_some());
+            status.node.signing == Signing::Yes && status.counters.links >= links && knows_versions
         });
     }
 
