@@ -12,7 +12,7 @@ from database import DatabaseChecks
 from faults import HARMLESS, HARMLESS_TO_FRONTS
 from harness.checks import Json, say
 from harness.machines import NetworkMachine, Use
-from operations import MODES_SEEN_IN_REQUESTS, PYTHON
+from operations import MODES_SEEN_IN_REQUESTS, PYTHON, WITH_STATE
 from soak_fleet import FAULTS, LOSSES, SoakFleet, ask_front, ask_port
 
 UNNOTICED_MAX_S = 45
@@ -126,13 +126,14 @@ class Checks:
         return [f"{item['title']}: {item['why']}" for item in attention if item["kind"] != "task"]
 
     def retry_if_asked(self, item: Json) -> None:
-        """A release with a migration is tried again only by an operator, so this does what the status advises."""
-        # A version is named after its mode.
-        if item["kind"] != "behind" or "-migrate" not in item["why"]:
+        """A trial that may have changed data is repeated only by an operator, so this does what the status advises."""
+        if item["kind"] != "behind":
             return
+        # A version is named after its mode.
+        has_migration = "-migrate" in item["why"]
         for remedy in item["remedies"]:
             words = remedy.split()[1:]
-            if words[:2] == ["component", "start"]:
+            if words[:2] == ["component", "start"] and (has_migration or words[2] in WITH_STATE):
                 self.fleet.report("note", "retried by hand", item["why"])
                 self.fleet.call(*words)
 

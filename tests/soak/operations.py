@@ -56,6 +56,7 @@ ports.http = {{ address = 8086, opened_by = "program" }}
 state.every = "{database.EVERY_S}s"
 """,
 }
+WITH_STATE = ("notes", "db")
 # It has a port only so that the checks can ask it for its version and its variable.
 WORKER = f"""[processes.worker]
 run = ["{PYTHON}", "-IS", "app.py", "jobs-worker"]
