@@ -143,6 +143,32 @@ fn production_gets_the_bytes_of_staging_with_settings_and_secrets_that_go_along_
 }
 
 #[test]
+fn settings_are_not_published_while_their_reader_waits_for_its_part_of_a_bundle() {
+    let fleet = begin(2);
+    fleet.write_all(&[
+        ("web/component.toml", &format!("{SERVER}config = ['settings']")),
+        ("web/text", "1"),
+        ("web/settings/component.toml", "kind = 'config'"),
+        ("web/settings/more.txt", " a "),
+        ("slow.toml", "trial_s = 600\nrevert_spread_s = 0"),
+    ]);
+    fleet.exits(DEPLOY, 0);
+    fleet.write_all(&[("web/text", "2"), ("web/settings/more.txt", " b ")]);
+    fleet.exits("deploy web --yes --plan slow.toml --release-version 2 --detach", 0);
+
+    fleet.write("web/settings/more.txt", " c ");
+    let publish = "config publish --tree web/settings --replace --wait --plan quick.toml";
+    fleet.says(publish, 6, &["web 2 is being rolled out together with settings", "swell rollout abort"]);
+
+    fleet.ok("rollout abort web --yes");
+    fleet.exits("rollout wait web", 1);
+    fleet.exits(publish, 0);
+    for machine in fleet.all() {
+        until("the old code with the new settings", || fleet.get(machine, "/").as_deref() == Ok("1 c "));
+    }
+}
+
+#[test]
 fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signed_commands() {
     let mut fleet = begin(2);
     let definition = "name = 'jobs'\nrun = ['sh', '-c', 'echo kept > $STATE_DIRECTORY/file; exec sleep 600']\n\

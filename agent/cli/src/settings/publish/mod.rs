@@ -136,6 +136,9 @@ impl BuildPlanner<'_> {
         if let Some(edit) = edit {
             edit.check_reaches(&audience)?;
         }
+        if !args.force {
+            self.refuse_during_bundle(&audience)?;
+        }
         if !args.replace {
             check_base(last.as_ref(), self.agent, self.component, &audience, "--replace")?;
         }
@@ -153,6 +156,34 @@ impl BuildPlanner<'_> {
             audience: AudienceArgs::of(audience),
             ..BuildArgs::new(self.component.clone(), version, self.settings.path.clone())
         })
+    }
+
+    /// A reader keeps its settings until its own part of their bundle arrives. Later settings would pass their trial
+    /// without anybody having read them.
+    fn refuse_during_bundle(&self, audience: &Select) -> Result<(), CliError> {
+        let node = self.agent.node;
+        let is_due = |rollout: &RolloutStatus| {
+            let present = audiences::present(node, &rollout.component, audience);
+            rollout.ending.is_none() && present.iter().any(|other| other.rollout == rollout.rollout)
+        };
+        let is_partner = |rollout: &RolloutStatus| {
+            let has_settings = rollout.gates.bundle.iter().any(|part| part.component == *self.component);
+            has_settings && rollout.component != *self.component
+        };
+        let Some(partner) = node.rollouts.iter().find(|rollout| is_partner(rollout) && is_due(rollout))
+        else {
+            return Ok(());
+        };
+        let id = partner.rollout.0.short();
+        let why = format!(
+            "{} {} is being rolled out together with {}, so the running version would not try them",
+            partner.component, partner.version, self.component
+        );
+        let todo = format!(
+            "wait for it with `swell rollout wait {id}`, or stop it with `swell rollout abort {id}`; with --force, \
+             only the new version tries them"
+        );
+        Err(CliError::new(Code::Refused, UNPUBLISHED, why, todo))
     }
 
     /// Reads the folder's note, if it has one for this component.
