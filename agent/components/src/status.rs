@@ -136,7 +136,7 @@ pub struct ComponentStatus {
     /// The scaling advice that could not be followed.
     pub(crate) recommendation: Option<String>,
     /// Its task has read its record and slots.
-    pub(crate) is_open: bool,
+    pub is_open: bool,
     /// The tree and the name of its current version.
     pub version: Option<(Digest, String)>,
     pub needs: Vec<Need>,

@@ -57,6 +57,8 @@ pub(crate) struct Processes {
     supervisor: Supervisor,
     /// The version that was last started, or found running.
     running: Option<Version>,
+    /// When this agent took over processes from the one before.
+    adopted_at: Option<Instant>,
     /// A start failed, and is repeated.
     must_start: bool,
     /// Another component has stopped it for its reboot. Unlike an operator's stop, this ends with the agent.
@@ -75,9 +77,11 @@ pub(crate) struct Processes {
 
 impl Processes {
     pub(crate) fn new(supervisor: Supervisor, installed: &Installation, shutdown: CancellationToken) -> Self {
+        let adopted_at = supervisor.current().map(|_| Instant::now());
         Self {
             supervisor,
             running: None,
+            adopted_at,
             must_start: false,
             is_drained: false,
             shares: None,
@@ -418,6 +422,14 @@ impl Processes {
             // An agent that ends has withdrawn all its components at once, so it does not wait for each.
             self.shutdown.run_until_cancelled(sleep(WITHDRAWAL_TIME)).await;
         }
+    }
+
+    /// Gives clients the same time to leave processes that only the agent before has listed. Fronts use those until
+    /// this agent has found other instances.
+    pub(crate) async fn withdraw_adopted(&self) {
+        let Some(adopted_at) = self.adopted_at else { return };
+        let remaining = WITHDRAWAL_TIME.saturating_sub(adopted_at.elapsed());
+        self.shutdown.run_until_cancelled(sleep(remaining)).await;
     }
 
     /// Tells all proxies that no other version takes over, so that they do not wait for idle clients. One that was

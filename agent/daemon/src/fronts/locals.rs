@@ -34,7 +34,9 @@ impl Local {
     pub(super) fn next(before: Option<Self>, status: &ComponentStatus, is_settling: bool) -> Option<Self> {
         if status.listing == Listing::Unlisted {
             let before = before?;
-            if before.readiness == Readiness::Inherited && is_settling {
+            // Its replica may have ended since, because another machine has taken its place.
+            let has_ended = status.is_open && status.version.is_none();
+            if before.readiness == Readiness::Inherited && is_settling && !has_ended {
                 return Some(before);
             }
             return Some(Self { readiness: Readiness::Unready, ..before });

@@ -166,6 +166,14 @@ fn an_instance_keeps_its_place_across_an_agents_start_and_its_own_restart() {
 }
 
 #[test]
+fn an_instance_of_the_agent_before_gets_no_requests_once_its_replica_has_ended() {
+    let mut status = ComponentStatus::default();
+    status.is_open = true;
+    let inherited = Some(local(Readiness::Inherited));
+    assert_eq!(Local::next(inherited, &status, true), Some(local(Readiness::Unready)));
+}
+
+#[test]
 fn a_backend_is_tried_at_its_links_address_first_and_never_on_this_machines_loopback() {
     let offer = BackendOffer {
         ports: ["0.0.0.0:443", "[::]:443"].map(|text| text.parse().unwrap()).to_vec(),
