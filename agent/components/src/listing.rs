@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 /// How long it takes for the news to reach other agents, a DNS answer to expire, and a load balancer to ask again.
 pub const WITHDRAWAL_TIME: Duration = Duration::from_secs(3);
+/// How long the probes of services that have outlived the last agent have to pass again. Fronts may use them meanwhile.
+pub const SETTLING_TIME: Duration = Duration::from_secs(30);
 const INTEREST_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -29,7 +29,7 @@ use crate::drivers::{Drivers, Site};
 use crate::error::{WorkError, blocking};
 use crate::exits::Exits;
 use crate::installation::Installation;
-use crate::listing::{Listing, WITHDRAWAL_TIME};
+use crate::listing::{Listing, SETTLING_TIME, WITHDRAWAL_TIME};
 use crate::memory::Footprint;
 use crate::needs::wait_until_up;
 use crate::offer::Offer;
@@ -424,12 +424,15 @@ impl Processes {
         }
     }
 
-    /// Gives clients the same time to leave processes that only the agent before has listed. Fronts use those until
-    /// this agent has found other instances.
+    /// Gives clients the same time to leave processes that the agent before has listed, whether or not this one has.
+    /// The time counts from now, because the front hears of other instances no sooner than the node does.
     pub(crate) async fn withdraw_adopted(&self) {
-        let Some(adopted_at) = self.adopted_at else { return };
-        let remaining = WITHDRAWAL_TIME.saturating_sub(adopted_at.elapsed());
-        self.shutdown.run_until_cancelled(sleep(remaining)).await;
+        let is_settling = self.adopted_at.is_some_and(|at| at.elapsed() < SETTLING_TIME);
+        if !is_settling || self.supervisor.current().is_none() {
+            return;
+        }
+        self.outbox.withdraw();
+        self.shutdown.run_until_cancelled(sleep(WITHDRAWAL_TIME)).await;
     }
 
     /// Tells all proxies that no other version takes over, so that they do not wait for idle clients. One that was

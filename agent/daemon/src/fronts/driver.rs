@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use groundswell_api::hosts::{BackendOffer, HostReport};
 use groundswell_application::Fleet;
+use groundswell_components::listing::SETTLING_TIME;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_config::Config;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
@@ -36,8 +37,6 @@ use crate::supplied_certificates::{self, SuppliedCertificates};
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
 /// Changes come in bursts. This must be far below the time that an instance waits between withdrawing and stopping.
 const GATHERING_TIME: Duration = Duration::from_millis(100);
-/// How long the probes of services that have outlived the last agent have to pass again.
-const SETTLING_TIME: Duration = Duration::from_secs(30);
 
 /// What the event loop tells the driver.
 #[derive(Clone)]

@@ -2,10 +2,11 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use groundswell_api::hosts::HostState;
 use groundswell_api::reports::TroubleKind;
+use groundswell_components::listing::WITHDRAWAL_TIME;
 use rustix::process::Signal;
 
 use super::project::{SERVER, begin};
@@ -29,7 +30,17 @@ fn named_project(machines: usize, lines: &str) -> Fleet {
 
 fn until_answer(fleet: &Fleet, machine: usize, status: u16) {
     let front = fleet.machine(machine).front("https");
-    until(&format!("{status} from {front}"), || fetch(front, URL, None).0 == status);
+    let mut last = None;
+    until(&format!("{status} from {front}"), || {
+        let answer = fetch(front, URL, None);
+        let is_wanted = answer.0 == status;
+        if last.as_ref() != Some(&answer) {
+            // Only a test that fails shows this.
+            println!("{front} answers {answer:?}");
+        }
+        last = Some(answer);
+        is_wanted
+    });
 }
 
 /// Runs `steps` while a client that never tries twice asks all fronts in turn.
@@ -56,6 +67,11 @@ fn front_starts(fleet: &Fleet, machine: usize) -> usize {
     fleet.machine(machine).log().matches("The front has started.").count()
 }
 
+/// The first machine on which a replica answers.
+fn holder(fleet: &Fleet) -> Option<usize> {
+    fleet.all().into_iter().find(|machine| fleet.get(*machine, "/").is_ok())
+}
+
 #[test]
 fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
     let mut fleet = named_project(3, "replicas = 1");
@@ -63,7 +79,6 @@ fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
     for machine in fleet.all() {
         until_answer(&fleet, machine, 200);
     }
-    let holder = |fleet: &Fleet| fleet.all().into_iter().find(|machine| fleet.get(*machine, "/").is_ok());
 
     without_loss(&mut fleet, |fleet| {
         let drained = holder(fleet).unwrap();
@@ -87,6 +102,33 @@ fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
             fleet.machine(updated).log().contains("The previous front is shutting down.")
         });
         fleet.until_all("a ready instance", |status| status.hosts.iter().any(|host| host.instances == 1));
+    });
+}
+
+#[test]
+fn a_replica_that_was_replaced_while_its_agent_was_down_ends_without_losing_a_request() {
+    let mut fleet = named_project(3, "replicas = 1");
+    fleet.ok(DEPLOY);
+    for machine in fleet.all() {
+        until_answer(&fleet, machine, 200);
+    }
+    let replaced = holder(&fleet).unwrap();
+    let other = (replaced + 1) % 3;
+
+    without_loss(&mut fleet, |fleet| {
+        fleet.kill(replaced);
+        let socket = fleet.machine(other).socket();
+        fleet.ok(&format!("fleet drain {} --agent {}", fleet.machine(replaced).node(), socket.display()));
+        until("a second replica", || {
+            fleet.all().into_iter().filter(|machine| fleet.get(*machine, "/").is_ok()).count() == 2
+        });
+
+        let began = Instant::now();
+        fleet.start(replaced);
+        until("the end of the replaced replica", || fleet.get(replaced, "/").is_err());
+        // Only a request that is under way at the wrong moment would show a stop that came too soon.
+        assert!(began.elapsed() >= WITHDRAWAL_TIME, "its front had only {:?} to leave it", began.elapsed());
+        fleet.machine(replaced).until_host(NAME, HostState::Serving);
     });
 }
 
