@@ -207,6 +207,10 @@ impl Network for LinkNetwork {
         self.link.connected()
     }
 
+    fn next_link(&self, node: NodeId) -> BoxFuture<'static, ()> {
+        Box::pin(self.link.next_link(node))
+    }
+
     fn routes(&self) -> Vec<Route> {
         self.link.routes()
     }

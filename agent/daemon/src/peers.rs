@@ -32,6 +32,10 @@ pub(crate) trait Network: Transport {
     }
     /// Returns the nodes to which there is a link, sorted.
     fn linked(&self) -> Vec<NodeId>;
+    /// See [`Peers::next_link`].
+    fn next_link(&self, _node: NodeId) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
     fn routes(&self) -> Vec<Route>;
     /// Returns the multiaddresses at which this machine can be reached.
     fn own_addresses(&self) -> Vec<String>;
@@ -83,6 +87,11 @@ impl Peers {
 
     pub(crate) fn linked_members(&self) -> Vec<NodeId> {
         self.linked().into_iter().filter(|node| self.is_member(node)).collect()
+    }
+
+    /// Returns a future that ends when `node` has a link other than the one that it may have now.
+    pub(crate) fn next_link(&self, node: NodeId) -> BoxFuture<'static, ()> {
+        self.network.next_link(node)
     }
 
     /// Whether the member has no link by design, so that the lack of one says nothing about it.

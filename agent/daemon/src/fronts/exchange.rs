@@ -207,14 +207,16 @@ impl Exchange {
     async fn follow(self, node: NodeId, key: PublicKey) {
         let mut pause = RETRY_PAUSE;
         loop {
+            let next_link = self.peers.next_link(node);
             let ended = self.listen(node, key, &mut pause).await;
             tracing::debug!(node = node.short(), ?ended, "It no longer tells the front what it has ready.");
             self.heard.send_if_modified(|heard| {
                 let Some(backend) = heard.backends.get_mut(&node) else { return false };
                 std::mem::take(&mut backend.is_current)
             });
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+            // A new link ends the pause, which can be longer than an instance waits between withdrawing and stopping.
+            let is_back = timeout(pause, next_link).await.is_ok();
+            pause = if is_back { RETRY_PAUSE } else { (pause * 2).min(RETRY_PAUSE_MAX) };
         }
     }
 

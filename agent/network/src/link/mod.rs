@@ -467,6 +467,22 @@ impl Link {
         let _ = linked.wait_for(|linked| linked.is_empty()).await;
     }
 
+    /// Returns a future that ends when `node` has a link other than the one that it may have now.
+    pub fn next_link(&self, node: NodeId) -> impl Future<Output = ()> + Send + use<> {
+        let mut linked = self.shared.linked.clone();
+        let was_linked = linked.borrow().contains_key(&node);
+        async move {
+            if was_linked {
+                let _ = linked.wait_for(|linked| !linked.contains_key(&node)).await;
+            }
+            let is_linked = linked.wait_for(|linked| linked.contains_key(&node)).await.is_ok();
+            // Once the network has ended, no link is new.
+            if !is_linked || linked.has_changed().is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// How each linked node is reached.
     pub fn routes(&self) -> Vec<Route> {
         self.shared.linked.borrow().values().copied().collect()

@@ -349,9 +349,11 @@ async fn peer_shutdown_and_restart_are_reported() {
     two.link.admit(members.clone());
     introduce(&one, &two);
     wait_for_links(&one, 1).await;
+    let next_link = tokio::spawn(one.link.next_link(node(2)));
     settings.listen = vec![two.link.own_addresses()[0].parse().unwrap()];
     drop(two);
     one.event("Down", |event| (event == LinkEvent::Down { node: node(2) }).then_some(())).await;
+    assert!(!next_link.is_finished(), "the link that it had is no new one");
     // The port may take a moment to be free again.
     let two = loop {
         match Link::start(settings.clone()).await {
@@ -362,6 +364,7 @@ async fn peer_shutdown_and_restart_are_reported() {
     };
     two.link.admit(members);
     one.event("Up", |event| (event == LinkEvent::Up { node: node(2) }).then_some(())).await;
+    timeout(SOON, next_link).await.expect("the new link is noticed").unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
