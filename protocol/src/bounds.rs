@@ -390,6 +390,8 @@ pub const CHECK_EXTRA: Span = Span::seconds(30);
 /// Between the last revert of a bundle's part and the first of the part before.
 pub const PART_REVERT_MARGIN: Span = Span::seconds(10);
 pub const LEASE_ANSWER_TIMEOUT: Span = Span::seconds(3);
+/// Until then a claim goes again this often to the grantors that have not answered it.
+pub const LEASE_REPEAT_EVERY: Span = Span::seconds(1);
 /// Mean pause after a refusal, in the normal lane.
 pub const LEASE_RETRY: Span = Span::seconds(1);
 pub const LEASE_RETRY_LARGE: Span = Span::seconds(10);

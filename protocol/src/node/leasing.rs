@@ -10,8 +10,8 @@ use super::outbox::Outbox;
 use super::rollout::Rollout;
 use super::upgrades::UpgradePhase;
 use crate::bounds::{
-    LEASE_ANSWER_TIMEOUT, LEASE_BEGIN_WITHIN, LEASE_PENDING_PAUSE_MIN, LEASE_RENEW_EVERY, LEASE_RETRY,
-    LEASE_RETRY_LARGE, TRIAL_BOOTS_MAX, TRIAL_EXTRA,
+    LEASE_ANSWER_TIMEOUT, LEASE_BEGIN_WITHIN, LEASE_PENDING_PAUSE_MIN, LEASE_RENEW_EVERY, LEASE_REPEAT_EVERY,
+    LEASE_RETRY, LEASE_RETRY_LARGE, TRIAL_BOOTS_MAX, TRIAL_EXTRA,
 };
 use crate::committee::majority;
 use crate::facts::RolloutId;
@@ -71,6 +71,8 @@ struct Request {
     asked_at: Time,
     /// `None` once all are asked.
     only: Option<NodeId>,
+    /// When it stops waiting for the answers of all. `None` while only one is asked.
+    gives_up_at: Option<Time>,
     granted: SmallSet<NodeId>,
     refused: SmallSet<NodeId>,
     is_held: bool,
@@ -138,6 +140,7 @@ impl Node {
         };
         let quorum = self.electors();
         let refusals_max = if request.only.is_some() { 0 } else { quorum.jurors - quorum.quorum };
+        let is_late = is_due && request.gives_up_at.is_none_or(|at| at <= now);
         if request.is_held && self.uses_lease() {
             if is_due && self.has_trial_under_budget() {
                 self.leasing.deadline = Some(now + LEASE_RENEW_EVERY);
@@ -145,12 +148,33 @@ impl Node {
             }
         } else if request.is_held || !wanted.contains(&request.rollout) {
             self.release_lease(now, Span(1), out);
-        } else if is_due || request.refused.len() > refusals_max as usize {
+        } else if is_late || request.refused.len() > refusals_max as usize {
             self.ask_again_later(now, out);
+        } else if is_due {
+            self.repeat_claim(now, out);
         } else if request.only.is_some() && !request.granted.is_empty() {
-            self.leasing.request.iter_mut().for_each(|request| request.only = None);
-            self.leasing.deadline = Some(now + LEASE_ANSWER_TIMEOUT);
-            self.send_claim(now, out);
+            self.ask_all(now, out);
+        }
+    }
+
+    fn ask_all(&mut self, now: Time, out: &mut impl Outbox) {
+        let Some(request) = &mut self.leasing.request else { return };
+        request.only = None;
+        request.gives_up_at = Some(now + LEASE_ANSWER_TIMEOUT);
+        self.leasing.deadline = Some(now + LEASE_REPEAT_EVERY);
+        self.send_claim(now, out);
+    }
+
+    /// Where no more than a quorum can be reached, one lost frame would otherwise undo the grants of all the others.
+    fn repeat_claim(&mut self, now: Time, out: &mut impl Outbox) {
+        let Some(request) = &self.leasing.request else { return };
+        let round = request.round;
+        let claim = request.claim;
+        let mut silent = self.asked(request);
+        silent.retain(|grantor| !request.granted.contains(grantor) && !request.refused.contains(grantor));
+        self.leasing.deadline = Some(now + LEASE_REPEAT_EVERY);
+        for grantor in silent {
+            self.send_lease_request(now, grantor, round, Some(claim), out);
         }
     }
 
@@ -208,6 +232,7 @@ impl Node {
             claim,
             asked_at: now,
             only: Some(only),
+            gives_up_at: None,
             granted: SmallSet::default(),
             refused: SmallSet::default(),
             is_held: false,
