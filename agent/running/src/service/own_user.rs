@@ -1,6 +1,8 @@
 //! Makes the system user that a component asks for by a name like `swell-web`, and removes it when the machine leaves.
 
+use std::fs::{self, OpenOptions};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -14,6 +16,8 @@ use super::{RunAs, proc, tool, user_files};
 /// With the prefix of the name, these two tell a user that an agent has made from an operator's.
 const HOME: &str = "/nonexistent";
 const SHELL: &str = "/bin/false";
+/// Only root can create a file there, so nobody else can hold an agent up.
+const LOCK_FOLDER: &str = "/run";
 
 /// Looks for a system tool in the usual folders, which `PATH` may lack.
 fn find(program: &str) -> Option<PathBuf> {
@@ -42,7 +46,35 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
         return Ok(());
     }
 
-    let made = if find("useradd").is_some() {
+    // `useradd` looks for the name before it locks the database. One that another agent of this machine runs at the
+    // same moment would give the user a second id, and whatever runs as the first would be a stranger.
+    let hash = blake3::hash(name.as_bytes()).to_hex();
+    let lock = Path::new(LOCK_FOLDER).join(format!("swell-user-{hash:.16}.lock"));
+    match make_once(&lock, exists, || make(name)) {
+        Err(why) if !exists() => {
+            Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Calls `make`, unless another process that uses this lock file has made it first.
+fn make_once(
+    lock: &Path,
+    exists: impl Fn() -> bool,
+    make: impl FnOnce() -> Result<(), String>,
+) -> Result<(), String> {
+    // An image may lack the folder, and has only one agent.
+    let file = OpenOptions::new().append(true).create(true).mode(0o600).open(lock);
+    let _held = file.and_then(|file| file.lock().map(|()| file));
+    let made = if exists() { Ok(()) } else { make() };
+    // Whoever comes later gets a new file, and finds that nothing is left to do.
+    let _ = fs::remove_file(lock);
+    made
+}
+
+fn make(name: &str) -> Result<(), String> {
+    if find("useradd").is_some() {
         run("useradd", &["--system", "--user-group", "-M", "--home-dir", HOME, "--shell", SHELL, name])
     } else if find("adduser").is_none() {
         let added = user_files::add(Path::new("/etc"), name, HOME, SHELL);
@@ -51,12 +83,6 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
         // BusyBox. The group may be left from an earlier attempt.
         let _ = run("addgroup", &["-S", name]);
         run("adduser", &["-S", "-D", "-H", "-h", HOME, "-s", SHELL, "-G", name, name])
-    };
-    match made {
-        Err(why) if !exists() => {
-            Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -70,7 +96,7 @@ pub struct OwnUser {
 
 /// Lists the users that agents have made on this machine.
 pub fn all() -> Vec<OwnUser> {
-    let text = std::fs::read("/etc/passwd").unwrap_or_default();
+    let text = fs::read("/etc/passwd").unwrap_or_default();
     String::from_utf8_lossy(&text).lines().filter_map(OwnUser::parse).collect()
 }
 
@@ -115,7 +141,36 @@ pub fn give_to_root(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::time::Duration;
+
     use super::*;
+
+    #[test]
+    fn agents_that_need_a_user_at_the_same_moment_make_it_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let lock = folder.path().join("lock");
+        let made = AtomicU32::new(0);
+        let start = Barrier::new(8);
+        let exists = || made.load(Ordering::SeqCst) > 0;
+        let slow_tool = || {
+            std::thread::sleep(Duration::from_millis(100));
+            made.fetch_add(1, Ordering::SeqCst);
+            Ok(())
+        };
+
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| {
+                    start.wait();
+                    make_once(&lock, exists, slow_tool).unwrap();
+                });
+            }
+        });
+        assert_eq!(made.into_inner(), 1);
+        assert!(!lock.exists());
+    }
 
     #[test]
     fn only_users_as_an_agent_makes_them_are_its_own() {
