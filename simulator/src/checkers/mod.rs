@@ -174,6 +174,8 @@ pub struct Checkers {
     trials: BTreeMap<(u32, ComponentName), (Digest, u8)>,
     /// Machines that abandoned a trial after too many power failures.
     given_up: BTreeSet<u32>,
+    /// A ring's check has failed on a machine whose clock may have ended it early.
+    check_may_be_cut_short: bool,
     activated: BTreeSet<RolloutId>,
     /// Each juror with each release that it has opened.
     bound: BTreeSet<(u32, RolloutId)>,
@@ -228,6 +230,7 @@ impl Checkers {
             anchors: BTreeMap::new(),
             trials: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            check_may_be_cut_short: false,
             activated: BTreeSet::new(),
             bound: BTreeSet::new(),
             recorded_once: BTreeSet::new(),
@@ -247,6 +250,11 @@ impl Checkers {
         let faulty = self.nodes.len().saturating_sub(1) / 3;
         self.given_up.len() > usize::from(faulty > 0)
             || self.given_up.iter().any(|machine| self.is_alone_in_ring(*machine))
+    }
+
+    /// Whether a clock that leapt or ran fast may have failed a ring's check, which stops even a good release.
+    pub fn clock_may_stop(&self) -> bool {
+        self.check_may_be_cut_short
     }
 
     fn is_alone_in_ring(&self, machine: u32) -> bool {
@@ -547,6 +555,9 @@ impl Checkers {
                 self.rotation.informed.insert(machine);
                 // Each new policy replaces the operator's key.
                 self.pins.retain(|(of, _), pin| *of != machine || pin.policy >= *version);
+            }
+            Event::Checked { node, passed: false, .. } if *node == me => {
+                self.check_may_be_cut_short |= self.skewed_clocks.contains(&machine);
             }
             Event::Pinned { pin } => self.learn_pin(machine, pin),
             Event::Stopped { rollout, why } => {

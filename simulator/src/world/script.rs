@@ -239,8 +239,9 @@ impl World {
     }
 
     fn check_ending(&mut self) {
+        let may_stop = self.checkers.power_may_stop() || self.checkers.clock_may_stop();
         let is_met = |expect, ending| match expect {
-            Expect::Completes => ending == Ending::Done || self.checkers.power_may_stop(),
+            Expect::Completes => ending == Ending::Done || may_stop,
             Expect::Stops => ending == Ending::Stopped,
             Expect::Ends => true,
         };
