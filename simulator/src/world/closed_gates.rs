@@ -52,8 +52,23 @@ impl World {
                 let knows = |node: &u32| self.endings.contains_key(&(*node, release.rollout));
                 behind.iter().all(knows).then(|| self.gate_of_all(release, behind))?
             }
+            Some(Ending::Stopped) if release.rollout == self.goal().rollout => self.gate_of_resumed(),
             Some(_) => None,
         }
+    }
+
+    /// A release that resumes when the goal's is stopped keeps its machines for as long as it waits itself.
+    fn gate_of_resumed(&self) -> Option<Impossible> {
+        let goal = self.goal();
+        let resumed = self.superseded_in_progress()?;
+        let is_kept = |node: &u32| {
+            self.endings.contains_key(&(*node, goal.rollout))
+                && active(&self.machines[*node as usize], resumed) == Some(resumed.tree)
+        };
+        if !self.unsettled(goal).iter().all(is_kept) {
+            return None;
+        }
+        self.closed_gate(resumed)
     }
 
     /// Whether only machines that are gone, or send nothing, ever knew it.

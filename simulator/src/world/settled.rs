@@ -114,7 +114,7 @@ impl World {
     }
 
     /// If the goal's release was stopped, one that it superseded and that is still in progress.
-    fn superseded_in_progress(&self) -> Option<&Release> {
+    pub(super) fn superseded_in_progress(&self) -> Option<&Release> {
         let goal = self.goal();
         let older = |one: &&Release| one.spec.component == goal.spec.component && one.order < goal.order;
         let has_members = |one: &&Release| !self.has_audiences(one) || !self.has_lost_its_members(one);
