@@ -21,10 +21,11 @@ use groundswell_storage::join_record::JoinRecord;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::count;
-use rustix::fs::{Access, FlockOperation, flock};
-use rustix::io::Errno;
+use rustix::fs::Access;
 use rustix::process::{PidfdFlags, geteuid, getpid, pidfd_open};
 use serde::Serialize;
+
+use crate::data_lock::is_in_use;
 
 #[derive(Debug, Default, Serialize)]
 struct CheckReport {
@@ -339,12 +340,6 @@ impl CheckReport {
         };
         text
     }
-}
-
-/// Whether an agent uses a data folder: it holds a lock on the journal.
-pub(crate) fn is_in_use(data: &Path) -> bool {
-    fs::File::open(data.join("journal"))
-        .is_ok_and(|journal| flock(&journal, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
 }
 
 /// Searches PATH the way the agent does.

@@ -2,6 +2,7 @@
 //!
 //! `words` parses the command line, and `help` and `manual` describe it. `machine` dispatches the commands that need
 //! Linux, to `join`, `leave`, `bench` and `run`. `run` starts the agent, or hands `--check` to `check`.
+//! `data_lock` tells them whether an agent is running.
 //!
 //! Whatever an agent puts on a machine, `swell leave` must remove, without the agent's help (`leave/`).
 
@@ -10,6 +11,7 @@
 
 mod bench;
 mod check;
+mod data_lock;
 mod delta;
 #[cfg(test)]
 mod examples;

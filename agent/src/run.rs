@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use groundswell_config::{Config, ConfigError};
@@ -22,12 +22,10 @@ use groundswell_terminal::runtime::runtime;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use crate::check;
+use crate::data_lock::{is_in_use, wait_until_unlocked};
 
 /// The shell's exit code for a program that cannot be executed.
 const NOT_EXECUTED: u8 = 127;
-/// How long a data folder may stay in use before that is taken for a second agent.
-const UNLOCK_TIMEOUT: Duration = Duration::from_secs(3);
-const UNLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the agent of this machine
 #[derive(Args, Debug)]
@@ -152,15 +150,6 @@ fn run_event_loop(args: &AgentArgs) -> Result<ExitCode, CliError> {
     ended.map(ExitCode::from).map_err(|error| agent_failure(&error, &args.config))
 }
 
-/// Waits briefly for the data folder to be free. A child that a killed agent had just forked holds its lock and its
-/// sockets, until it executes its program.
-fn wait_until_unlocked(data: &Path) {
-    let began = Instant::now();
-    while check::is_in_use(data) && began.elapsed() < UNLOCK_TIMEOUT {
-        std::thread::sleep(UNLOCK_POLL_INTERVAL);
-    }
-}
-
 /// Gives an agent's error its exit code and a hint.
 fn agent_failure(error: &AgentError, config: &Path) -> CliError {
     let what = "cannot run the agent";
@@ -200,7 +189,7 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
     match error {
         AgentError::Control(_) => {
             let data = Config::read(config).ok()?.data;
-            check::is_in_use(&data).then_some(data)
+            is_in_use(&data).then_some(data)
         }
         AgentError::Journal(JournalError::InUse { path }) => path.parent().map(Path::to_owned),
         _ => None,
@@ -279,20 +268,6 @@ mod tests {
     use groundswell_storage::store::journal::Journal;
 
     use super::*;
-
-    #[test]
-    fn an_agent_waits_for_a_data_folder_that_is_about_to_be_released() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let journal = Journal::open(&folder.path().join("journal")).expect("a new journal");
-        std::thread::scope(|scope| {
-            scope.spawn(move || {
-                std::thread::sleep(UNLOCK_POLL_INTERVAL * 5);
-                drop(journal);
-            });
-            wait_until_unlocked(folder.path());
-            assert!(!check::is_in_use(folder.path()));
-        });
-    }
 
     #[test]
     fn shared_data_folder_is_reported_whichever_error_comes_first() {

@@ -50,7 +50,8 @@ use serde::Serialize;
 
 pub(crate) use self::config::{DEFAULT as DEFAULT_CONFIG, SYSTEM_PATH};
 pub(crate) use self::start::{UNIT, is_systemd_running};
-use crate::check::{check_kernel, is_in_use};
+use crate::check::check_kernel;
+use crate::data_lock::is_in_use;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// If a token seems to have expired longer ago, this machine's clock is more likely wrong. Members judge it anyway.

@@ -14,7 +14,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::settings::Settings;
 use super::{REFUSED, unfinished};
-use crate::check::is_in_use;
+use crate::data_lock::is_in_use;
 use crate::join::{UNIT, is_systemd_running};
 
 /// How long the agent gets to end by itself, as in `groundswell.service`.

@@ -265,7 +265,7 @@ fn has_dns(settings: &Settings, runtime: &Runtime) -> bool {
         return false;
     }
     let is_ours = if resolver::is_answered() {
-        settings.wants_system_dns() && crate::check::is_in_use(&settings.data)
+        settings.wants_system_dns() && crate::data_lock::is_in_use(&settings.data)
     } else {
         // The setting may have been taken out since, or have gone with the file.
         settings.wants_system_dns() || settings.is_of_system()
@@ -278,7 +278,7 @@ fn has_dns(settings: &Settings, runtime: &Runtime) -> bool {
 fn machine_name(settings: &Settings) -> Option<String> {
     let node = keys::read(&settings.data.join("identity.key")).ok()?.public();
     let mut names = Admitted::default();
-    if crate::check::is_in_use(&settings.data)
+    if crate::data_lock::is_in_use(&settings.data)
         && let Ok(status) = Daemon::at(&settings.socket).and_then(|daemon| daemon.status())
     {
         names = names.with_names_in(&status.node);
