@@ -18,8 +18,8 @@ pub(crate) fn is_in_use(data: &Path) -> bool {
         .is_ok_and(|journal| flock(&journal, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
 }
 
-/// Waits briefly for the data folder to be free. A child that a killed agent had just forked holds its lock and its
-/// sockets, until it executes its program.
+/// Waits briefly for the data folder to be free. A killed process holds the lock until the kernel has ended it, and
+/// can no longer be recognised meanwhile. A child that it had just forked holds the lock until it executes its program.
 pub(crate) fn wait_until_unlocked(data: &Path) {
     let began = Instant::now();
     while is_in_use(data) && began.elapsed() < UNLOCK_TIMEOUT {

@@ -14,7 +14,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::settings::Settings;
 use super::{REFUSED, unfinished};
-use crate::data_lock::is_in_use;
+use crate::data_lock::{is_in_use, wait_until_unlocked};
 use crate::join::{UNIT, is_systemd_running};
 
 /// How long the agent gets to end by itself, as in `groundswell.service`.
@@ -99,10 +99,11 @@ fn processes(settings: &Settings) -> Vec<Pid> {
 
 /// Refuses if the agent is out of reach, or belongs to something that would start it again.
 pub(super) fn check_stoppable(settings: &Settings) -> Result<(), CliError> {
-    if !is_in_use(&settings.data) {
-        return Ok(());
-    }
     let Some(first) = processes(settings).into_iter().find(|pid| proc::shares_namespace(*pid)) else {
+        wait_until_unlocked(&settings.data);
+        if !is_in_use(&settings.data) {
+            return Ok(());
+        }
         let why = format!("an agent in a container, or out of sight, uses {}", settings.data.display());
         return Err(CliError::new(Code::Local, REFUSED, why, "stop it for good, and run the command again"));
     };
@@ -170,6 +171,7 @@ fn end(processes: &[Pid]) {
 /// Locks the journal, so that no agent of any version starts services meanwhile. Removes the socket of a killed one.
 pub(super) fn keep_out(settings: &Settings) -> Result<Option<File>, CliError> {
     let Ok(journal) = File::open(settings.data.join("journal")) else { return Ok(None) };
+    wait_until_unlocked(&settings.data);
     if journal.try_lock().is_err() {
         return Err(CliError::new(
             Code::Local,
@@ -185,4 +187,50 @@ pub(super) fn keep_out(settings: &Settings) -> Result<Option<File>, CliError> {
         let _ = fs::remove_file(switch_mark(&settings.socket));
     }
     Ok(Some(journal))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_storage::store::journal::Journal;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// A data folder that is locked by a process which does not look like an agent.
+    fn locked_folder() -> (TempDir, Settings, Journal) {
+        let folder = tempfile::tempdir().expect("a folder");
+        let config = folder.path().join("agent.toml");
+        fs::write(&config, "data = '.'\n").expect("written");
+        let settings = Settings::read(&config).expect("settings");
+        let journal = Journal::open(&folder.path().join("journal")).expect("a new journal");
+        (folder, settings, journal)
+    }
+
+    fn release_soon(journal: Journal) {
+        std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(300));
+            drop(journal);
+        });
+    }
+
+    #[test]
+    fn a_process_that_is_ending_is_not_taken_for_a_hidden_agent() {
+        let (_folder, settings, journal) = locked_folder();
+        release_soon(journal);
+        check_stoppable(&settings).expect("no agent is left");
+    }
+
+    #[test]
+    fn a_process_that_is_ending_is_not_taken_for_a_restarted_agent() {
+        let (_folder, settings, journal) = locked_folder();
+        release_soon(journal);
+        assert!(keep_out(&settings).expect("no agent is left").is_some());
+    }
+
+    #[test]
+    fn a_lock_that_stays_is_refused() {
+        let (_folder, settings, _journal) = locked_folder();
+        assert!(check_stoppable(&settings).is_err());
+        assert!(keep_out(&settings).is_err());
+    }
 }
