@@ -104,6 +104,8 @@ class Operations:
         self._serial = itertools.count(1)
         self._setting = 0
         self._secret = ""
+        # The versions of bad settings that passed because no service read them.
+        self._unread_settings: set[str] = set()
         self._model = ModelFiles()
         for folder in ("web/site", "api", "cron", "jobs", "model", "notes", "db", "shared"):
             Path(folder).mkdir(parents=True)
@@ -137,9 +139,7 @@ class Operations:
 
     def setting(self, mode: str) -> None:
         with self._folders["web"]:
-            self._write_settings(is_good=mode != "bad", has_new_secret=mode == "secret")
-            words = ["config", "publish", "--tree", "web/site", "--replace", "--wait", "--plan", "plan.toml"]
-            self._ship(f"site {self._note()}", mode != "bad", [*words, "--note", self._note()])
+            self._publish_settings(mode)
 
     def variable(self, mode: str) -> None:
         fleet = self._fleet
@@ -183,9 +183,16 @@ class Operations:
         fleet = self._fleet
         with self._folders["web" if name == "site" else name]:
             via = fleet.any_machine()
-            if fleet.call("rollback", name, "--yes", via=via)[0] != 0:
+            code, output = fleet.call("rollback", name, "--yes", "--json", via=via)
+            if code != 0:
                 return
-            if fleet.call("rollout", "wait", name, via=via)[0] != 0 and fleet.round.is_calm():
+            if fleet.call("rollout", "wait", name, via=via)[0] == 0:
+                return
+            if name == "site" and json.loads(output)["version"] in self._unread_settings:
+                # This rollback had to fail, and the status rightly asks for a fix.
+                fleet.report("note", "rollback to bad settings fails", "good ones are published")
+                self._publish_settings("good")
+            elif fleet.round.is_calm():
                 fleet.report("violation", "good release fails", f"the rollback of {name}")
 
     def remove(self, name: str) -> None:
@@ -285,6 +292,11 @@ class Operations:
             self._secret = f"token{serial}"
             self._fleet.call("secret", "set", "token", "--tree", "web/site", text=self._secret)
 
+    def _publish_settings(self, mode: str) -> None:
+        self._write_settings(is_good=mode != "bad", has_new_secret=mode == "secret")
+        words = ["config", "publish", "--tree", "web/site", "--replace", "--wait", "--plan", "plan.toml"]
+        self._ship(f"site {self._note()}", mode != "bad", [*words, "--note", self._note()])
+
     def _ship(self, what: str, is_good: bool, words: list[str]) -> None:
         fleet = self._fleet
         code, output = fleet.call(*words, "--json")
@@ -303,6 +315,8 @@ class Operations:
                 needs_web = what.endswith("refuses") or what.startswith("site")
                 is_excused = needs_web and (is_removed or not fleet.round.has_baseline)
                 fleet.report("note" if is_excused else "violation", "bad release passes", details)
+                if what.startswith("site"):
+                    self._unread_settings.add(result["version"])
             return
         was_refused = not result and code in (BAD_INPUT, REFUSED)
         if is_good and not was_refused:
