@@ -9,8 +9,9 @@
 `cargo build --profile quick` makes that program. A debug build needs a far slower clock.
 
 Times are on the fleet's clock, and 1/2/3 is the least, the median and the most for one agent. Everything runs in
-namespaces that end with this program. Needs root and iproute2, and for --slow also cc and a swell that is linked with
-glibc. Exits with 1 on a fault, and then keeps its folder. The bytes and times of releases are measured, not judged.
+namespaces that end with this program. Needs root and iproute2, and for --slow also cc and a swell that is dynamically
+linked with glibc, unlike that of the packages. Exits with 1 on a fault, and then keeps its folder. The bytes and times
+of releases are measured, not judged.
 """
 import argparse
 import json
@@ -44,6 +45,10 @@ def step_names(text: str) -> list[str]:
     if not set(names) <= set(NAMES):
         raise argparse.ArgumentTypeError(f"the steps are {', '.join(NAMES)}")
     return names
+
+
+def loads_glibc(program: str) -> bool:
+    return "libc.so.6" in run("ldd", program, check=False)
 
 
 def parse_options() -> argparse.Namespace:
@@ -88,6 +93,13 @@ def parse_options() -> argparse.Namespace:
         parser.error("--behind-nat needs processes, and a machine that is not behind NAT")
     if options.nomad and not shutil.which(options.nomad):
         parser.error(f"--nomad: {options.nomad} is not a program")
+    if max(options.slow) > 1:
+        for program in (options.swell, options.released):
+            if program and not loads_glibc(program):
+                parser.error(
+                    f"--slow preloads a library, but {program} is not a program that is dynamically linked with glibc. "
+                    "Build one with `cargo build --profile quick`, or leave out --slow"
+                )
     return options
 
 
