@@ -13,7 +13,7 @@ use super::record::record_self;
 use super::sandbox::Confinement;
 use super::sandbox::limits::Limits;
 use super::sandbox::secrets::{self, PrivateFolder, Reader};
-use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, SHIM_COMMAND, block_on, print_error};
+use super::shim::{KEEPER_NAME, NOTIFY_VARIABLE, RECORDS_VARIABLE, SHIM_COMMAND, block_on, print_error};
 use super::{proc, tool};
 use rustix::process::{
     PTracer, Pid, PidfdFlags, Signal, WaitOptions, getpid, kill_process, pidfd_open, pidfd_send_signal,
@@ -105,8 +105,8 @@ impl KeeperReport {
 /// Runs the service, and returns its exit code once it and all descendants are gone. Standard input is the write end of
 /// the report pipe.
 pub(super) fn run_keeper(program: &[OsString]) -> io::Result<u8> {
-    // As `top` shows it; cosmetic, so a failure does not matter.
-    let _ = set_name(c"swell-keeper");
+    // The name matters only to a keeper without a record, so a failure does not stop the service.
+    let _ = set_name(KEEPER_NAME);
     set_child_subreaper(Some(getpid()))?;
     // Lets the next agent duplicate our sockets. Without Yama this fails, and is not needed.
     let _ = set_ptracer(PTracer::Any);
@@ -241,8 +241,8 @@ async fn next_notification(socket: Option<&NotifySocket>) -> Vec<u8> {
     }
 }
 
-/// Writes the keeper's pid file. Only warns on failure: serving on a full disk matters more than being found by the
-/// next agent.
+/// Writes the keeper's pid file. Only warns on failure: the service must start on a full disk too, and the next agent
+/// then finds this keeper in /proc.
 fn write_process_record() {
     if let Some(directory) = std::env::var_os(RECORDS_VARIABLE)
         && let Err(error) = record_self(Path::new(&directory))

@@ -9,12 +9,12 @@ use super::record::Records;
 use super::sandbox::secrets;
 use super::{OWN_BINARY, ServiceError, supervisor};
 
-/// Whether a keeper is recorded in the folder of a component or of a job. It may have ended since.
+/// Whether a keeper belongs to the folder of a component or of a job. A recorded one may have ended since.
 pub fn has_keepers(folder: &Path) -> bool {
     Records::exist_in(folder)
 }
 
-/// Stops the keepers that are recorded in these folders, each with its grace period. The agent must have ended.
+/// Stops the keepers that belong to these folders, each with its grace period. The agent must have ended.
 pub async fn stop_keepers(folders: &[PathBuf]) -> Result<(), ServiceError> {
     join_all(folders.iter().map(|folder| stop_keepers_in(folder))).await.into_iter().collect()
 }

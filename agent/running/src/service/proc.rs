@@ -5,8 +5,10 @@ use rustix::param::clock_ticks_per_second;
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -116,6 +118,15 @@ pub fn command_line(pid: Pid) -> Vec<String> {
     let text =
         read_bounded(Path::new(&format!("/proc/{}/cmdline", pid.as_raw_nonzero()))).unwrap_or_default();
     text.split_terminator('\0').map(str::to_owned).collect()
+}
+
+/// A variable of the environment that a process was started with, if this user may read that.
+pub(super) fn variable(pid: Pid, name: &str) -> Option<OsString> {
+    let environment = fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).ok()?;
+    let prefix = format!("{name}=");
+    let mut entries = environment.split(|byte| *byte == 0);
+    let value = entries.find_map(|entry| entry.strip_prefix(prefix.as_bytes()))?;
+    Some(OsString::from_vec(value.to_vec()))
 }
 
 pub fn all_processes() -> impl Iterator<Item = Pid> {

@@ -2,12 +2,18 @@
 //!
 //! Each keeper has one, named after its pid and holding the boot id and its start time. The keeper writes it before
 //! starting the service, so an agent crash cannot leave a service unrecorded. It is removed once the process is gone.
+//!
+//! On a full disk a keeper starts its service without a record. It is then found in /proc, by the directory that its
+//! environment names.
 
 use super::handle::ProcessHandle;
 use super::proc;
+use super::shim::{KEEPER_NAME, RECORDS_VARIABLE};
 use rustix::process::Pid;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "processes";
@@ -28,9 +34,11 @@ impl Records {
         Ok(Self { directory })
     }
 
-    /// Whether there is any record, even a stale one.
+    /// Whether there is any record, even a stale one, or a keeper that could not write its own.
     pub(super) fn exist_in(state_directory: &Path) -> bool {
-        fs::read_dir(state_directory.join(FOLDER)).is_ok_and(|mut entries| entries.next().is_some())
+        let directory = state_directory.join(FOLDER);
+        let has_record = fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_some());
+        has_record || !unrecorded_keepers(&directory, &[]).is_empty()
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -44,10 +52,11 @@ impl Records {
         let _ = fs::remove_file(self.directory.join(temporary_name(pid)));
     }
 
-    /// The recorded processes that still run. Removes stale records.
+    /// The component's keepers that still run, and the recorded services without one. Removes stale records.
     pub(super) fn living(&self) -> io::Result<Vec<ProcessHandle>> {
         let boot = proc::boot_id()?;
         let mut living = Vec::new();
+        let mut recorded = Vec::new();
         for entry in fs::read_dir(&self.directory)?.take(RECORDS_MAX) {
             let entry = entry?;
             let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
@@ -55,8 +64,20 @@ impl Records {
             let orphan =
                 pid.and_then(Pid::from_raw).and_then(|pid| self.recognise(pid, &entry.path(), &boot));
             match orphan {
-                Some(orphan) => living.push(orphan),
+                Some(orphan) => {
+                    recorded.extend(pid.and_then(Pid::from_raw));
+                    living.push(orphan);
+                }
                 None => accept_missing(fs::remove_file(entry.path()))?,
+            }
+        }
+
+        for pid in unrecorded_keepers(&self.directory, &recorded) {
+            // Check again with the pidfd open, so that pid reuse cannot slip in between.
+            if let Ok(orphan) = ProcessHandle::open(pid, self.clone())
+                && is_keeper_for(pid, &self.directory)
+            {
+                living.push(orphan);
             }
         }
         Ok(living)
@@ -74,7 +95,7 @@ impl Records {
     }
 }
 
-/// Returns the recorded processes that still run, and changes no record.
+/// Returns the processes that [`Records::living`] would, and changes no record.
 pub(super) fn keepers_in(state_directory: &Path) -> Vec<Pid> {
     let living = |entry: fs::DirEntry| {
         let number = entry.file_name().to_str()?.parse::<i32>().ok().filter(|number| *number > 0)?;
@@ -82,7 +103,37 @@ pub(super) fn keepers_in(state_directory: &Path) -> Vec<Pid> {
         let present = format!("{} {}\n", proc::boot_id().ok()?, proc::stat(pid)?.started_ticks);
         (proc::read_bounded(&entry.path()).ok()? == present).then_some(pid)
     };
-    crate::directory::readable_entries(state_directory.join(FOLDER)).filter_map(living).collect()
+    let directory = state_directory.join(FOLDER);
+    let recorded: Vec<Pid> = crate::directory::readable_entries(&directory).filter_map(living).collect();
+    let unrecorded = unrecorded_keepers(&directory, &recorded);
+    [recorded, unrecorded].concat()
+}
+
+/// Returns the keepers that should have a record in this directory, but are not among the `recorded`.
+fn unrecorded_keepers(directory: &Path, recorded: &[Pid]) -> Vec<Pid> {
+    let others = proc::all_processes().filter(|pid| !recorded.contains(pid));
+    let keepers = others.filter(|pid| is_keeper_for(*pid, directory));
+    // Between fork and exec, a keeper's child looks like the keeper.
+    keepers.filter(|pid| !proc::parent(*pid).is_some_and(|parent| is_keeper_for(parent, directory))).collect()
+}
+
+/// Whether the process is a keeper of this user that was told to record itself in this directory.
+fn is_keeper_for(pid: Pid, directory: &Path) -> bool {
+    if proc::command_name(pid).is_none_or(|name| name.as_bytes() != KEEPER_NAME.to_bytes()) {
+        return false;
+    }
+    if proc::user_of(pid) != Some(rustix::process::getuid().as_raw()) {
+        return false;
+    }
+    let Some(told) = proc::variable(pid, RECORDS_VARIABLE) else { return false };
+
+    // For an agent in a container, the same path leads to another directory.
+    let mut seen_by_keeper = OsString::from(format!("/proc/{}/root", pid.as_raw_nonzero()));
+    seen_by_keeper.push(told);
+    match (fs::metadata(seen_by_keeper), fs::metadata(directory)) {
+        (Ok(theirs), Ok(ours)) => theirs.dev() == ours.dev() && theirs.ino() == ours.ino(),
+        _ => false,
+    }
 }
 
 /// Records the calling process in a directory of records. Not synced: after a power cut there is no process.
@@ -111,6 +162,9 @@ pub(super) fn accept_missing(removed: io::Result<()>) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::Read;
+    use std::os::unix::process::CommandExt;
+    use std::process::{Command, Stdio};
 
     #[tokio::test]
     async fn record_matches_only_the_process_that_wrote_it() {
@@ -135,5 +189,29 @@ mod tests {
         fs::write(records.directory().join("-1"), &text).expect("write");
         fs::write(records.directory().join("0"), &text).expect("write");
         assert!(records.living().expect("living").is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_keeper_without_a_record_is_found_for_its_own_folder_alone() {
+        let state = tempfile::tempdir().expect("temporary directory");
+        let other = tempfile::tempdir().expect("temporary directory");
+        let records = Records::open(state.path()).expect("records");
+        Records::open(other.path()).expect("records");
+        // A process is named after the link through which it was started.
+        let program = state.path().join(KEEPER_NAME.to_str().expect("text"));
+        std::os::unix::fs::symlink("/bin/sh", &program).expect("link");
+        let mut command = Command::new(program);
+        command.arg0("sh").args(["-c", "echo started; read line"]).env(RECORDS_VARIABLE, records.directory());
+        let mut keeper = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started");
+        keeper.stdout.as_mut().expect("pipe").read_exact(&mut [0]).expect("output");
+
+        assert_eq!(keepers_in(state.path()), [Pid::from_child(&keeper)], "a snapshot must pause it");
+        let living = records.living().expect("living");
+        assert_eq!(living.iter().map(ProcessHandle::pid).collect::<Vec<_>>(), [keeper.id()]);
+        assert!(keepers_in(other.path()).is_empty());
+
+        // Waiting closes its input, which ends it.
+        keeper.wait().expect("ended");
+        assert!(!Records::exist_in(state.path()));
     }
 }

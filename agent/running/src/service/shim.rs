@@ -13,7 +13,7 @@ use super::{attached, freeze, image, lease, package, watcher};
 use groundswell_storage::access::OWN_COPY;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::convert::Infallible;
-use std::ffi::{OsStr, OsString};
+use std::ffi::{CStr, OsStr, OsString};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -47,6 +47,8 @@ pub(super) const INSIDE_FLAG: &str = "--inside";
 pub(super) const CLEANUP_FLAG: &str = "--remove-containers";
 /// Passes the records directory to the keeper; hidden from the service.
 pub(super) const RECORDS_VARIABLE: &str = "SWELL_PROCESS_RECORDS";
+/// A keeper's name, as `top` shows it.
+pub(super) const KEEPER_NAME: &CStr = c"swell-keeper";
 /// Passes the directory for the sd_notify(3) socket to the keeper; hidden from the service.
 pub(super) const NOTIFY_VARIABLE: &str = "SWELL_NOTIFY_DIRECTORY";
 /// Retries of exec on ETXTBSY: a process forked while the program was being written holds it open until its own exec.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Child;
 
 use command_fds::{CommandFdExt, FdMapping};
-use groundswell_running::service::{Service, ServiceError, Sockets, Supervisor};
+use groundswell_running::service::{Service, ServiceError, Sockets, Supervisor, leftovers};
 
 use super::fixture::{
     Fixture, Load, port, read_when_there, served_version, service_in, switch, until_gone, until_status,
@@ -72,6 +72,43 @@ async fn the_next_agent_removes_a_version_that_was_still_starting() {
             .collect();
         assert!(!names.iter().any(|name| name.to_string_lossy().starts_with("notify-")), "{names:?}");
     }
+}
+
+/// Leaves of a running service what a full disk would have let its keeper and its agent write.
+fn lose_records(fixture: &Fixture) {
+    for folder in [fixture.state(), fixture.state().join("processes"), fixture.state().join("instances")] {
+        for entry in std::fs::read_dir(folder).expect("records").flatten() {
+            if entry.path().is_file() {
+                std::fs::remove_file(entry.path()).expect("removed");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_that_started_on_a_full_disk_serves_until_the_next_agent_has_replaced_it() {
+    let fixture = Fixture::with_keepers();
+    let mut supervisor = fixture.open().await;
+    let unrecorded = switch(&mut supervisor, &fixture.version("1", "")).await.expect("start");
+    let address = supervisor.ports()[0].address;
+    drop(supervisor);
+    lose_records(&fixture);
+    assert!(leftovers::has_keepers(&fixture.state()), "`swell leave` would stop it");
+
+    let other_agent = Fixture::with_keepers();
+    other_agent.open().await.stop().await;
+    assert!(is_running(unrecorded), "an agent with another data folder leaves it alone");
+
+    let load = Load::start(address, 2);
+    let mut next = fixture.open().await;
+    switch(&mut next, &Service { ports: vec![port("http", address)], ..fixture.version("2", "") })
+        .await
+        .expect("switch");
+    until_gone(unrecorded).await;
+    assert_eq!(load.end().await.1, Vec::<String>::new());
+    assert_eq!(served_version(address).await, "2");
+    next.stop().await;
+    assert!(!leftovers::has_keepers(&fixture.state()));
 }
 
 /// A service as agents of version 0.1 started it: without a keeper, recorded by itself, with the socket as descriptor 3.
