@@ -122,6 +122,7 @@ class Checks:
         attention = json.loads(output)["attention"]
         for item in attention:
             self.retry_if_asked(item)
+            self.repeat_failed_rollback(item)
         # A run that a fault has hit needs attention until a later one succeeds. `minutes` checks those.
         return [f"{item['title']}: {item['why']}" for item in attention if item["kind"] != "task"]
 
@@ -136,6 +137,13 @@ class Checks:
             if words[:2] == ["component", "start"] and (has_migration or words[2] in WITH_STATE):
                 self.fleet.report("note", "retried by hand", item["why"])
                 self.fleet.call(*words)
+
+    def repeat_failed_rollback(self, item: Json) -> None:
+        """A fault may fail a rollback, and the status rightly says so afterwards. Its advice must then help."""
+        advised = re.search(r"repeat it with `swell (rollback [^`]+)`", item.get("advice") or "")
+        if advised and not self.fleet.round.is_calm():
+            self.fleet.report("note", "rollback is repeated", item["why"])
+            self.fleet.call(*advised[1].split(), "--yes")
 
     def troubles(self) -> Troubles:
         found: Troubles = {}
