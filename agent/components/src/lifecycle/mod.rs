@@ -220,7 +220,7 @@ impl Lifecycle {
         for driver in self.drivers.iter_mut() {
             driver.end_steps();
         }
-        self.processes.withdraw_adopted().await;
+        self.processes.withdraw_replica().await?;
         let outcome = self.switch().deactivate().await;
         self.installed.set_stopped(None);
         self.installed.set_healed(None);

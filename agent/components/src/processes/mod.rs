@@ -424,15 +424,18 @@ impl Processes {
         }
     }
 
-    /// Gives clients the same time to leave processes that the agent before has listed, whether or not this one has.
-    /// The time counts from now, because the front hears of other instances no sooner than the node does.
-    pub(crate) async fn withdraw_adopted(&self) {
+    /// Gives clients time to leave a replica that is about to end. One that was adopted gets it whether or not this
+    /// agent has listed it, and from now, because the front hears of other instances no sooner than the node does.
+    ///
+    /// Fails if the agent ends first. Its front then hears of no other instance, so the replica is left to the next agent.
+    pub(crate) async fn withdraw_replica(&self) -> Result<(), ServiceError> {
         let is_settling = self.adopted_at.is_some_and(|at| at.elapsed() < SETTLING_TIME);
-        if !is_settling || self.supervisor.current().is_none() {
-            return;
+        let is_adopted = is_settling && self.supervisor.current().is_some();
+        let has_watchers = self.outbox.withdraw();
+        if !is_adopted && !has_watchers {
+            return Ok(());
         }
-        self.outbox.withdraw();
-        self.shutdown.run_until_cancelled(sleep(WITHDRAWAL_TIME)).await;
+        self.shutdown.run_until_cancelled(sleep(WITHDRAWAL_TIME)).await.ok_or(ServiceError::Closed)
     }
 
     /// Tells all proxies that no other version takes over, so that they do not wait for idle clients. One that was

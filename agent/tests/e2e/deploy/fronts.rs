@@ -4,6 +4,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use groundswell_api::components::ComponentState;
 use groundswell_api::hosts::HostState;
 use groundswell_api::reports::TroubleKind;
 use groundswell_components::listing::WITHDRAWAL_TIME;
@@ -129,6 +130,40 @@ fn a_replica_that_was_replaced_while_its_agent_was_down_ends_without_losing_a_re
         // Only a request that is under way at the wrong moment would show a stop that came too soon.
         assert!(began.elapsed() >= WITHDRAWAL_TIME, "its front had only {:?} to leave it", began.elapsed());
         fleet.machine(replaced).until_host(NAME, HostState::Serving);
+    });
+}
+
+#[test]
+fn an_agent_that_ends_while_its_replica_withdraws_leaves_the_replica_to_the_next() {
+    let mut fleet = named_project(3, "replicas = 1");
+    fleet.ok(DEPLOY);
+    for machine in fleet.all() {
+        until_answer(&fleet, machine, 200);
+    }
+    let drained = holder(&fleet).unwrap();
+
+    without_loss(&mut fleet, |fleet| {
+        let mut running_at = Instant::now();
+        fleet.ok(&format!("fleet drain {} --detach", fleet.machine(drained).node()));
+        until("the withdrawal", || {
+            let asked_at = Instant::now();
+            let components = fleet.machine(drained).status()?.components;
+            let web = components.into_iter().find(|view| view.component.as_str() == "web")?;
+            if web.state == ComponentState::Running {
+                running_at = asked_at;
+                return None;
+            }
+            Some(())
+        });
+
+        fleet.stop(drained, Signal::HUP);
+        let answers = fleet.get(drained, "/").is_ok();
+        // On a busy machine, the signal may have come after the whole withdrawal.
+        assert!(answers || running_at.elapsed() >= WITHDRAWAL_TIME, "the replica was stopped too soon");
+
+        fleet.start(drained);
+        until("the end of the drained replica", || fleet.get(drained, "/").is_err());
+        fleet.machine(drained).until_host(NAME, HostState::Serving);
     });
 }
 
