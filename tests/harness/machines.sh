@@ -12,7 +12,19 @@ machine_prepare() { :; }
 machines_make_folder() {
     [ -z "$top" ] || return 0
     top=$(mktemp -d)
-    trap machines_remove EXIT
+    trap _machines_finish EXIT
+}
+
+# The logs go with the machines, so a failure shows their warnings first.
+_machines_finish() {
+    local code=$? name
+    for name in "${names[@]}"; do
+        if [ $code != 0 ] && machine_lives "$top/$name"; then
+            echo "-- the last warnings of $name"
+            machine_run "$top/$name" journalctl --no-pager --quiet --unit groundswell | grep -E ' (WARN|ERROR) ' | tail -n 10 || true
+        fi
+    done
+    machines_remove
 }
 
 # machines_start [DEBIAN PACKAGE]...: installs the programs of $binaries, and ends in $top/work.
