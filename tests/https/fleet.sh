@@ -38,7 +38,10 @@ pebble_start() {
   "certificate": "pebble/api.pem", "privateKey": "pebble/api.key", "certificateValidityPeriod": $lifetime_s } }
 END
     desk_unit balancer python3 pebble/balancer.py "${fronts[@]}"
-    desk_unit pebble env PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble/pebble -config pebble/config.json
+    # Three rejected nonces in a row fail an order, and the next one comes a minute later, when the certificate has expired.
+    # With Pebble's default of 5 %, that happens in one run of some dozens.
+    desk_unit pebble env PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 PEBBLE_WFE_NONCEREJECT=1 \
+        pebble/pebble -config pebble/config.json
     eventually curl -fsS --cacert pebble/ca.pem --output root.pem https://pebble.test:15000/roots/0
     quietly certutil -d sql:browser/.pki/nssdb -N --empty-password
     quietly certutil -d sql:browser/.pki/nssdb -A -t C,, -n pebble -i root.pem
