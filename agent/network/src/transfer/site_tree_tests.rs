@@ -1,4 +1,6 @@
 //! Tests a site of a large fleet. Its machines have no links with each other, and each has its own holder outside.
+//!
+//! The clock is paused, since a machine that waits for seconds dials others, and a busy processor would make it wait.
 
 use groundswell_protocol::transfer::site_tree::{FRONT, PARTNERS_MAX};
 
@@ -78,14 +80,14 @@ async fn fetch_in_site(blobs: &[Vec<u8>], dead: &[u8], idle: &[u8]) -> Outcome {
     outcome
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_large_blob_enters_about_once_beside_dead_and_idle_machines() {
     let outcome = fetch_in_site(&[content(2 << 20, 1)], &[1, 6], &[5, 9]).await;
     assert!(outcome.entered_bytes <= 4 << 20, "{outcome:?}");
     assert!(outcome.dials_behind_front_max <= PARTNERS_MAX, "{outcome:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn chunks_share_the_same_few_links_and_one_machine_of_the_front_is_enough() {
     let chunks: Vec<Vec<u8>> = (0..16).map(|seed| content(64 << 10, seed)).collect();
     let outcome = fetch_in_site(&chunks, &[1, 2], &[3]).await;
@@ -93,13 +95,13 @@ async fn chunks_share_the_same_few_links_and_one_machine_of_the_front_is_enough(
     assert!(outcome.dials_behind_front_max <= PARTNERS_MAX, "{outcome:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_next_two_stand_in_for_a_dead_front() {
     let outcome = fetch_in_site(&[content(1 << 20, 1)], &[1, 2, 3, 4], &[]).await;
     assert!(outcome.entered_bytes < 3 << 20, "{outcome:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_small_release_dials_nobody() {
     assert_eq!(fetch_in_site(&[content(100_000, 1)], &[], &[]).await.dials_max, 0);
 }
