@@ -43,10 +43,11 @@ impl AgentVersion {
     pub const DEFAULT_SNAPSHOTS: Self = Self::new(0, 4, 0);
     /// The first agents that enforce a policy's limits on `swell run`.
     pub const RUN_LIMITS: Self = Self::new(0, 4, 0);
-    /// The last version that was released. Its agents read nothing that was added since.
-    pub const RELEASED: Self = Self::new(0, 4, 0);
-    /// What everything needs that was added since [`Self::RELEASED`]. At a release, its uses get names of their own.
-    pub const UNRELEASED: Self = Self::new(0, 5, 0);
+    pub const V0_5: Self = Self::new(0, 5, 0);
+    /// The previous release: the only other version that shares a fleet with this one, while that is being upgraded.
+    pub const PREVIOUS: Self = Self::V0_5;
+    /// What everything needs that was added since [`Self::PREVIOUS`]. At a release, its uses are pinned to that version.
+    pub const UNRELEASED: Self = Self::new(0, 6, 0);
 
     /// This build.
     pub const OWN: Self = Self::new(
@@ -141,7 +142,7 @@ mod tests {
 
     #[test]
     fn this_build_is_later_than_the_last_release_and_reads_what_is_new() {
-        assert!(AgentVersion::RELEASED < AgentVersion::UNRELEASED);
+        assert!(AgentVersion::PREVIOUS < AgentVersion::UNRELEASED);
         assert_eq!(AgentVersion::UNRELEASED, AgentVersion::OWN);
     }
 }

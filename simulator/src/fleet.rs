@@ -151,7 +151,7 @@ impl Fleet {
             needs_agent: if rings_with_keys.is_empty() {
                 AgentVersion::FIRST
             } else {
-                AgentVersion::UNRELEASED
+                AgentVersion::V0_5
             },
             ended: None,
             named_keys: limited_keys(rings_with_keys),

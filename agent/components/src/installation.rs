@@ -81,7 +81,7 @@ pub struct Host {
 /// Returns the format that an agent may write: the plain one for as long as an older agent may take over again.
 pub fn format_under(launcher: Option<&Launched>) -> Format {
     let fallback = launcher.and_then(Launched::fallback_version);
-    if fallback.is_some_and(|version| version < AgentVersion::UNRELEASED) {
+    if fallback.is_some_and(|version| version < AgentVersion::V0_5) {
         Format::Plain
     } else {
         Format::Packed

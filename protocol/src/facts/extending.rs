@@ -163,7 +163,7 @@ impl Statement {
                     vec![readings, (CHECK, x.check.as_deref().map(codec::encode)), (BUILD, build)],
                 )
             }
-            Self::Pin(x) if x.register >= PINS_MAX => (AgentVersion::UNRELEASED, Vec::new()),
+            Self::Pin(x) if x.register >= PINS_MAX => (AgentVersion::V0_5, Vec::new()),
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
             Self::Inventory(_) | Self::Directive(_) => (AgentVersion::DEPLOY, Vec::new()),
             Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::WAIVERS, Vec::new()),

@@ -120,6 +120,7 @@ pub(super) fn since(number: u16) -> AgentVersion {
         LEAST_AGENT..=CLOCK => AgentVersion::EXTENSIBLE,
         ENOUGH..=BUILD => AgentVersion::DEPLOY,
         RUN => AgentVersion::RUN_LIMITS,
+        NAMED_KEYS | CONFINES => AgentVersion::V0_5,
         _ => AgentVersion::UNRELEASED,
     }
 }
@@ -141,6 +142,7 @@ mod tests {
     fn no_released_agent_is_taken_to_understand_a_new_extension() {
         assert_eq!([17, 18, 27].map(|number| since(number).to_string()), ["0.2.0", "0.3.0", "0.3.0"]);
         assert_eq!(since(28).to_string(), "0.4.0");
-        assert!((29..=u16::MAX).all(|number| since(number) > AgentVersion::RELEASED));
+        assert_eq!([29, 30].map(|number| since(number).to_string()), ["0.5.0", "0.5.0"]);
+        assert!((31..=u16::MAX).all(|number| since(number) > AgentVersion::PREVIOUS));
     }
 }

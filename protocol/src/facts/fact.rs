@@ -371,7 +371,7 @@ impl Fact {
         // Earlier agents refuse `judge = 2`, pins, kills and waivers, so those must not reach them.
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
-            Statement::Policy(_) => body.len() > POLICY_MAX && needs < AgentVersion::UNRELEASED,
+            Statement::Policy(_) => body.len() > POLICY_MAX && needs < AgentVersion::V0_5,
             Statement::Kill(_) => needs.is_first(),
             Statement::Pin(_) | Statement::Command(_) | Statement::Inventory(_) | Statement::Directive(_) => {
                 needs < statement.needs()

@@ -50,7 +50,7 @@ impl Node {
         let Key::Ballot(rollout, _, BallotKind::Open) = fact.key else { return None };
         let position = self.rollouts.position(rollout)?;
         let is_large = self.rollouts.at(position).roster.is_large && self.is_routed();
-        (is_large && self.versions.own() >= AgentVersion::UNRELEASED).then_some(position)
+        (is_large && self.versions.own() >= AgentVersion::V0_5).then_some(position)
     }
 
     /// Hands this node's new fact to the leader if it is such a ballot. Returns false if it must be gossiped.
@@ -58,7 +58,7 @@ impl Node {
         let Some(position) = self.large_rollout_opened_by(fact) else { return false };
         let rollout = self.rollouts.at(position);
         let Some(leader) = rollout.roster.leader(rollout.derived.term) else { return false };
-        let is_leader_old = self.versions.of(&leader).is_some_and(|runs| runs < AgentVersion::UNRELEASED);
+        let is_leader_old = self.versions.of(&leader).is_some_and(|runs| runs < AgentVersion::V0_5);
         if is_leader_old || !self.is_among_unreleased_agents() {
             return false;
         }

@@ -17,7 +17,7 @@ use crate::wire::packed::Packer;
 impl Node {
     /// Whether the peer reads packed facts, and offers of them.
     pub(super) fn reads_packed(&self, peer: &NodeId) -> bool {
-        self.versions.shared_with(peer) >= AgentVersion::UNRELEASED
+        self.versions.shared_with(peer) >= AgentVersion::V0_5
     }
 
     fn packer<'a>(&self, rollout: &'a Rollout) -> Packer<'a> {

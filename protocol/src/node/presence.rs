@@ -16,7 +16,7 @@ impl Node {
     pub(super) fn plan_word_of_presence(&mut self, position: Position, now: Time) {
         let rollout = self.rollouts.at_mut(position);
         let is_unheard = rollout.my_rank.is_some() && !rollout.takes_part() && !rollout.is_on_device;
-        if rollout.roster.is_large && is_unheard && self.versions.own() >= AgentVersion::UNRELEASED {
+        if rollout.roster.is_large && is_unheard && self.versions.own() >= AgentVersion::V0_5 {
             let jitter = Span(self.generator.below(rollout.roster.presence_spread().0.max(1)));
             rollout.present_at = Some(now + PRESENCE_WAIT + jitter);
         }

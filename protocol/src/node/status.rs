@@ -83,6 +83,15 @@ pub struct Status {
     pub watch: Option<Watched>,
 }
 
+impl Status {
+    /// Returns the members that are known to run an agent older than `needs`. One whose version is unknown is not among
+    /// them: if it is old after all, it waits for its upgrade, and the others go on as if it were off.
+    pub fn too_old_for(&self, needs: AgentVersion) -> Vec<NodeId> {
+        let is_older = |member: &&MemberStatus| member.agent.is_some_and(|version| version < needs);
+        self.members.iter().filter(is_older).map(|member| member.enrolment.node).collect()
+    }
+}
+
 /// A machine that lacks the newest done release that is for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BehindStatus {

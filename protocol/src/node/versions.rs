@@ -145,8 +145,8 @@ impl Node {
     /// Whether this agent and its neighbours are later than 0.4. In a large fleet, they are all that it knows for sure.
     pub(super) fn is_among_unreleased_agents(&self) -> bool {
         let is_old =
-            |node: &NodeId| self.versions.of(node).is_some_and(|runs| runs < AgentVersion::UNRELEASED);
-        self.versions.own >= AgentVersion::UNRELEASED
+            |node: &NodeId| self.versions.of(node).is_some_and(|runs| runs < AgentVersion::V0_5);
+        self.versions.own >= AgentVersion::V0_5
             && !self.links.iter().any(|node| is_old(node) && self.is_always_on(node))
     }
 

@@ -33,7 +33,7 @@ fn started(fixtures: Fixtures) -> Fleet {
 fn started_with_released(fixtures: Fixtures, is_released: impl Fn(usize) -> bool) -> Fleet {
     let mut fleet = Fleet::of(fixtures);
     for (_, machine) in fleet.machines.iter_mut().enumerate().filter(|(node, _)| is_released(*node)) {
-        machine.version = AgentVersion::RELEASED;
+        machine.version = AgentVersion::PREVIOUS;
     }
     fleet.network.link_distances = Some(&[1, 4, 11]);
     fleet.network.exchanges_versions = true;

@@ -344,7 +344,7 @@ fn confine_exclusive(has_same_files: bool) -> (Fleet, RolloutId) {
     manifest = fleet.with_replicas(manifest, replicas, &[1], &[]);
     manifest.select.rings = vec!["r".to_owned()];
     manifest.confines_to = manifest.select.rings.clone();
-    manifest.needs_agent = AgentVersion::UNRELEASED;
+    manifest.needs_agent = AgentVersion::V0_5;
     let rollout = fleet.publish_manifest(manifest);
     (fleet, rollout)
 }

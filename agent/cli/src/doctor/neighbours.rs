@@ -70,7 +70,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Word
     for report in &agent.health.reports {
         let member = agent.node.members.iter().find(|member| member.enrolment.node == report.node);
         let version = member.and_then(|member| member.agent);
-        let is_old = version.is_some_and(|version| version < AgentVersion::UNRELEASED);
+        let is_old = version.is_some_and(|version| version < AgentVersion::V0_5);
         let services = report.components.iter().filter(|installed| installed.traits.downtime.is_some());
         let services: Vec<_> = services.map(|installed| (&installed.component, &installed.traits)).collect();
         for (exception, component) in exceptions(&services, is_old) {

@@ -233,7 +233,7 @@ impl RotateArgs {
             least_agent = least_agent.at_least(AgentVersion::RUN_LIMITS);
         }
         if self.holder.name().is_some() {
-            least_agent = least_agent.at_least(AgentVersion::UNRELEASED);
+            least_agent = least_agent.at_least(AgentVersion::V0_5);
         }
         least_agent.resolve(old_policy.needs_agent, handover, &[], &context.names())
     }

@@ -18,7 +18,7 @@ use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::Agent;
 use crate::publishing::acceptance::machines_to_ask;
 
-const FIRST_WITH_POLICIES: AgentVersion = AgentVersion::UNRELEASED;
+const FIRST_WITH_POLICIES: AgentVersion = AgentVersion::V0_5;
 
 pub(crate) fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitted) -> BTreeSet<Concern> {
     let mut obstacles = ask_for_obstacles(releases, agent);

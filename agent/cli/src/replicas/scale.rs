@@ -119,13 +119,13 @@ fn check_zero(group: &GroupStatus, status: &Status, what: &str, context: &Contex
         return Err(CliError::new(Code::Refused, what, "its replicas stay with their state", stop));
     }
     let always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
-    let old = always_on.filter(|member| member.agent.is_some_and(|agent| agent < AgentVersion::UNRELEASED));
+    let old = always_on.filter(|member| member.agent.is_some_and(|agent| agent < AgentVersion::V0_5));
     let old: Vec<_> = old.map(|member| member.enrolment.node).collect();
     if old.is_empty() {
         return Ok(());
     }
     let machines = context.wording(status).machines(&old);
-    let why = format!("0 replicas need agent {} on {machines}", AgentVersion::UNRELEASED);
+    let why = format!("0 replicas need agent {} on {machines}", AgentVersion::V0_5);
     Err(CliError::new(Code::Refused, what, why, format!("update the agents, or {stop}")))
 }
 

@@ -189,7 +189,7 @@ async fn older_agents(mailbox: &Mailbox) -> Vec<NodeId> {
     let Ok(status) = mailbox.ask(Request::Status).await else { return Vec::new() };
     let mut members = status.node.members;
     members.retain(|member| !member.enrolment.is_device());
-    members.retain(|member| member.agent.is_some_and(|version| version < AgentVersion::UNRELEASED));
+    members.retain(|member| member.agent.is_some_and(|version| version < AgentVersion::V0_5));
     members.into_iter().map(|member| member.enrolment.node).collect()
 }
 

@@ -171,7 +171,7 @@ impl Releases {
 /// Whether every machine of its audience runs it, so that none will come for its deltas.
 fn has_reached_everybody(rollout: &RolloutStatus, status: &Status) -> bool {
     // An older agent that enters the audience later would wait for a removed delta for ever.
-    if status.members.iter().filter_map(|member| member.agent).any(|agent| agent < AgentVersion::UNRELEASED) {
+    if status.members.iter().filter_map(|member| member.agent).any(|agent| agent < AgentVersion::V0_5) {
         return false;
     }
     let healthy = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));

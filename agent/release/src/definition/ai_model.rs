@@ -57,7 +57,7 @@ impl Model {
     pub fn min_agent_for_validation(&self, tree: &Path) -> AgentVersion {
         let cases = self.validation_file().and_then(|file| read_cases(&tree.join(file), &self.answers).ok());
         if cases.iter().flatten().any(Case::searches_text) {
-            AgentVersion::UNRELEASED
+            AgentVersion::V0_5
         } else {
             AgentVersion::FIRST
         }

@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_replay_needs_a_log_that_snapshots_have() {
         let parse = |state: &str| Definition::parse(&format!("hooks.replay = ['r']\n[state]\n{state}"));
-        assert_eq!(parse("log = 'db/wal'").unwrap().min_agent(), AgentVersion::UNRELEASED);
+        assert_eq!(parse("log = 'db/wal'").unwrap().min_agent(), AgentVersion::V0_5);
         for state in ["", "log = '.'", "log = '../wal'", "log = 'db/wal'\nexclude = ['./db']"] {
             assert!(parse(state).is_err(), "{state}");
         }

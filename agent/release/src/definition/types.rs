@@ -125,16 +125,16 @@ impl Definition {
     pub fn min_agent(&self) -> AgentVersion {
         let ships_runtime = self.build.as_ref().is_some_and(|build| build.runtime.is_some());
         if self.has_project_state() || self.shares_state || ships_runtime {
-            return AgentVersion::UNRELEASED;
+            return AgentVersion::V0_5;
         }
         if self.resources.gpus.is_some() || !self.clients.is_empty() || self.upgrade().is_some() {
-            return AgentVersion::UNRELEASED;
+            return AgentVersion::V0_5;
         }
         if self.https.has_load_balancer() || self.failover().is_some() || self.replayed_log().is_some() {
-            return AgentVersion::UNRELEASED;
+            return AgentVersion::V0_5;
         }
         if self.model().is_some_and(super::Model::has_newer_keys) || !self.needs_programs.is_empty() {
-            return AgentVersion::UNRELEASED;
+            return AgentVersion::V0_5;
         }
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());

@@ -109,7 +109,7 @@ impl Reissue<'_> {
             ..repetition.manifest(&[])?
         };
         if manifest.confines() {
-            manifest.needs_agent = manifest.needs_agent.max(AgentVersion::UNRELEASED);
+            manifest.needs_agent = manifest.needs_agent.max(AgentVersion::V0_5);
         }
         repetition.write_manifest(manifest, out)
     }

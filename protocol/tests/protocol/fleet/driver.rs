@@ -203,7 +203,7 @@ impl Fleet {
 
 /// A released agent would refuse these frames, and blame their sender.
 fn assert_readable(bytes: &[u8], agent: AgentVersion) {
-    if agent < AgentVersion::UNRELEASED {
+    if agent < AgentVersion::V0_5 {
         let frame = unwrapped(bytes);
         let is_new = matches!(
             frame,

@@ -117,7 +117,7 @@ impl<'a> Releaser<'a> {
         }
 
         let record = Record::read(component, Agent { daemon, node: &node }, fleet)?;
-        let has_old_agents = !agents_before(AgentVersion::UNRELEASED, environment, &node).is_empty();
+        let has_old_agents = !agents_before(AgentVersion::V0_5, environment, &node).is_empty();
         let plan_for = |values| {
             let current =
                 record.current(environment).map(|release| Current { manifest: &release.manifest, values });

@@ -85,7 +85,7 @@ fn output(mut text: String, steps: &[ReissueStep<'_>], notes: &[String]) -> Comm
 
 /// An older agent would keep the earlier releases, and hand them to machines that join.
 pub(super) fn require_current_agents(daemon: &Daemon, what: &str, context: &Context) -> Result<(), CliError> {
-    let needs = AgentVersion::UNRELEASED;
+    let needs = AgentVersion::V0_5;
     let node = daemon.member_status(context.screen)?.node;
     check_declared(what, &node, needs, daemon.bundle()?.newest_policy().needs_agent)?;
     let older = OutdatedAgents::of(&node, needs).older;

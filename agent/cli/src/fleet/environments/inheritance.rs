@@ -58,14 +58,14 @@ impl Survey<'_> {
     }
 
     fn describe_old_agents(&self, machines: &[Enrolment], names: &Admitted) -> Option<String> {
-        let mut older = OutdatedAgents::of(&self.node, AgentVersion::UNRELEASED).older;
+        let mut older = OutdatedAgents::of(&self.node, AgentVersion::V0_5).older;
         older.retain(|node| machines.iter().any(|machine| machine.node == *node));
         if older.is_empty() {
             return None;
         }
         Some(format!(
             "agents before {} keep running what they lose, with its secrets: update {}, or use `swell component stop` there",
-            AgentVersion::UNRELEASED,
+            AgentVersion::V0_5,
             describe_members(&older, names)
         ))
     }
