@@ -10,13 +10,19 @@ misuse() {
 }
 
 # read_arguments BINARIES [STEP]...: sets $binaries, and narrows $steps to those that are named.
+# A script with other arguments replaces this.
 read_arguments() {
-    local wanted
     case ${1:-} in -h | --help) usage && exit ;; esac
     [ -x "${1:-}/swell" ] || misuse
     binaries=$(realpath "$1")
-    for wanted in "${@:2}"; do [[ " ${steps[*]} " == *" $wanted "* ]] || misuse; done
-    [ $# = 1 ] || steps=("${@:2}")
+    read_steps "${@:2}"
+}
+
+# read_steps [STEP]...
+read_steps() {
+    local wanted
+    for wanted; do [[ " ${steps[*]} " == *" $wanted "* ]] || misuse; done
+    [ $# = 0 ] || steps=("$@")
 }
 
 take_steps() {

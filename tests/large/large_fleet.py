@@ -63,13 +63,11 @@ class LargeFleet(Fleet):
     desk: Member
 
     def __init__(self, options: argparse.Namespace) -> None:
-        super().__init__(options.swell)
+        super().__init__(options.released or options.swell)
         self.options = options
         self.clock = SlowClock(*options.slow)
         self._environment = {"PATH": os.environ["PATH"], "HOME": os.getcwd()} | self.clock.environment
         self.machines = [self.new_machine(number) for number in range(1, options.machines + 1)]
-        for machine in self.machines[1:1 + options.released_machines]:
-            machine.program = options.released
         if options.sites:
             for index, machine in enumerate(self.machines):
                 machine.zone = f"site-{index * options.sites // options.machines}"
@@ -109,9 +107,7 @@ class LargeFleet(Fleet):
         components = {"web"}
         for step in options.steps:
             components.update(COMPONENTS_OF_STEPS.get(step, []))
-        words = ["--listen", machine.address, "--component", ",".join(sorted(components))]
-        if machine.program == options.swell:
-            words += ["--allow", "run"]
+        words = ["--listen", machine.address, "--component", ",".join(sorted(components)), "--allow", "run"]
         if machine.zone:
             words += ["--labels", f"zone={machine.zone}"]
         if options.electors and machine.number > options.electors:
@@ -119,8 +115,7 @@ class LargeFleet(Fleet):
         machine.join(token, *words)
 
         text = f"log.level = '{options.log}'\n{machine.config.read_text()}"
-        if machine.program == options.swell:
-            text += f"\n[front]\nhttp = '{machine.address}:80'\nhttps = '{machine.address}:443'\n"
+        text += f"\n[front]\nhttp = '{machine.address}:80'\nhttps = '{machine.address}:443'\n"
         if options.links_max:
             text = f"links_max = {options.links_max}\n{text}"
         if options.one_process:

@@ -1,6 +1,8 @@
 """A machine of the large fleet, and the two ways to run its agent."""
 import fcntl
 import os
+import socket
+import struct
 import subprocess
 from pathlib import Path
 
@@ -9,6 +11,7 @@ from harness.checks import Failure, Json, last_lines
 from harness.network import OWN_PROCESSES
 
 ANSWER_SECONDS = 120
+CREDENTIALS = struct.Struct("iII")
 
 
 class Member(Machine):
@@ -42,6 +45,17 @@ class Member(Machine):
         try:
             return (self.data / "components" / component / "active/version").read_text()
         except FileNotFoundError:
+            return None
+
+    def running_program(self) -> str | None:
+        """Returns the executable of the process that answers on its socket."""
+        try:
+            with socket.socket(socket.AF_UNIX) as connection:
+                connection.connect(self.socket)
+                credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
+            process, _user, _group = CREDENTIALS.unpack(credentials)
+            return os.readlink(f"/proc/{process}/exe")
+        except OSError:
             return None
 
     def write_times(self) -> dict[str, int]:

@@ -4,6 +4,7 @@
     tests/large/run.py target/quick/swell --machines 40 --steps first,bad
     tests/large/run.py target/quick/swell --machines 200 --slow 1..30
     tests/large/run.py target/quick/swell --machines 1000 --slow 1..120 --one-process
+    tests/large/run.py target/quick/swell --machines 80 --slow 1..30 --released old/swell --steps upgrade,failover
     tests/large/run.py target/dist/swell --machines 100 --steps rest,first,tenth --nomad ~/nomad/bin/nomad
 
 `cargo build --profile quick` makes that program. A debug build needs a far slower clock.
@@ -67,8 +68,7 @@ def parse_options() -> argparse.Namespace:
     add("--sites", type=int, help="divide the machines into so many zones")
     add("--behind-nat", type=int, default=0, help="so many machines can only call out; needs nftables")
     add("--links-max", type=int, help="links_max of each agent")
-    add("--released", type=os.path.abspath, help="an earlier version of the program")
-    add("--released-machines", type=int, default=0, help="how many machines run that one")
+    add("--released", type=os.path.abspath, metavar="PROGRAM", help="the last release, for all until `upgrade`")
     add("--nomad", type=os.path.abspath, metavar="PROGRAM", help="then measure Nomad too, in rest, first and tenth")
     add("--settle", type=float, default=90, help="seconds before the rest begins; default: 90")
     add("--rest", type=float, default=120, help="seconds of rest; default: 120")
@@ -80,13 +80,15 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     options.files_only |= options.one_process
     possible = [name for name in NAMES if (options.sites or 0) >= 2 or name not in NEED_SITES]
+    if not options.released:
+        possible.remove("upgrade")
     options.steps = options.steps or possible
+    if "upgrade" in options.steps and not options.released:
+        parser.error("upgrade needs --released")
     if not set(options.steps) <= set(possible):
         parser.error(f"{', '.join(NEED_SITES)} need --sites 2 or more")
     if options.machines < 5:
         parser.error("the steps need at least 5 machines")
-    if bool(options.released) != bool(options.released_machines):
-        parser.error("--released and --released-machines need each other")
     if options.released and options.one_process:
         parser.error("released agents need processes of their own")
     if options.behind_nat and (options.one_process or options.behind_nat >= options.machines):

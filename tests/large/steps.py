@@ -2,6 +2,7 @@
 import itertools
 import json
 import os
+import shlex
 import shutil
 import subprocess
 from collections import Counter
@@ -10,13 +11,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from figures import counted, loopback_bytes, spread
-from harness.checks import Failure, Json
+from harness.checks import Failure, Json, run
 from large_fleet import Command, LargeFleet, for_each
 from members import Member
 
 NEED_SITES = ["sites", "audiences", "budget"]
-NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += ["run", "schedule", "https", "policy", "state", "failover", *NEED_SITES, "environments"]
+NAMES = ["upgrade", "rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas"]
+NAMES += ["guest", "run", "schedule", "https", "policy", "state", "failover", *NEED_SITES, "environments"]
+# Before any other step, the component `web` gets its first release.
+WITHOUT_WEB = ["join", "upgrade", "rest", "first", "replicas", "https", "state", "failover"]
+WITHOUT_WEB += ["environments", *NEED_SITES]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -60,8 +64,7 @@ class Steps:
         Path("good.toml").write_text(GOOD_PLAN)
 
     def take(self, name: str) -> None:
-        without_web = ("join", "rest", "first", "replicas", "https", "state", "failover", "environments", *NEED_SITES)
-        if not self._installed and name not in without_web:
+        if not self._installed and name not in WITHOUT_WEB:
             self.take("first")
         self.fleet.say(f"STEP {name}")
         getattr(self, name)()
@@ -96,6 +99,41 @@ class Steps:
         self._until_ready()
         self._note_time("join: all may sign", began)
 
+    def upgrade(self) -> None:
+        """The program releases itself to the agents of --released, whose services must keep running."""
+        fleet = self.fleet
+        if not self._installed:
+            self._complete("upgrade: web", self._deploy("--plan short.toml"))
+        starts = self._count_starts("web")
+
+        fleet.program = fleet.options.swell
+        version = run(fleet.program, "--version").split()[1]
+        # The agents share the program's file, since a copy and its chunks for each of them would fill the memory.
+        Path("agent").mkdir()
+        Path("agent/swell").write_text(f'#!/bin/sh\nexec {shlex.quote(fleet.program)} "$@"\n')
+        Path("agent/swell").chmod(0o755)
+        began = fleet.clock.now()
+        fleet.swell(f"release build --component swell --release-version {version} --tree agent --plan short.toml")
+        fleet.swell(f"release sign swell-{version}.release")
+        fleet.swell(f"release publish swell-{version}.release")
+
+        def ending() -> str | None:
+            status = fleet.desk.status()
+            rollouts = status["node"]["rollouts"] if status else []
+            return next((rollout["ending"] for rollout in rollouts if rollout["component"] == "swell"), None)
+
+        if fleet.until("the end of the agent's rollout", ending) != "done":
+            raise Failure(f"the agent's rollout has failed:\n{fleet.swell('rollout explain swell')}")
+
+        def lack(machine: Member) -> str | None:
+            program = machine.running_program()
+            return None if program == os.path.realpath(fleet.program) else f"the program {program}"
+
+        fleet.until_each("the new agent everywhere", lack)
+        self._until_ready()
+        self._note_time(f"upgrade: all run {version}", began)
+        self._expect(self._count_starts("web") == starts, "the upgrade has restarted services")
+
     def rest(self) -> None:
         """Nothing happens: counts links and bytes, and allows no write to a disk."""
         fleet = self.fleet
@@ -111,13 +149,10 @@ class Steps:
         usage = fleet.usage_since(before).values()
         self.note("rest: MB a month sent", spread(used.sent / used.seconds * MONTH_SECONDS / 1e6 for used in usage))
         self.note("rest: links", spread(used.links for used in usage))
-        # Beside released agents, all machines link as those do.
-        if not fleet.options.released_machines:
-            self._expect(all(used.links <= KEPT_LINKS_MAX for used in usage), "an idle agent keeps too many links")
+        self._expect(all(used.links <= KEPT_LINKS_MAX for used in usage), "an idle agent keeps too many links")
         written = []
         for machine in fleet.machines:
-            if machine.program == fleet.options.swell:
-                written += [path for path, _ in machine.write_times().items() - files[machine].items()]
+            written += [path for path, _ in machine.write_times().items() - files[machine].items()]
         self.note("rest: files written", counted(written))
         self._expect(not written, "idle agents write to their disks")
 
@@ -213,7 +248,6 @@ class Steps:
     def policy(self) -> None:
         """Every machine must confirm a port that only web may use. They share a network, so no packet is tried."""
         port = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8081", opened_by = "program", from = ["web"] }}\n'
-        self.fleet.swell("fleet rotate --needs-agent 0.5.0")
         release = self._publish("closed", f"{SERVICE}{port}replicas = 1\n", "--plan short.toml")
 
         def members_of(machine: Member) -> list[Json]:
@@ -354,11 +388,11 @@ class Steps:
         self._restore_from_former_machine(others[-2], snapshot["snapshot_unix_ms"], rows)
 
     def failover(self) -> None:
-        """A standby must take over with the data, and every machine must learn of that."""
+        """A standby must take over a service that has `from`, with its data, and every machine must learn of that."""
         fleet = self.fleet
-        fleet.swell("fleet rotate --needs-agent 0.5.0")
+        port = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8082", opened_by = "program", from = ["ledger"] }}\n'
         state = 'state.failover = { after = "30s", lose_at_most = "1m" }\n'
-        self._roll_out("ledger", f"{SERVICE}replicas = 1\n{state}", "--plan short.toml")
+        self._roll_out("ledger", f"{SERVICE}{port}replicas = 1\n{state}", "--plan short.toml")
         home = next(machine for machine in fleet.machines if machine.version("ledger"))
         others = [machine for machine in fleet.machines if machine is not home]
         fleet.desk = others[-1]
@@ -375,6 +409,7 @@ class Steps:
         heir = fleet.until("a takeover", lambda: next((one for one in others if one.version("ledger")), None))
         self._note_time("failover: a standby runs it, with `after` at 30 s", began)
         self._expect((heir.data / "state/ledger/rows").read_text() == "one", "the standby lacks the row")
+        self._expect("8082" in (heir.data / "firewall.json").read_text(), "the standby does not guard the port")
         fleet.until("its record", lambda: all(record_on(one)["owner"]["node"] == heir.node for one in others))
         self._note_time("failover: all machines know", began)
         self._bring_back("failover", [home])
@@ -464,7 +499,6 @@ class Steps:
         staging = [machine for machine in fleet.machines if machine is not fleet.desk][-5:]
         enrol = f"fleet enrol {' '.join(machine.name for machine in staging)} --applications leave --labels"
         first = self._roll_out("shop", SERVICE, "--plan short.toml --everywhere")
-        fleet.swell("fleet rotate --needs-agent 0.5.0")
         fleet.swell("fleet confine shop --yes")
 
         def until_staging_has(expected: str | None) -> None:

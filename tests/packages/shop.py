@@ -1,9 +1,10 @@
 """`shop.py web` takes orders into PostgreSQL, and `shop.py worker` ships each of them once."""
 import os
 import signal
+import socket
 import sys
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -15,8 +16,24 @@ SHIP = """
     INSERT INTO shipments SELECT id FROM taken"""
 
 
+class Database:
+    """A name does not resolve for some seconds while an agent restarts, so this keeps the last address."""
+
+    def __init__(self) -> None:
+        self._address: str | None = None
+
+    def find(self) -> str | None:
+        with suppress(socket.gaierror):
+            self._address = socket.gethostbyname("db.swell.internal")
+        return self._address
+
+
+database = Database()
+
+
 def execute(statement: str, *values: object) -> None:
-    connection = psycopg2.connect(host="web-1", port=5433, user="postgres", password=os.environ["PASSWORD"])
+    # Each statement has a new connection and a single attempt, so that a short outage fails a request.
+    connection = psycopg2.connect(os.environ["DATABASE_URL"], hostaddr=database.find())
     with closing(connection), connection, connection.cursor() as cursor:
         cursor.execute(statement, values)
 
@@ -25,6 +42,8 @@ class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
+        if self.path == "/database":
+            execute("SELECT 1")
         text = f"version {VERSION}"
         self.send_response_only(200)
         self.send_header("Content-Length", str(len(text)))
