@@ -50,7 +50,10 @@ impl JournalError {
 
     pub(super) fn redb(doing: &'static str, path: &Path, error: redb::Error) -> Self {
         match error {
-            redb::Error::DatabaseAlreadyOpen => Self::InUse { path: path.to_owned() },
+            // The locks of an agent with redb 4 look like another protocol.
+            redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch => {
+                Self::InUse { path: path.to_owned() }
+            }
             redb::Error::UpgradeRequired(found) => {
                 Self::damaged(path, format!("its container has the unknown format {found}"))
             }

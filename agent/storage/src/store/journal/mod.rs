@@ -13,6 +13,7 @@
 //! A damaged journal is rejected, never repaired: a node must not guess what it has signed.
 
 mod error;
+mod lock;
 mod writer;
 
 use std::fs::{self, File};
@@ -28,6 +29,7 @@ use redb::{
 };
 
 pub use error::JournalError;
+use lock::LockedDatabase;
 pub use writer::{Outcomes, QUEUE_BYTES_MAX, QUEUE_RECORDS_MAX, WriteOutcome, Writer};
 
 pub const KEY_BYTES_MAX: usize = 128;
@@ -65,7 +67,7 @@ pub type StoredRecord = (Vec<u8>, Vec<u8>);
 pub struct Journal {
     path: PathBuf,
     /// `None` after a failure: redb is unusable after an I/O error, so the next use reopens the file.
-    database: Mutex<Option<Database>>,
+    database: Mutex<Option<LockedDatabase>>,
 }
 
 impl Journal {
@@ -137,13 +139,13 @@ impl Journal {
         work: impl FnOnce(&Database, &Path) -> Result<T, JournalError>,
     ) -> Result<T, JournalError> {
         let mut held = self.database.lock().unwrap_or_else(PoisonError::into_inner);
-        let database = match held.take() {
-            Some(database) => database,
+        let locked = match held.take() {
+            Some(locked) => locked,
             None => open_checked(&self.path)?,
         };
-        let done = catch_corruption(&self.path, || work(&database, &self.path));
+        let done = catch_corruption(&self.path, || work(&locked.database, &self.path));
         if done.is_ok() {
-            *held = Some(database);
+            *held = Some(locked);
         }
         done
     }
@@ -221,12 +223,13 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Opens an existing journal after checking an in-memory copy. redb modifies a file on opening, and a rejected journal
 /// must stay unchanged.
-fn open_checked(path: &Path) -> Result<Database, JournalError> {
+fn open_checked(path: &Path) -> Result<LockedDatabase, JournalError> {
     check_magic(path)?;
     let failed = |error: DatabaseError| JournalError::redb("open", path, error.into());
     catch_corruption(path, || {
-        if let Err(error @ DatabaseError::DatabaseAlreadyOpen) = builder().open_read_only(path) {
-            return Err(failed(error));
+        // A copy of a file that is being written would look damaged.
+        if let Err(error @ JournalError::InUse { .. }) = builder().open_read_only(path).map_err(failed) {
+            return Err(error);
         }
         let copy = copy_to_memory(path).map_err(|error| JournalError::disk("read", path, error))?;
         // The copy cannot have I/O errors, so any error means damage.
@@ -234,7 +237,7 @@ fn open_checked(path: &Path) -> Result<Database, JournalError> {
         let mut copy = builder().create_with_backend(copy).map_err(damaged)?;
         copy.check_integrity().map_err(damaged)?;
         check_format(&copy, path)?;
-        builder().open(path).map_err(failed)
+        LockedDatabase::open(&builder(), path).map_err(failed)
     })
 }
 
@@ -288,7 +291,7 @@ fn check_magic(path: &Path) -> Result<(), JournalError> {
 fn format_of(database: &impl ReadableDatabase) -> Result<Option<u64>, redb::Error> {
     match database.begin_read()?.open_table(ABOUT) {
         Ok(about) => Ok(about.get(FORMAT_KEY)?.map(|format| format.value())),
-        Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch { .. }) => Ok(None),
+        Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -65,6 +65,20 @@ fn opening_a_journal_in_use_fails() {
     assert!(matches!(error, JournalError::InUse { .. }), "{error}");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn an_open_journal_and_a_whole_file_lock_exclude_each_other() {
+    let (_dir, path) = temp_journal_path();
+    let journal = Journal::open(&path).unwrap();
+    let other = File::open(&path).unwrap();
+    assert!(other.try_lock_shared().is_err(), "launchers would not see the agent");
+
+    drop(journal);
+    other.try_lock().unwrap();
+    let error = Journal::open(&path).unwrap_err();
+    assert!(matches!(error, JournalError::InUse { .. }), "{error}");
+}
+
 #[test]
 fn a_newer_or_foreign_journal_is_refused_and_left_as_it_is() {
     let (_dir, path) = temp_journal_path();
