@@ -1,4 +1,7 @@
 //! Deltas stay equal to the byte. A changed digest means that released agents may no longer apply new deltas, or the reverse.
+//!
+//! A new release of `zstd` or `lzma-rust2` can change the digests too, which is harmless. Before you take the new ones,
+//! run `.ci/nightly released`, which exchanges deltas with the released program.
 
 use crate::modes::MODES;
 use crate::pairs::{KINDS, Pair, pair};

@@ -130,6 +130,39 @@ fn every_method_round_trips() {
     )));
 }
 
+/// A delta names only a container's settings. If a new library compresses differently, machines of the other version
+/// cannot apply it, and fetch the files. These checksums are from the libraries of 0.5.0.
+#[test]
+fn compressors_write_what_released_ones_write() {
+    let zstd = |level| Method::Zstd { level, checksum: false, sized: true, window: 19 };
+    let xz = |preset| {
+        let lzma = method::LzmaSettings { dictionary: 20, properties: 93, preset };
+        Method::Lzma2 { filter: 0, lzma }
+    };
+    let plain = text(1, 300_000);
+    for (method, released) in [
+        (zstd(1), 0x9457_c14a),
+        (zstd(3), 0xe828_aee1),
+        (zstd(6), 0xc1c9_d173),
+        (zstd(9), 0x111f_59a1),
+        (zstd(15), 0x8433_03c3),
+        (zstd(19), 0xab01_df1b),
+        (xz(1), 0xec6d_85aa),
+        (xz(6), 0xbe8d_3539),
+        (Method::Bzip2(9), 0x725d_8176),
+    ] {
+        let corrections = deflate::Corrections::default();
+        let mut compressor = compressor::Compressor::new(method, corrections, plain.len() as u64).unwrap();
+        let mut compressed = Vec::new();
+        compressor.feed(&plain, &mut compressed).unwrap();
+        compressor.finish(&mut compressed).unwrap();
+
+        let mut checksum = flate2::Crc::new();
+        checksum.update(&compressed);
+        assert_eq!(checksum.sum(), released, "{method:?}");
+    }
+}
+
 #[test]
 #[cfg(feature = "bitcode")]
 fn bitcode_opens_nested_or_standalone() {
