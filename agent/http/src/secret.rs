@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::disk::read_bounded;
-use groundswell_release::text;
+use groundswell_units::text;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -31,7 +31,7 @@ impl Secret {
         };
         let bytes = read_bounded(path, FILE_BYTES_MAX)
             .map_err(|problem| format!("{}: {}", problem.what, problem.why))?;
-        let text = text::decode(bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+        let text = text::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
         match text.trim() {
             "" => Err(format!("{} is empty", path.display())),
             text if text.contains('\n') => Err(format!("{} has more than one line", path.display())),

@@ -9,6 +9,7 @@ use groundswell_running::health::{ProbeTarget, note, read_output};
 use groundswell_running::service::{OWN_BINARY, expand};
 use groundswell_scrape::Failure;
 use groundswell_secrets::mask::mask_cut;
+use groundswell_units::text;
 use tokio_util::sync::CancellationToken;
 
 use crate::source::{Outcome, TIMEOUT, failure};
@@ -46,8 +47,8 @@ pub(super) async fn run_command(
 
 /// Parses a command's output as one number, in millionths. The error says what the command should print.
 pub fn read_number(output: &[u8]) -> Result<Value, Failure> {
-    let text = String::from_utf8_lossy(output);
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text::decode_lossy(output);
+    let text = text.trim();
     let why = match text.parse::<f64>().map(|number| (number * ONE as f64).round()) {
         _ if output.len() > OUTPUT_MAX => "its command must print one number, and nothing else",
         #[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]

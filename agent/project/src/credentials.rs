@@ -6,7 +6,7 @@ use std::path::Path;
 
 use groundswell_release::contents::credentials::{is_credentials_file, is_of_installed_package};
 use groundswell_release::disk::read_bounded;
-use groundswell_release::text;
+use groundswell_units::text;
 
 use crate::files::readable_entries;
 
@@ -20,7 +20,7 @@ pub(crate) fn stays_here(path: &Path) -> bool {
 fn read(path: &Path) -> String {
     let bytes = read_bounded(path, BYTES_MAX).unwrap_or_default();
     // One letter in an old encoding must not hide a password.
-    text::decode(bytes.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())
+    text::decode_lossy(&bytes).into_owned()
 }
 
 /// Returns the files below `folder` that stay here, sorted and relative to it.

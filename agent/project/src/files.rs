@@ -8,8 +8,8 @@ use std::path::Path;
 use groundswell_release::definition::{Source, Volume};
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
 use groundswell_release::tree_files::{DEFINITION_FILE, is_executable};
+use groundswell_units::text;
 
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
@@ -50,7 +50,7 @@ fn make_mount_point(path: &Path, source: &Source, tree: &Path) -> io::Result<()>
 /// Returns the text of a file, which is empty if the file is missing or holds no text.
 pub(super) fn read_or_empty(folder: &Path, name: &str) -> String {
     let bytes = read_bounded(&folder.join(name), TEXT_BYTES_MAX).ok();
-    bytes.and_then(|bytes| text::decode(bytes).ok()).unwrap_or_default()
+    bytes.and_then(|bytes| text::decode(&bytes).ok()).unwrap_or_default()
 }
 
 /// Returns the table in a file, which is empty if the file is missing or invalid.

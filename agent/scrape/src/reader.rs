@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::measure::Missing;
+use groundswell_units::text;
 
 use crate::conventions::{self, Convention};
 use crate::draft::{Draft, NUMBERS_MAX, Part, split_suffix};
@@ -172,8 +173,8 @@ impl Reader {
     fn end_line(&mut self) -> Result<(), Failure> {
         let mut bytes = std::mem::take(&mut self.unfinished);
         self.lines += 1;
-        let text = String::from_utf8_lossy(&bytes);
-        let text = text.trim_start_matches('\u{feff}').trim_ascii();
+        let text = text::decode_lossy(&bytes);
+        let text = text.trim_ascii();
         if text.starts_with('#') {
             self.read_comment(text);
         } else if !text.is_empty() {

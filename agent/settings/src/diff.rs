@@ -80,7 +80,7 @@ fn value_of(name: &str, file: Option<&File>) -> Option<Value> {
 
 /// Returns a file's text, unless it is binary. An absent one is empty.
 fn text_of(file: Option<&File>) -> Option<String> {
-    decode(file.map_or(&[], |file| &file.bytes)).ok().filter(|text| !text.contains('\0'))
+    decode(file.map_or(&[], |file| &file.bytes)).ok()
 }
 
 fn diff_keys(old: &Value, new: &Value) -> Vec<KeyDiff> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_release::disk::read_bounded;
-use groundswell_release::text;
+use groundswell_units::text;
 use serde_saphyr::granit_parser::{Event, Parser};
 
 const FILE_BYTES_MAX: usize = 4 << 20;
@@ -82,7 +82,7 @@ impl SourceFiles {
         // The list grows while it is read.
         for file in 0..FILES_MAX {
             let Some(path) = index.files.get(file) else { break };
-            let text = read_bounded(path, FILE_BYTES_MAX).ok().and_then(|bytes| text::decode(bytes).ok());
+            let text = read_bounded(path, FILE_BYTES_MAX).ok().and_then(|bytes| text::decode(&bytes).ok());
             index.add_file(file, &text.unwrap_or_default());
         }
         index

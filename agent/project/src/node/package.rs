@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
+use groundswell_units::text;
 use serde_json::Value;
 
 use super::refusal;
@@ -29,8 +30,8 @@ impl Package {
             return Ok(Self { folder: folder.to_owned(), manifest: Value::Null });
         }
         let bytes = std::fs::read(&path).map_err(|error| Problem::reading(&path, &error))?;
-        let text = String::from_utf8_lossy(&bytes);
-        let fields = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        // npm, too, reads a manifest with a malformed letter.
+        let fields = serde_json::from_str(&text::decode_lossy(&bytes))
             .map_err(|error| refusal(format!("{} cannot be read: {error}", path.display()), "correct it"))?;
         Ok(Self { folder: folder.to_owned(), manifest: Value::Object(fields) })
     }

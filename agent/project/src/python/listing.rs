@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::disk::read_bounded;
-use groundswell_release::text;
 use groundswell_terminal::failure::CliError;
+use groundswell_units::text;
 use toml::{Table, Value};
 
 use super::refusal;
@@ -181,7 +181,7 @@ fn is_there(file: &Path) -> bool {
 }
 
 pub(super) fn read(file: &Path) -> Result<String, CliError> {
-    text::decode(read_bounded(file, LIST_BYTES_MAX)?).map_err(|error| unreadable(file, &error))
+    text::decode(&read_bounded(file, LIST_BYTES_MAX)?).map_err(|error| unreadable(file, &error))
 }
 
 /// Returns an empty table only if there is no such file.

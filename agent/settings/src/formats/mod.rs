@@ -308,8 +308,9 @@ pub(crate) fn fill_text(text: &str, fill: &mut Fill<'_>) -> Result<String, Strin
 
 /// Turns what editors save into UTF-8 with line feeds.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = groundswell_release::text::decode(bytes.to_vec()).map_err(|error| error.to_string())?;
-    Ok(text.replace("\r\n", "\n"))
+    let text = groundswell_units::text::decode(bytes).map_err(|error| error.to_string())?;
+    let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
+    Ok(text.replace(line_end, "\n"))
 }
 
 /// A value as it stands in running text.

@@ -8,17 +8,16 @@ mod error;
 mod sugar;
 #[cfg(test)]
 mod tests;
-mod text;
 
 use std::ops::Range;
 
+use groundswell_units::text;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 pub use error::FileError;
 use error::SpanError;
-pub use text::decode;
 
 use super::{InvalidScenario, Scenario};
 
@@ -53,7 +52,7 @@ pub fn load(path: &std::path::Path, nodes: Option<u32>) -> Result<Scenario, Box<
         return Err(unreadable(format!("it has {size} bytes, more than {FILE_BYTES_MAX}")));
     }
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = decode(bytes).map_err(unreadable)?;
+    let text = text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
     parse(&text, &name, nodes)
 }
 
