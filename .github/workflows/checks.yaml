@@ -11,7 +11,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 env:
   # A newer compiler brings new lints, so it is raised by hand, in all three workflows.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   # Tests run the programs as other users, who may not enter the runner's home.
   XDG_CACHE_HOME: /opt/cache
 

@@ -9,7 +9,7 @@ on:
 permissions:
   contents: read
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   XDG_CACHE_HOME: /opt/cache
 
 jobs:
@@ -53,6 +53,10 @@ jobs:
         run: |
           "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
+      - name: Install Node.js
+        run: |
+          micromamba create --yes --quiet --prefix "$RUNNER_TEMP/node" --override-channels --channel conda-forge nodejs=26
+          sudo ln -sf "$RUNNER_TEMP"/node/bin/{node,npm,npx} /usr/local/bin/
       - name: Allow user namespaces, as Debian does
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # The jobs start from the cache of the checks. Caches of their own would push that one out.

@@ -6,7 +6,7 @@ on:
 permissions:
   contents: read
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   TAG: ${{ github.ref_name }}
 
 jobs:
@@ -30,7 +30,7 @@ jobs:
           brew install bash coreutils findutils
           brew --prefix coreutils findutils | sed 's|$|/libexec/gnubin|' >>"$GITHUB_PATH"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo install --locked --debug cargo-deny@0.22.2 cargo-cyclonedx@0.5.10
+      - run: cargo install --locked --debug cargo-deny@0.22.3 cargo-cyclonedx@0.5.10
       - run: deploy/build-release --tag "$TAG" dist
         env:
           BUILDER_ID: ${{ github.server_url }}/${{ github.workflow_ref }}

@@ -62,7 +62,7 @@ impl Share {
         let counted = after.saturating_sub(*exempt_bytes) - self.bytes.saturating_sub(*exempt_bytes);
         for (index, pool) in pools.iter().enumerate() {
             let taken =
-                pool.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted));
+                pool.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted));
             if taken.is_err() {
                 give_back(&pools[..index], counted);
                 return false;

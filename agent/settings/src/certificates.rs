@@ -143,7 +143,7 @@ mod tests {
 
     fn wildcard() -> [String; 2] {
         let made = rcgen::generate_simple_self_signed(["*.shop.test".to_owned()]).unwrap();
-        [made.cert.pem(), made.key_pair.serialize_pem()]
+        [made.cert.pem(), made.signing_key.serialize_pem()]
     }
 
     fn check(pem: &str, name: &str, now: u64) -> Result<(), String> {

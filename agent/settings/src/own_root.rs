@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
+    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 
 use crate::certificates::Certified;
@@ -24,7 +24,7 @@ pub fn make(scope: &str, now: u64) -> Result<String, rcgen::Error> {
 pub fn issue(root: &Certified, scope: &str, name: &str, now: u64) -> Result<String, rcgen::Error> {
     let root_key = KeyPair::from_pem(&root.key_pem())?;
     // Only the issuer's name and key go into what it signs, so this stands for the root that clients have.
-    let issuer = root_params(scope, now).self_signed(&root_key)?;
+    let issuer = Issuer::new(root_params(scope, now), root_key);
 
     let mut params = common_params(now, LIFETIME_S);
     params.subject_alt_names = CertificateParams::new([name.to_owned()])?.subject_alt_names;
@@ -32,7 +32,7 @@ pub fn issue(root: &Certified, scope: &str, name: &str, now: u64) -> Result<Stri
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
-    Ok(params.signed_by(&key, &issuer, &root_key)?.pem() + &key.serialize_pem())
+    Ok(params.signed_by(&key, &issuer)?.pem() + &key.serialize_pem())
 }
 
 /// The root's distinguished name must never change, or existing roots would issue what no client accepts.

@@ -75,8 +75,14 @@ impl Screen {
         ExitCode::from(error.code as u8)
     }
 
-    /// Prints a result to standard output, and returns its exit code. A closed pipe is not an error.
+    /// Prints a result to standard output, and returns its exit code.
     pub fn print(self, answer: &CommandOutput) -> Result<ExitCode, CliError> {
+        self.show(answer)?;
+        Ok(answer.failure.map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
+    }
+
+    /// Prints to standard output what does not decide the exit code. A closed pipe is not an error.
+    pub fn show(self, answer: &CommandOutput) -> Result<(), CliError> {
         let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };
         let mut out = io::stdout().lock();
         let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
@@ -90,7 +96,7 @@ impl Screen {
                 "check where the output goes; the command itself has completed",
             ));
         }
-        Ok(answer.failure.map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
+        Ok(())
     }
 }
 

@@ -19,7 +19,7 @@ use groundswell_web::access::Access;
 use groundswell_web::feed::Feed;
 use groundswell_web::server::{self, Site};
 use groundswell_web::signing::Signing;
-use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -268,16 +268,18 @@ async fn a_browser_that_never_reads_loses_its_place() {
     .await;
 }
 
-fn certificate(name: &str, by: Option<&(Certificate, KeyPair)>) -> (Certificate, KeyPair) {
+type Certified = (Certificate, Issuer<'static, KeyPair>);
+
+fn certificate(name: &str, by: Option<&Certified>) -> Certified {
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = if by.is_none() { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::NoCa };
     let made = match by {
-        Some((authority, authority_key)) => params.signed_by(&key, authority, authority_key),
+        Some((_, issuer)) => params.signed_by(&key, issuer),
         None => params.self_signed(&key),
     };
-    (made.unwrap(), key)
+    (made.unwrap(), Issuer::new(params, key))
 }
 
 #[tokio::test]
@@ -285,10 +287,10 @@ async fn a_client_certificate_has_the_role_of_its_authority() {
     locally(async {
         let [readers, operators, strangers] =
             ["readers", "operators", "strangers"].map(|name| certificate(name, None));
-        let (own, own_key) = certificate("localhost", Some(&readers));
+        let (own, holder) = certificate("localhost", Some(&readers));
         let served = serve(|agent| WebConfig {
             certificate: file(agent, "own.pem", &own.pem()),
-            certificate_key: file(agent, "own.key", &own_key.serialize_pem()),
+            certificate_key: file(agent, "own.key", &holder.key().serialize_pem()),
             client_authority: file(agent, "readers.pem", &readers.0.pem()),
             operator_authority: file(agent, "operators.pem", &operators.0.pem()),
             ..loopback()
@@ -311,10 +313,10 @@ async fn a_client_certificate_has_the_role_of_its_authority() {
             let builder =
                 builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
             let client = match authority.map(|authority| certificate("bob", Some(authority))) {
-                Some((bob, key)) => builder
+                Some((bob, holder)) => builder
                     .with_client_auth_cert(
                         vec![bob.der().clone()],
-                        PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
+                        PrivateKeyDer::try_from(holder.key().serialize_der()).unwrap(),
                     )
                     .unwrap(),
                 None => builder.with_no_client_auth(),

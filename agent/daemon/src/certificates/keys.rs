@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use groundswell_protocol::certificates::{Account, Certificate};
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData};
 use ring::digest::{SHA256, digest};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
@@ -40,7 +40,7 @@ pub(super) fn certificate(host: &str, chain: &str, key: &str) -> Result<Certific
     let (_, pem) = parse_x509_pem(chain.as_bytes()).map_err(|_| "the certificate is not PEM")?;
     let leaf = pem.parse_x509().map_err(|_| "the certificate cannot be read")?;
     let pair = KeyPair::from_pem(key).map_err(|_| "the key cannot be read")?;
-    if leaf.public_key().raw != pair.public_key_der().as_slice() {
+    if leaf.public_key().raw != pair.subject_public_key_info().as_slice() {
         return Err("the certificate is for another key");
     }
 
@@ -65,7 +65,7 @@ mod tests {
     fn a_certificate_must_fit_its_name_and_its_key() {
         let made = rcgen::generate_simple_self_signed(vec!["shop.test".to_owned()]).unwrap();
         let chain = made.cert.pem();
-        let key = made.key_pair.serialize_pem();
+        let key = made.signing_key.serialize_pem();
         assert!(certificate("shop.test", &chain, &key).is_ok());
         assert!(certificate("blog.test", &chain, &key).is_err());
         assert!(certificate("shop.test", &chain, &new_account().unwrap().key).is_err());

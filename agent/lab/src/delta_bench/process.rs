@@ -5,11 +5,10 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use wait4::Wait4;
 
 /// Only delays noticing the exit; it does not affect the measurements.
@@ -42,7 +41,10 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
 
     let began = Instant::now();
     let cannot_wait = |error: io::Error| format!("cannot wait for {name}: {error}");
-    while !has_ended(&child).map_err(cannot_wait)? {
+    let ended = loop {
+        if let Some(ended) = child.try_wait4().map_err(cannot_wait)? {
+            break ended;
+        }
         if began.elapsed() > limit {
             // It may have ended by itself meanwhile.
             let _ = child.kill();
@@ -50,19 +52,12 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
             return Err(format!("{name} took longer than {} s", limit.as_secs()));
         }
         thread::sleep(POLL_INTERVAL);
-    }
+    };
 
-    let ended = child.wait4().map_err(cannot_wait)?;
     if !ended.status.success() {
         return Err(format!("{name} {}{}", describe_exit(ended.status), last_line(&mut stderr)));
     }
     Ok(Usage { cpu: ended.rusage.utime + ended.rusage.stime, memory_bytes: ended.rusage.maxrss })
-}
-
-/// Whether the child has exited. It is not reaped, so that `wait4` can still get its resource usage.
-fn has_ended(child: &Child) -> io::Result<bool> {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    Ok(waitid(WaitId::Pid(Pid::from_child(child)), options)?.is_some())
 }
 
 fn describe_exit(status: ExitStatus) -> String {

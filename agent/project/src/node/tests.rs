@@ -105,6 +105,7 @@ fn engines_bind_and_a_version_file_warns() {
     assert_eq!(check(r#"put web/package.json '{"engines":{"node":"20.9.0"}}'"#).unwrap().len(), 1);
     assert_eq!(check("put web/.nvmrc v22").unwrap().len(), 1);
     assert!(check("put web/.nvmrc lts/iron").unwrap().is_empty());
+    assert!(check("put web/.nvmrc lts/lithium").unwrap()[0].contains("asks for Node 26"));
 }
 
 #[test]

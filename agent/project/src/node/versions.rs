@@ -13,9 +13,9 @@ use crate::missing_on_machines;
 use crate::runtime::HOW_TO_SHIP;
 
 /// The names of the releases with long-term support, from Node 4 in steps of two.
-const LTS_NAMES: [&str; 11] = [
+const LTS_NAMES: [&str; 12] = [
     "argon", "boron", "carbon", "dubnium", "erbium", "fermium", "gallium", "hydrogen", "iron", "jod",
-    "krypton",
+    "krypton", "lithium",
 ];
 
 /// What a file says of Node's version.

@@ -55,7 +55,7 @@ fn key_of(seed: [u8; 32]) -> PeerKey {
 
 fn new_certificate() -> Certificate {
     let made = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
-    Certificate { chain: made.cert.pem(), key: made.key_pair.serialize_pem() }
+    Certificate { chain: made.cert.pem(), key: made.signing_key.serialize_pem() }
 }
 
 fn start(file: &NamedTempFile, http: &std::net::TcpListener, https: &std::net::TcpListener) -> Arc<Front> {

@@ -235,6 +235,17 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_a_released_program_locked_still_opens() {
+        let text = "groundswell secret key 2
+argon2id 65536 3 4 512eff46ef7447df50f68053f8ab9b01
+c15c42f4b675668f90b506817b9ae792252386f7b53a8b6c03498ecb55dd9cf8df3959371217b05fc655c192471080f6
+# public key 6308cbeba55556770b1c486b1da4cec03f68e84937888f8b3723290f2d82b318
+";
+        let locked = parse(text).expect("read");
+        assert!(locked.unlock("correct horse").expect("memory").is_some());
+    }
+
+    #[test]
     fn excessive_kdf_costs_and_malformed_files_are_rejected() {
         let (_, locked) = locked();
         let text = locked.text();

@@ -113,7 +113,7 @@ async fn a_real_server_with_tls_and_a_password() {
     let certificate = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("certificate");
     let own = certificate();
     let trusted = Some(write("cert.pem", &own.cert.pem()));
-    write("key.pem", &own.key_pair.serialize_pem());
+    write("key.pem", &own.signing_key.serialize_pem());
     let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}";
     write("web.yml", &format!("{tls}\nbasic_auth_users: {{ada: '{PASSWORD_HASH}'}}\n"));
     let (_child, address) = start_prometheus(folder.path(), "", &["--web.config.file=web.yml"]);

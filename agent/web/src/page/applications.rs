@@ -3,13 +3,13 @@
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::applications::{ApplicationRow, Column};
 use groundswell_explain::{Severity, environments};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::attention::{address_list, figure_cell};
 use super::parts::{ROWS, badge, capitalise, cell, sentence, titled_table};
 use super::{View, trends};
 
-pub(super) fn table(view: &View<'_>, fleet: &FleetModel<'_>) -> Markup {
+pub(super) fn table(view: &View<'_>, fleet: &FleetModel<'_>) -> Html {
     let applications = fleet.applications();
     let columns = Column::needed_by(&applications.rows, environments::are_named(&fleet.agent.node));
     let headings: Vec<_> = columns.iter().map(|column| column.heading()).collect();
@@ -20,7 +20,7 @@ pub(super) fn table(view: &View<'_>, fleet: &FleetModel<'_>) -> Markup {
     }
 }
 
-fn content(view: &View<'_>, row: &ApplicationRow, column: Column) -> Markup {
+fn content(view: &View<'_>, row: &ApplicationRow, column: Column) -> Html {
     match column {
         Column::Name => view.component_link(&row.name),
         Column::Ready => badge(row.least_ready().severity(), &column.text(row)),
@@ -33,7 +33,7 @@ fn content(view: &View<'_>, row: &ApplicationRow, column: Column) -> Markup {
 }
 
 /// Shows the addresses, variables, certificates and state of an application in each of its environments.
-pub(super) fn details(view: &View<'_>, rows: &[&ApplicationRow]) -> Markup {
+pub(super) fn details(view: &View<'_>, rows: &[&ApplicationRow]) -> Html {
     html! {
         @for row in rows {
             @let details = row.details();

@@ -7,7 +7,7 @@ use groundswell_explain::health::components::{Figure, Installation, Row, Standin
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::{Severity, environments};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{ROWS, badge, capitalise, cell, css_class, sentence, table};
 use super::{Address, Mode, View, trends};
@@ -35,7 +35,7 @@ fn href(operation: &Operation) -> String {
 }
 
 /// Returns a button for each operation, if the visitor may use it. Each leads to a page that says what it would do.
-pub(super) fn buttons(view: &View<'_>, operations: &[Operation]) -> Markup {
+pub(super) fn buttons(view: &View<'_>, operations: &[Operation]) -> Html {
     html! {
         @if view.mode == Mode::Admin && !operations.is_empty() {
             p.actions { @for operation in operations { a.button href=(href(operation)) { (operation.label()) } } }
@@ -44,7 +44,7 @@ pub(super) fn buttons(view: &View<'_>, operations: &[Operation]) -> Markup {
 }
 
 /// Returns a link of one word for each operation, for a table whose row says what they are about.
-fn short_links(view: &View<'_>, operations: &[Operation]) -> Markup {
+fn short_links(view: &View<'_>, operations: &[Operation]) -> Html {
     let word = |operation: &Operation| {
         if operation.verb == Verb::Task {
             format!("Task {}", operation.value)
@@ -65,7 +65,7 @@ pub(super) fn items<'a>(
     view: &View<'_>,
     items: impl Iterator<Item = &'a Item>,
     last_lines: &LastLines,
-) -> Markup {
+) -> Html {
     let items: Vec<&Item> = items.collect();
     html! {
         @for item in items.iter().take(ITEMS_SHOWN) { (card(view, item, last_lines)) }
@@ -75,7 +75,7 @@ pub(super) fn items<'a>(
     }
 }
 
-fn card(view: &View<'_>, item: &Item, last_lines: &LastLines) -> Markup {
+fn card(view: &View<'_>, item: &Item, last_lines: &LastLines) -> Html {
     let source = Source::of(item, &view.snapshot.agent);
     let output = source.and_then(|source| last_lines.get_key_value(&source));
     let mut linked = Vec::from_iter(item.machines.iter().take(MACHINES_LINKED));
@@ -111,14 +111,14 @@ fn card(view: &View<'_>, item: &Item, last_lines: &LastLines) -> Markup {
 }
 
 /// Shows a program's last lines, and where they are from.
-pub(super) fn printed(view: &View<'_>, source: &Source, lines: &[String]) -> Markup {
+pub(super) fn printed(view: &View<'_>, source: &Source, lines: &[String]) -> Html {
     html! {
         div.soft { (source.component.as_str()) " on " (view.wording.machine(&source.node)) }
         pre.printed { (lines.join("\n")) }
     }
 }
 
-pub(super) fn address_list(addresses: &[ServiceAddress]) -> Markup {
+pub(super) fn address_list(addresses: &[ServiceAddress]) -> Html {
     html! {
         @for address in addresses {
             div {
@@ -132,12 +132,12 @@ pub(super) fn address_list(addresses: &[ServiceAddress]) -> Markup {
     }
 }
 
-pub(super) fn figure_cell(figure: Figure, figures: &Figures) -> Markup {
+pub(super) fn figure_cell(figure: Figure, figures: &Figures) -> Html {
     let text = figure.describe(figures);
     if figure == Figure::Errors && has_errors(figures) { badge(Severity::Bad, &text) } else { cell(text) }
 }
 
-pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>) -> Markup {
+pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>) -> Html {
     let has_environments = environments::are_named(&view.snapshot.agent.node);
     let cells = |row: &Row| {
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure_cell(figure, &row.figures));
@@ -165,8 +165,8 @@ pub(super) fn installation_table(
     view: &View<'_>,
     heading: &str,
     installations: &[Installation<'_>],
-    name: impl Fn(&Installation<'_>) -> Markup,
-) -> Markup {
+    name: impl Fn(&Installation<'_>) -> Html,
+) -> Html {
     let mut headings = vec![
         heading,
         "State",
@@ -186,7 +186,7 @@ pub(super) fn installation_table(
     table(&format!("{heading}s"), &headings, rows)
 }
 
-fn installation_row(view: &View<'_>, name: Markup, installation: &Installation<'_>) -> Vec<Markup> {
+fn installation_row(view: &View<'_>, name: Html, installation: &Installation<'_>) -> Vec<Html> {
     let Installation { standing, report, version, .. } = *installation;
     let state = html! {
         (badge(standing.severity(), standing.describe()))

@@ -13,7 +13,7 @@ use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_units::formatting::{count, span};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::notice;
 use super::{Mode, View};
@@ -82,7 +82,7 @@ fn counts_now(rollout: &RolloutStatus) -> Counts {
 }
 
 /// Draws one bar of all machines by their votes, with a mark at the end of each wave.
-pub(super) fn progress(rollout: &RolloutStatus) -> Markup {
+pub(super) fn progress(rollout: &RolloutStatus) -> Html {
     use State::{Confirmed, Failed, GoingBack, Healthy, Skipped, Staged, Trial, Waiting};
     let counts = counts_now(rollout);
     let mut at = 0;
@@ -255,7 +255,7 @@ pub(super) fn over_time(
     rollout: &RolloutStatus,
     steps: &[Step],
     ranks: &Range<usize>,
-) -> Markup {
+) -> Html {
     let warning = missing_votes_warning(view, rollout);
     let (Some((start, first_change)), Some((last, _))) = (steps.first(), steps.last()) else {
         return warning;
@@ -295,7 +295,7 @@ pub(super) fn over_time(
     }
 }
 
-fn missing_votes_warning(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+fn missing_votes_warning(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     if !jury::is_outside(&view.snapshot.agent.node, rollout) {
         return html! {};
     }
@@ -310,13 +310,13 @@ fn missing_votes_warning(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
     notice(Severity::Warn, &text)
 }
 
-fn time_axis(length_ms: u64) -> Markup {
+fn time_axis(length_ms: u64) -> Html {
     html! {
         div.across aria-hidden="true" { span { "0" } span { (span(length_ms / 2)) } span { (span(length_ms)) } }
     }
 }
 
-fn adoption_curve(rollout: &RolloutStatus, grid: &Grid, length_ms: u64) -> Markup {
+fn adoption_curve(rollout: &RolloutStatus, grid: &Grid, length_ms: u64) -> Html {
     let top = rollout.members.max(1);
     let running = line(top, |column| grid.sum(column, &[State::Trial, State::Healthy, State::Confirmed]));
     let open = line(top, |column| grid.open[column].into());
@@ -347,7 +347,7 @@ fn adoption_curve(rollout: &RolloutStatus, grid: &Grid, length_ms: u64) -> Marku
     }
 }
 
-fn heat_map(grid: &Grid, ranks: &Range<usize>, length_ms: u64) -> Markup {
+fn heat_map(grid: &Grid, ranks: &Range<usize>, length_ms: u64) -> Html {
     let rows = grid.rows.len();
     let now = describe(&grid.total[COLUMNS - 1]);
     let mut layers: Vec<_> = grid.raster().into_iter().zip(LEGEND).collect();

@@ -15,7 +15,7 @@ use groundswell_explain::{Severity, environments, replicas, stops};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::without_sequence;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::attention::{buttons, installation_table, items, printed, row_table};
 use super::parts::{cell, ending_badge, notice, pager, sentence, shown, titled_table};
@@ -98,7 +98,7 @@ pub(super) fn sections(
     Some((name.to_string(), sections))
 }
 
-fn output(view: &View<'_>, name: &ComponentName, sources: &[Source], last_lines: &LastLines) -> Markup {
+fn output(view: &View<'_>, name: &ComponentName, sources: &[Source], last_lines: &LastLines) -> Html {
     if view.mode < Mode::Admin || sources.is_empty() {
         return html! {};
     }
@@ -117,7 +117,7 @@ fn charts(
     name: &ComponentName,
     settings: &[ComponentName],
     details: &Details,
-) -> Markup {
+) -> Html {
     let series: Vec<_> = details.pasts.iter().map(|(_, past)| &past.points[..]).collect();
     let points = Figures::total_series(&series);
 
@@ -157,7 +157,7 @@ fn settings_rollbacks(applications: &[&ApplicationRow], fleet: &FleetModel<'_>) 
 }
 
 /// Shows the files as they were released, so without any secret's value, and not at all if they were encrypted.
-fn settings_files(name: &ComponentName, settings: &SettingsView) -> Markup {
+fn settings_files(name: &ComponentName, settings: &SettingsView) -> Html {
     html! {
         h2 { "Files of " (name.as_str()) " " (settings.version) }
         @if settings.encrypted { p.soft { "They were released encrypted, and are not shown." } } @else {
@@ -184,7 +184,7 @@ fn file_text(base64: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-fn releases(view: &View<'_>, name: &ComponentName) -> Markup {
+fn releases(view: &View<'_>, name: &ComponentName) -> Html {
     let records =
         view.snapshot.records.iter().filter(|record| record.component == *name).take(RELEASES_SHOWN);
     let rows = records.map(|record| {
@@ -212,7 +212,7 @@ struct HistoryLine<'a> {
 }
 
 /// Shows what each machine has done, and the orders that went through this agent.
-fn history(view: &View<'_>, name: &ComponentName, details: &Details) -> Markup {
+fn history(view: &View<'_>, name: &ComponentName, details: &Details) -> Html {
     let mut lines = Vec::new();
     for (node, past) in details.pasts.iter() {
         let report = view.snapshot.agent.health.report_of(node);

@@ -5,7 +5,7 @@ use groundswell_explain::describe::describe_instruction;
 use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_release::problem::Problem;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Address;
 use super::parts::{capitalise, document, notice, sentence};
@@ -15,7 +15,7 @@ use crate::signing::{Order, Proposal};
 /// How long a reason may be. With the longest name before it, it fits a command's 256 bytes in most scripts.
 const NOTE_MAX: usize = 160;
 
-fn small_page(title: &str, content: &Markup) -> String {
+fn small_page(title: &str, content: &Html) -> String {
     document(
         title,
         &html! { header { span.brand { "Groundswell" } } main.narrow { h1 { (title) } (content) } },
@@ -96,7 +96,7 @@ fn subject_href(operation: &Operation) -> String {
     }
 }
 
-fn value_form(operation: &Operation, label: &str, button: &str) -> Markup {
+fn value_form(operation: &Operation, label: &str, button: &str) -> Html {
     let Operation { verb, component, machines, environment, value } = operation;
     html! {
         form action="operate" {
@@ -141,7 +141,7 @@ pub(crate) fn preview(asked: &Operation, preview: &Preview, ticket: &str, signat
     small_page(&format!("{}?", asked.label()), &content)
 }
 
-fn effect_lines(effects: &Effects) -> Markup {
+fn effect_lines(effects: &Effects) -> Html {
     html! {
         @for (index, line) in effects.lines.iter().enumerate() {
             @if effects.warns_of_downtime(index) {

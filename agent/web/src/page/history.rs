@@ -7,7 +7,7 @@ use groundswell_explain::{Severity, stops};
 use groundswell_history::audit::Entry;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::span;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{ROWS, cell, ending_badge, notice, titled_table};
 use super::{Sections, View};
@@ -57,7 +57,7 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
 }
 
 /// Shows the last few entries, without those of finished changes of variables and certificates.
-pub(super) fn latest(view: &View<'_>) -> Markup {
+pub(super) fn latest(view: &View<'_>) -> Html {
     let routine = routine_rollouts(&view.snapshot.agent.node);
     let entries = view.snapshot.entries.iter().rev();
     let notable = entries.filter(|entry| entry.rollout.is_none_or(|id| !routine.contains(&id)));
@@ -68,7 +68,7 @@ pub(super) fn entry_table<'a>(
     view: &View<'_>,
     title: &str,
     entries: impl Iterator<Item = &'a Entry>,
-) -> Markup {
+) -> Html {
     let row = |entry: &Entry| {
         let subject =
             entry.rollout.map_or_else(|| cell(entry.subject()), |id| view.rollout_link(id, entry.subject()));
@@ -83,7 +83,7 @@ pub(super) fn entry_table<'a>(
 }
 
 /// Shows what an entry says, and who signed it.
-pub(super) fn entry_text(entry: &Entry, names: &Admitted) -> Markup {
+pub(super) fn entry_text(entry: &Entry, names: &Admitted) -> Html {
     html! {
         (names.add_names(&entry.what))
         @if !entry.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&entry.signed_by)) "." } }

@@ -2,7 +2,7 @@
 
 use groundswell_explain::Severity;
 use groundswell_protocol::trust::names::ComponentName;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::notice;
 use super::{Address, Mode, Sections, View};
@@ -21,7 +21,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, news: &[LogNews]) -> 
     Some((title, vec![("heading", heading), ("lines", log_lines(view, address, news))]))
 }
 
-fn filter_form(name: &ComponentName, address: &Address) -> Markup {
+fn filter_form(name: &ComponentName, address: &Address) -> Html {
     let field = |id: &str, label: &str, value: &str, hint: &str| {
         html! {
             div {
@@ -43,7 +43,7 @@ fn filter_form(name: &ComponentName, address: &Address) -> Markup {
     }
 }
 
-fn log_lines(view: &View<'_>, address: &Address, news: &[LogNews]) -> Markup {
+fn log_lines(view: &View<'_>, address: &Address, news: &[LogNews]) -> Html {
     let mut lines = Vec::new();
     let mut notes = Vec::new();
     for entry in news {

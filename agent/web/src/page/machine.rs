@@ -9,7 +9,7 @@ use groundswell_explain::model::{FleetModel, MachineDetail};
 use groundswell_explain::{Severity, behind, replicas};
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_units::formatting::span;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::attention::{buttons, installation_table, items};
 use super::parts::{ROWS, cell, notice, titled_table};
@@ -67,7 +67,7 @@ fn warnings(
     details: &Details,
     member: &MemberStatus,
     machine: &MachineDetail<'_>,
-) -> Markup {
+) -> Html {
     let mut lacking = fleet.only_behind();
     lacking.retain(|release| release.node == member.enrolment.node);
     html! {
@@ -89,7 +89,7 @@ fn describe_missing_report(member: &MemberStatus) -> String {
     format!("It has sent no report{state}. This is what it told when it was last heard: {heard}.")
 }
 
-fn components(view: &View<'_>, member: &MemberStatus, installations: &[Installation<'_>]) -> Markup {
+fn components(view: &View<'_>, member: &MemberStatus, installations: &[Installation<'_>]) -> Html {
     let machine = view.wording.names.argument(&member.enrolment.node);
     let drain = if is_drained(view, member) { Verb::Undrain } else { Verb::Drain };
     let operations = [
@@ -106,7 +106,7 @@ fn components(view: &View<'_>, member: &MemberStatus, installations: &[Installat
     }
 }
 
-fn resource_list(view: &View<'_>, report: &MachineReport) -> Markup {
+fn resource_list(view: &View<'_>, report: &MachineReport) -> Html {
     html! {
         h2 { "Resources" }
         dl.facts {
@@ -116,7 +116,7 @@ fn resource_list(view: &View<'_>, report: &MachineReport) -> Markup {
     }
 }
 
-fn links(view: &View<'_>, report: &MachineReport) -> Markup {
+fn links(view: &View<'_>, report: &MachineReport) -> Html {
     let mut routes: Vec<_> = report.routes.iter().collect();
     routes.sort_by_cached_key(|route| view.wording.machine(&route.node));
     titled_table(

@@ -9,7 +9,7 @@ use groundswell_explain::{environments, updates};
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_units::formatting::{count, span};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, cell, pager, sentence, shown, table};
 use super::{Address, Sections, View};
@@ -73,7 +73,7 @@ fn cells(
     member: &MemberStatus,
     mut row: MemberRow<'_>,
     has_environments: bool,
-) -> Vec<Markup> {
+) -> Vec<Html> {
     row.sort_runs();
     let name = html! {
         (view.machine_link(&row.enrolment.node))

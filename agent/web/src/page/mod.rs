@@ -34,7 +34,7 @@ use groundswell_explain::{Severity, Wording};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use self::parts::{document, notice};
@@ -169,19 +169,19 @@ pub(crate) struct View<'a> {
 }
 
 impl View<'_> {
-    fn link(&self, href: &str, text: impl maud::Render) -> Markup {
+    fn link(&self, href: &str, text: impl maud::ToHtml) -> Html {
         html! { @if self.mode == Mode::File { (text) } @else { a href=(href) { (text) } } }
     }
 
-    fn rollout_link(&self, id: RolloutId, text: impl maud::Render) -> Markup {
+    fn rollout_link(&self, id: RolloutId, text: impl maud::ToHtml) -> Html {
         self.link(&format!("rollout?id={id}"), text)
     }
 
-    fn component_link(&self, name: &ComponentName) -> Markup {
+    fn component_link(&self, name: &ComponentName) -> Html {
         self.link(&Address::named(name).href("component"), name.as_str())
     }
 
-    fn machine_link(&self, node: &NodeId) -> Markup {
+    fn machine_link(&self, node: &NodeId) -> Html {
         self.link(
             &Address::named(&self.wording.names.argument(node)).href("machine"),
             self.wording.machine(node),
@@ -195,7 +195,7 @@ impl View<'_> {
 }
 
 /// A page's sections, each with its id in HTML.
-type Sections = Vec<(&'static str, Markup)>;
+type Sections = Vec<(&'static str, Html)>;
 
 pub(crate) struct Page {
     pub(crate) status: StatusCode,
@@ -253,7 +253,7 @@ impl Page {
         Self { status: StatusCode::BAD_GATEWAY, address: address.clone(), title, summary, sections }
     }
 
-    fn body(&self) -> Markup {
+    fn body(&self) -> Html {
         html! { @for (id, content) in &self.sections { section id=(id) { (content) } } }
     }
 
@@ -286,17 +286,15 @@ impl Page {
         document(&self.title, &body)
     }
 
+    fn section_texts(&self) -> BTreeMap<&'static str, String> {
+        self.sections.iter().map(|(id, html)| (*id, html.clone().into_string())).collect()
+    }
+
     /// Returns the JSON from which `page.js` updates the page that it was `sent`.
     pub(crate) fn changes_since(&self, sent: Option<&Self>) -> String {
-        let is_sent = |id, html: &Markup| {
-            sent.is_some_and(|sent| sent.sections.iter().any(|(old, text)| *old == id && text.0 == html.0))
-        };
-        let changed: BTreeMap<_, _> = self
-            .sections
-            .iter()
-            .filter(|(id, html)| !is_sent(*id, html))
-            .map(|(id, html)| (id, &html.0))
-            .collect();
+        let before = sent.map(Self::section_texts).unwrap_or_default();
+        let mut changed = self.section_texts();
+        changed.retain(|id, text| before.get(id) != Some(text));
         let ids: Vec<_> = self.sections.iter().map(|(id, _)| id).collect();
         serde_json::json!({ "title": self.title, "summary": self.summary, "ids": ids, "changed": changed })
             .to_string()

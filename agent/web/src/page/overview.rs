@@ -20,7 +20,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Signing};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_units::formatting::{bytes, count, when};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::attention::{buttons, items};
 use super::parts::{ROWS, badge, cell, notice, sentence, state_badges, table, titled_table};
@@ -58,7 +58,7 @@ pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>, details: &Detail
     ]
 }
 
-fn devices(view: &View<'_>) -> Markup {
+fn devices(view: &View<'_>) -> Html {
     let status = &view.snapshot.agent.node;
     let own = status.check_in.as_ref().map(|check_in| describe_check_ins(check_in, view.wording));
     let others = summary(status, view.wording);
@@ -76,7 +76,7 @@ fn devices(view: &View<'_>) -> Markup {
     }
 }
 
-fn attention(view: &View<'_>, fleet: &FleetModel<'_>, details: &Details) -> Markup {
+fn attention(view: &View<'_>, fleet: &FleetModel<'_>, details: &Details) -> Html {
     let alarms = local_alarms(fleet.agent);
     let warnings = local_warnings(fleet.agent);
     let coverage = coverage(fleet.agent);
@@ -127,11 +127,14 @@ fn local_warnings(agent: &AgentStatus) -> Vec<String> {
     warnings
 }
 
-/// Lists what is unusual but needs no attention: machines that are behind, pins and drains.
+/// Lists what is unusual but needs no attention: older agents, machines that are behind, pins and drains.
 fn remarks(fleet: &FleetModel<'_>) -> Vec<String> {
     let status = &fleet.agent.node;
     let wording = fleet.wording;
     let mut remarks = Vec::new();
+    for older in fleet.awaiting_upgrade() {
+        remarks.push(format!("Upgrade: {}", older.describe(wording)));
+    }
     for lacking in fleet.only_behind().into_iter().take(CARDS_MAX) {
         remarks.push(format!("Machine {} {}", wording.machine(&lacking.node), behind::describe(lacking)));
     }
@@ -144,7 +147,7 @@ fn remarks(fleet: &FleetModel<'_>) -> Vec<String> {
     remarks
 }
 
-fn silence_notice(view: &View<'_>, silence: &Silence<'_>) -> Markup {
+fn silence_notice(view: &View<'_>, silence: &Silence<'_>) -> Html {
     let component = silence.component.map_or("", |name| name.as_str());
     let machine = silence.node.map_or_else(|| "all".to_owned(), |node| view.wording.names.argument(&node));
     html! {
@@ -153,7 +156,7 @@ fn silence_notice(view: &View<'_>, silence: &Silence<'_>) -> Markup {
     }
 }
 
-fn rollouts(view: &View<'_>) -> Markup {
+fn rollouts(view: &View<'_>) -> Html {
     let status = &view.snapshot.agent.node;
     let mut rollouts = by_urgency(status, ThenBy::Component);
     // The history has those that have ended.
@@ -176,7 +179,7 @@ fn rollouts(view: &View<'_>) -> Markup {
     }
 }
 
-fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     let status = &view.snapshot.agent.node;
     html! {
         article.card {
@@ -191,7 +194,7 @@ fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
     }
 }
 
-fn rollout_row(view: &View<'_>, rollout: &RolloutStatus) -> [Markup; 4] {
+fn rollout_row(view: &View<'_>, rollout: &RolloutStatus) -> [Html; 4] {
     let why = match rollout.ending {
         None => describe_waiting(rollout),
         Some(_) => stops::reason(rollout).unwrap_or_default(),
@@ -211,7 +214,7 @@ struct MachineCount {
     lost: u64,
 }
 
-fn zones_and_rings(view: &View<'_>) -> Markup {
+fn zones_and_rings(view: &View<'_>) -> Html {
     let agent = &view.snapshot.agent;
     let mut zones = BTreeMap::<&str, BTreeMap<&str, MachineCount>>::new();
     let mut rings = BTreeSet::new();
@@ -250,7 +253,7 @@ fn name_or<'a>(name: &'a str, placeholder: &'a str) -> &'a str {
     if name.is_empty() { placeholder } else { name }
 }
 
-fn count_cell(view: &View<'_>, zone: &str, ring: &str, machines: Option<&MachineCount>) -> Markup {
+fn count_cell(view: &View<'_>, zone: &str, ring: &str, machines: Option<&MachineCount>) -> Html {
     let Some(machines) = machines else { return html! {} };
     let address = Address { zone: Some(zone.to_owned()), ring: Some(ring.to_owned()), ..Address::default() };
     html! {
@@ -259,7 +262,7 @@ fn count_cell(view: &View<'_>, zone: &str, ring: &str, machines: Option<&Machine
     }
 }
 
-fn transfers(view: &View<'_>) -> Markup {
+fn transfers(view: &View<'_>) -> Html {
     let agent = &view.snapshot.agent;
     let names = ReleaseNames::new(&agent.node, &[]);
     let rows = agent.transfers.iter().take(ROWS).map(|transfer| {
@@ -273,7 +276,7 @@ fn transfers(view: &View<'_>) -> Markup {
     titled_table("Transfers of this machine", &["Release", "Fetched", "Peers", "Missing"], rows)
 }
 
-fn receivers(view: &View<'_>) -> Markup {
+fn receivers(view: &View<'_>) -> Html {
     let rows = view.snapshot.agent.receivers.iter().map(|receiver| {
         let waiting = html! {
             @if receiver.problem.is_some() { (badge(Severity::Bad, "failing")) " " }

@@ -5,7 +5,7 @@ use groundswell_explain::describe::gates::marks;
 use groundswell_explain::describe::{RolloutState, needs_operator};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 
 use super::{Address, Mode, View};
 
@@ -30,7 +30,7 @@ pub(super) fn capitalise(text: &str) -> String {
     first.to_uppercase().chain(letters).collect()
 }
 
-pub(super) fn document(title: &str, body: &Markup) -> String {
+pub(super) fn document(title: &str, body: &Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -39,7 +39,7 @@ pub(super) fn document(title: &str, body: &Markup) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
                 link rel="icon" href="data:,";
-                style { (PreEscaped(include_str!("style.css"))) }
+                style { (Html::from_already_escaped_const(include_str!("style.css"))) }
             }
             body { (body) }
         }
@@ -47,12 +47,12 @@ pub(super) fn document(title: &str, body: &Markup) -> String {
     page.into_string()
 }
 
-pub(super) fn badge(severity: Severity, text: &str) -> Markup {
+pub(super) fn badge(severity: Severity, text: &str) -> Html {
     html! { span.badge.(css_class(severity)) { (text) } }
 }
 
 /// Shows how a rollout ended, or the words `otherwise`.
-pub(super) fn ending_badge(ending: Option<Ending>, otherwise: &str) -> Markup {
+pub(super) fn ending_badge(ending: Option<Ending>, otherwise: &str) -> Html {
     match ending.map(RolloutState::Ended) {
         Some(state) => badge(state.severity(), state.describe()),
         None => badge(Severity::Plain, otherwise),
@@ -60,7 +60,7 @@ pub(super) fn ending_badge(ending: Option<Ending>, otherwise: &str) -> Markup {
 }
 
 /// Shows a rollout's state, and what sets it apart.
-pub(super) fn state_badges(rollout: &RolloutStatus) -> Markup {
+pub(super) fn state_badges(rollout: &RolloutStatus) -> Html {
     let state = RolloutState::of(rollout);
     let severity = if needs_operator(rollout) { Severity::Warn } else { state.severity() };
     html! {
@@ -69,12 +69,12 @@ pub(super) fn state_badges(rollout: &RolloutStatus) -> Markup {
     }
 }
 
-pub(super) fn notice(severity: Severity, text: &str) -> Markup {
+pub(super) fn notice(severity: Severity, text: &str) -> Html {
     html! { p.notice.(css_class(severity)) { (sentence(text)) } }
 }
 
 /// Shows what stands in backticks as code.
-pub(super) fn sentence(text: &str) -> Markup {
+pub(super) fn sentence(text: &str) -> Html {
     let is_paired = text.matches('`').count().is_multiple_of(2);
     html! {
         @if is_paired {
@@ -85,16 +85,20 @@ pub(super) fn sentence(text: &str) -> Markup {
     }
 }
 
-pub(super) fn cell(content: impl Render) -> Markup {
-    content.render()
+pub(super) fn cell(content: impl ToHtml) -> Html {
+    content.to_html()
+}
+
+fn is_long(cell: &Html) -> bool {
+    cell.clone().into_string().len() > LONG_CELL
 }
 
 /// The first cell of each row names it. A narrow screen scrolls the table, also by keyboard.
-pub(super) fn table<Row: IntoIterator<Item = Markup>>(
+pub(super) fn table<Row: IntoIterator<Item = Html>>(
     label: &str,
     headings: &[&str],
     rows: impl IntoIterator<Item = Row>,
-) -> Markup {
+) -> Html {
     html! {
         div.scroll role="region" aria-label=(label) tabindex="0" {
             table {
@@ -106,7 +110,7 @@ pub(super) fn table<Row: IntoIterator<Item = Markup>>(
                                 @if index == 0 {
                                     th scope="row" { (cell) }
                                 } @else {
-                                    td.long[cell.0.len() > LONG_CELL] { (cell) }
+                                    td.long[is_long(&cell)] { (cell) }
                                 }
                             }
                         }
@@ -118,16 +122,16 @@ pub(super) fn table<Row: IntoIterator<Item = Markup>>(
 }
 
 /// Returns a heading and a table, or nothing without rows.
-pub(super) fn titled_table<Row: IntoIterator<Item = Markup>>(
+pub(super) fn titled_table<Row: IntoIterator<Item = Html>>(
     title: &str,
     headings: &[&str],
     rows: impl IntoIterator<Item = Row>,
-) -> Markup {
+) -> Html {
     let mut rows = rows.into_iter().peekable();
     html! { @if rows.peek().is_some() { h2 { (title) } (table(title, headings, rows)) } }
 }
 
-pub(super) fn figures<const COUNT: usize>(figures: [(&str, String); COUNT]) -> Markup {
+pub(super) fn figures<const COUNT: usize>(figures: [(&str, String); COUNT]) -> Html {
     html! { dl.figures { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
 }
 
@@ -137,7 +141,7 @@ pub(super) fn shown(address: &Address, total: usize) -> std::ops::Range<usize> {
     first..total.min(first + ROWS)
 }
 
-pub(super) fn pager(view: &View<'_>, address: &Address, path: &str, total: usize) -> Markup {
+pub(super) fn pager(view: &View<'_>, address: &Address, path: &str, total: usize) -> Html {
     let rows = shown(address, total);
     let link = |id: &str, label: &str, from| {
         html! {

@@ -12,7 +12,7 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::holders::describe_scope;
 use groundswell_release::joining::admitted::Admitted;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::history::entry_text;
 use super::parts::{badge, cell, document, figures, notice, titled_table};
@@ -84,7 +84,7 @@ impl Report<'_> {
     }
 
     /// Says whether the history is intact, and how to check that again.
-    fn integrity(&self) -> Markup {
+    fn integrity(&self) -> Html {
         let checked = self.verification;
         let verdict = match &checked.fault {
             None => notice(
@@ -114,14 +114,14 @@ impl Report<'_> {
         }
     }
 
-    fn entry_table(&self, title: &str, kinds: &[Kind]) -> Markup {
+    fn entry_table(&self, title: &str, kinds: &[Kind]) -> Html {
         let entries = self.entries.iter().filter(|entry| kinds.contains(&entry.kind));
         let rows =
             entries.map(|entry| [cell(time(entry)), cell(entry.number), entry_text(entry, self.names)]);
         titled_table(title, &["Time", "Entry", "What"], rows)
     }
 
-    fn releases(&self) -> Vec<[Markup; 4]> {
+    fn releases(&self) -> Vec<[Html; 4]> {
         let mut by_rollout: BTreeMap<RolloutId, Vec<&Entry>> = BTreeMap::new();
         for entry in self.entries {
             let is_shown = entry.kind.is_verdict()
@@ -166,7 +166,7 @@ impl Report<'_> {
     }
 }
 
-fn verdict_badge(entries: &[&Entry]) -> Markup {
+fn verdict_badge(entries: &[&Entry]) -> Html {
     let Some(verdict) = entries.iter().rfind(|entry| entry.kind.is_verdict()) else {
         return badge(Severity::Plain, "no verdict");
     };

@@ -13,7 +13,7 @@ use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::node::status::gates::RingStatus;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_units::formatting::{bytes, seconds};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{
     ROWS, badge, cell, ending_badge, figures, pager, sentence, shown, state_badges, titled_table,
@@ -75,7 +75,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
 }
 
 /// Shows a rollout that the fleet no longer tracks.
-fn of_record(view: &View<'_>, record: &RolloutRecord) -> Markup {
+fn of_record(view: &View<'_>, record: &RolloutRecord) -> Html {
     html! {
         h1 { (record.component.as_str()) " " (record.version) " " (ending_badge(record.ending, "not known")) }
         p.soft {
@@ -87,7 +87,7 @@ fn of_record(view: &View<'_>, record: &RolloutRecord) -> Markup {
     }
 }
 
-fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     if rollout.ending.is_some() {
         return html! {};
     }
@@ -112,7 +112,7 @@ fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
     }
 }
 
-fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     let tally = &rollout.tally;
     let plan = &rollout.plan;
     let waves = Wave::all_of(rollout);
@@ -131,7 +131,7 @@ fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
     }
 }
 
-fn wave_row(wave: &Wave) -> [Markup; 5] {
+fn wave_row(wave: &Wave) -> [Html; 5] {
     [
         cell(format!("Wave {}", wave.number)),
         cell(format!("{} of {}", wave.open, wave.nodes.len())),
@@ -141,7 +141,7 @@ fn wave_row(wave: &Wave) -> [Markup; 5] {
     ]
 }
 
-fn ring_row(view: &View<'_>, rollout: &RolloutStatus, ring: &RingStatus) -> [Markup; 5] {
+fn ring_row(view: &View<'_>, rollout: &RolloutStatus, ring: &RingStatus) -> [Html; 5] {
     let mut gates = Vec::new();
     gates.extend(rings::soak(ring, view.wording));
     gates.extend(rings::check(ring, view.wording));
@@ -161,7 +161,7 @@ fn ring_row(view: &View<'_>, rollout: &RolloutStatus, ring: &RingStatus) -> [Mar
     ]
 }
 
-fn measured(rollout: &RolloutStatus) -> Markup {
+fn measured(rollout: &RolloutStatus) -> Html {
     let summary = rollout.measured.as_ref().filter(|summary| summary.is_counted_here);
     let rows = summary.into_iter().flat_map(|summary| &summary.rules).map(|result| {
         let group = |group| rules::group(group, result.rule.metric.unit());
@@ -182,7 +182,7 @@ fn votes<'a>(
     title: &str,
     votes: impl Iterator<Item = &'a VoteStatus>,
     rollout: Option<&RolloutStatus>,
-) -> Markup {
+) -> Html {
     let rules =
         rollout.and_then(|rollout| rollout.measured.as_ref()).map_or(&[][..], |summary| &summary.rules);
     let row = |vote: &VoteStatus| {
@@ -221,7 +221,7 @@ fn vote_numbers(vote: &VoteStatus, rules: &[RuleSummary]) -> String {
     numbers.join("; ")
 }
 
-fn jurors(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+fn jurors(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     let rows = rollout.ballots.iter().map(|ballot| {
         [
             html! {

@@ -2,12 +2,12 @@
 
 use groundswell_explain::{Severity, schedules};
 use groundswell_protocol::trust::names::ComponentName;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::parts::{cell, notice, titled_table};
 
-pub(super) fn table(view: &View<'_>, component: &ComponentName) -> Markup {
+pub(super) fn table(view: &View<'_>, component: &ComponentName) -> Html {
     let mut rows = schedules::rows(&view.snapshot.agent, view.wording);
     rows.retain(|row| row.component == *component);
     let warnings: Vec<String> = rows.iter().filter_map(|row| row.warning.clone()).collect();

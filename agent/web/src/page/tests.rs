@@ -60,7 +60,7 @@ async fn a_rollout_is_explained_in_the_words_of_the_command_line() {
     let status = &snapshot.agent.node;
     let [_, page, ..] = pages(&snapshot, &steps, &Address::default());
     for line in explain_with(status, &status.rollouts[0], &Wording::sample()).lines() {
-        assert!(page.contains(&parts::sentence(line).0), "{line}");
+        assert!(page.contains(&parts::sentence(line).into_string()), "{line}");
     }
     let file = rollout_file(&snapshot, &Wording::sample(), status.rollouts[0].rollout, &steps);
     assert!(file.contains("Adoption") && !file.contains("<script") && !file.contains("<a "));

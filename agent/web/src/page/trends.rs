@@ -5,7 +5,7 @@ use std::fmt::Write;
 use groundswell_api::reports::{Figures, Period};
 use groundswell_explain::health::components::{Figure, has_errors};
 use groundswell_units::formatting::roughly;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The width and height of a chart, before it is stretched to its place.
 const SIZE: i128 = 1_000;
@@ -46,7 +46,7 @@ fn vertical_lines(positions: impl Iterator<Item = i128>) -> String {
 }
 
 /// Draws the requests for a table's row, and marks the times with errors.
-pub(super) fn small(points: &[Figures]) -> Markup {
+pub(super) fn small(points: &[Figures]) -> Html {
     let Some(top) = highest(points, Figure::Requests) else { return html! {} };
     let places = (SMALL_POINTS.saturating_sub(points.len())..).zip(points);
     let failing = places
@@ -67,7 +67,7 @@ pub(super) fn small(points: &[Figures]) -> Markup {
 }
 
 /// Draws a chart for each figure that was measured.
-pub(super) fn large(points: &[Figures], period: Period, marks: &[Mark]) -> Markup {
+pub(super) fn large(points: &[Figures], period: Period, marks: &[Mark]) -> Html {
     let titles = [
         (Figure::Requests, "Requests"),
         (Figure::Errors, "Errors"),
