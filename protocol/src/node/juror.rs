@@ -69,9 +69,6 @@ impl Node {
         };
         // Taken out so that it can be borrowed beside the node; it returns to the same position.
         let mut rollout = self.rollouts.remove(position);
-        if rollout.roster.is_large {
-            rollout.view.expect_presence(self.is_among_unreleased_agents());
-        }
         rollout.recount(&self.registers, self.me, &around, now, out);
         if rollout.is_juror {
             self.inquire_if_due(&mut rollout, now, out);
@@ -298,6 +295,10 @@ impl Rollout {
         self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
         let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
+        // What the jurors did before a failure says nothing on whether they see it: ranks may open while members retry.
+        if self.view.take_new_failure() {
+            self.timers.failures = None;
+        }
         let (since, open_then) = self.timers.failures.unwrap_or((clock, open));
         // Ranks that open just afterwards were decided on before the jurors had heard of these failures.
         let is_crossing = clock.0 <= since.0.saturating_add(BALLOTS_CROSS_FOR.0);

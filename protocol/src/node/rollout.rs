@@ -106,7 +106,7 @@ pub(super) struct JurorTimers {
     /// Since when this juror would allow more ranks than are open.
     pub(super) awaiting_leader_since: Option<Span>,
     pub(super) leader_timeout: Span,
-    /// When failures began to hold the rollout, and how many ranks were open then.
+    /// While failures hold the rollout: when the latest became known, and how many ranks were open then.
     pub(super) failures: Option<(Span, u32)>,
     pub(super) proposed_at: Option<Time>,
     /// When it last waited for something that its plan or an operator asks for.

@@ -156,6 +156,8 @@ pub struct View {
     members: Vec<Option<MemberView>>,
     /// By rank, the latest attempt and state.
     votes: Vec<Option<(u8, VoteState)>>,
+    /// A vote that says "failed" has arrived since [`Self::take_new_failure`] was last called.
+    has_new_failure: bool,
     /// By rank, whether the member reports that it has baked.
     baked: Vec<bool>,
     /// The members whose rules are not all clear, by rank.
@@ -165,7 +167,6 @@ pub struct View {
     /// The ranks whose newest beacon says that they end in order.
     left: BTreeSet<usize>,
     spoken: Spoken,
-    expects_presence: bool,
     jurors: LastHeard,
     counts: Counts,
     /// The first rank of the current ring, and the counts of those below it.
@@ -198,7 +199,13 @@ impl View {
         self.members.len().max(self.votes.len()).max(self.heard.len())
     }
 
+    pub fn take_new_failure(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_failure)
+    }
+
     pub fn record_vote(&mut self, rank: u32, attempt: u8, state: VoteState, baked: bool) {
+        let is_new = self.votes.get(rank as usize) != Some(&Some((attempt, state)));
+        self.has_new_failure |= is_new && matches!(state, VoteState::Failed(_));
         put(&mut self.votes, rank, (attempt, state));
         self.spoken.insert(rank);
         let index = rank as usize;

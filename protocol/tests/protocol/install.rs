@@ -3,18 +3,21 @@
 use std::collections::BTreeSet;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{Failure, SkipReason, VoteState};
+use groundswell_protocol::facts::health::HealthNumbers;
+use groundswell_protocol::facts::{Ballot, BallotValue, Failure, SkipReason, Statement, Vote, VoteState};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::{Event, Input, InputVerdict, Recipe};
+use groundswell_protocol::node::status::Signing;
+use groundswell_protocol::node::{Event, Input, InputVerdict, Recipe, Via};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::plan::Rung;
 
 use crate::fleet::effects::Effect;
 use crate::fleet::fixtures::web;
-use crate::fleet::{FIRST, Fleet};
+use crate::fleet::{FIRST, Fleet, gossip};
 
 const MINUTE: Span = Span::seconds(60);
 
@@ -431,4 +434,102 @@ fn a_node_that_nobody_acknowledges_does_not_stay_announcing() {
     );
     fleet.partition(&[]);
     assert!(fleet.run_until(MINUTE.times(10), |f| f.all_at(rollout, Stage::Confirmed)));
+}
+
+/// A rank may open while canaries retry. A member that was cut off meanwhile learns of that and of their new failures at once.
+#[test]
+fn failures_still_hold_a_member_that_hears_of_them_together_with_an_opening() {
+    let mut fleet = ready(10);
+    let mut manifest = fleet.fixtures.manifest(1, "1.0");
+    manifest.plan.ladder = vec![Rung::Nodes(2), Rung::Permille(1000)];
+    let (rollout, release) = fleet.sign(manifest);
+    let ranked = fleet.rank_order(rollout);
+    let member = ranked[2];
+    let others: Vec<usize> = (0..10).filter(|node| *node != member).collect();
+    fleet.partition(&[&[member], &others]);
+    fleet.submit(member, release);
+
+    let fail_and_open = |fleet: &mut Fleet, attempt, open| {
+        for canary in &ranked[..2] {
+            let vote = Vote {
+                rollout,
+                node: fleet.machines[*canary].id,
+                state: VoteState::Failed(Failure::Doubt),
+                attempt,
+                beat: 0,
+                numbers: HealthNumbers::default(),
+                readings: None,
+                note: String::new(),
+                check: None,
+            };
+            tell(fleet, member, *canary, Statement::Vote(vote));
+        }
+        for juror in &others {
+            let ballot = Ballot { rollout, juror: fleet.machines[*juror].id, say: BallotValue::Open(open) };
+            tell(fleet, member, *juror, Statement::Ballot(ballot));
+        }
+    };
+    let mut count = 1_000;
+    let mut hear_beacons_for = |fleet: &mut Fleet, seconds| {
+        for _ in 0..seconds {
+            count += 1;
+            tell_beacons(fleet, member, &others, count);
+            fleet.advance(Span::seconds(1));
+        }
+    };
+
+    fail_and_open(&mut fleet, 1, 3);
+    hear_beacons_for(&mut fleet, 20);
+    fail_and_open(&mut fleet, 2, 4);
+    hear_beacons_for(&mut fleet, 20);
+    assert_eq!(fleet.stage(member, rollout), Some(Stage::Staged));
+
+    // An opening long after the last failure shows that the jurors do not count them.
+    fail_and_open(&mut fleet, 2, 5);
+    hear_beacons_for(&mut fleet, 2);
+    assert_eq!(fleet.stage(member, rollout), Some(Stage::Announcing));
+}
+
+/// A node cannot tell whether its first beacon from a juror is a replay. Only a later one with a higher count proves
+/// freshness.
+#[test]
+fn beacons_of_unknown_jurors_are_fresh_only_once_their_count_rises() {
+    let mut fleet = Fleet::bare(10);
+    fleet.install_first();
+    let (rollout, release) = fleet.release(1, "1.0");
+    let ranked = fleet.rank_order(rollout);
+    let member = ranked[0];
+    let (running, unknown) = ranked.split_at(5);
+    running.iter().for_each(|node| fleet.start(*node));
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.status(member).signing == Signing::Yes));
+    fleet.partition(&[&[member], &ranked[1..]]);
+    fleet.submit(member, release);
+    for juror in &ranked[1..] {
+        let ballot = Ballot { rollout, juror: fleet.machines[*juror].id, say: BallotValue::Open(1) };
+        tell(&mut fleet, member, *juror, Statement::Ballot(ballot));
+    }
+    let has_reached = |stage| move |fleet: &Fleet| fleet.stage(member, rollout) == Some(stage);
+    assert!(fleet.run_until(MINUTE, has_reached(Stage::Freshening)));
+
+    for _ in 0..30 {
+        tell_beacons(&mut fleet, member, unknown, 1);
+        fleet.advance(Span::seconds(1));
+        assert_eq!(fleet.stage(member, rollout), Some(Stage::Freshening));
+    }
+    tell_beacons(&mut fleet, member, unknown, 2);
+    assert!(fleet.run_until(Span::seconds(1), has_reached(Stage::Announcing)));
+}
+
+/// Gossips a statement in the name of `author`, to `member` alone.
+fn tell(fleet: &mut Fleet, member: usize, author: usize, statement: Statement) {
+    let fact = fleet.fixtures.sign_as_node(author, statement);
+    let from = fleet.machines[author].id;
+    fleet.input(member, Input::Received { from, via: Via::Gossip, frame: &gossip(&fact) });
+}
+
+fn tell_beacons(fleet: &mut Fleet, member: usize, authors: &[usize], count: u32) {
+    for author in authors {
+        let beacon = crate::large::beacon(fleet.machines[*author].id, count);
+        tell(fleet, member, *author, Statement::Beacon(beacon));
+    }
 }

@@ -31,17 +31,12 @@ impl Spoken {
 }
 
 impl View {
-    /// Says whether all members are thought to speak at the beginning. Agents before 0.5 do not.
-    pub fn expect_presence(&mut self, is_expected: bool) {
-        self.expects_presence = is_expected;
-    }
-
     /// Returns when, on the juror's clock, a member that was opened at `opened` and has never spoken counts as off.
     pub(super) fn absent_from(&self, context: &ViewContext<'_>, rank: u32, opened: Span) -> Option<Span> {
         let roster = context.roster;
         // A juror that has started late has heard nobody, which says nothing of the members.
         let has_heard_most = 3 * self.spoken.count >= 2 * roster.always_on_below(roster.count());
-        if !roster.is_large || !self.expects_presence || !has_heard_most || self.spoken.contains(rank) {
+        if !roster.is_large || !has_heard_most || self.spoken.contains(rank) {
             return None;
         }
         let word_is_overdue = Span(PRESENCE_WAIT.0 + roster.presence_spread().0 + ABSENT_GRACE.0);
