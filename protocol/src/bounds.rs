@@ -6,7 +6,7 @@ use crate::time::Span;
 pub const JURY_MAX: usize = 64;
 /// Up to this many always-on members, each has a link with all others.
 pub const FULL_MESH_MAX: usize = 32;
-/// Up to this many, agents before 0.4 can take part, which need a link with every juror. A fleet with more is *large*.
+/// Up to this many, every member may count every vote. A fleet with more is *large*. Manifests say so, so this is fixed.
 pub const DIRECT_FLEET_MAX: usize = 72;
 /// Links that a machine keeps although nothing uses them, unless more members behind NAT depend on it.
 pub const LINKS_KEPT_MAX: usize = 32;
@@ -55,7 +55,7 @@ pub const ROLLOUTS_OF_COMPONENT_MAX: usize = 4 * AUDIENCES_MAX;
 pub const COMPONENTS_MAX: usize = 256;
 /// Remembered documents that need a newer agent.
 pub const NEWER_DOCUMENTS_MAX: usize = 16;
-/// A node that knows the agents of so many peers remembers only those of further neighbours and jurors.
+/// A node that knows the agents of so many peers remembers further ones only if they are neighbours, or older.
 pub const TUNNEL_VERSIONS_MAX: usize = 256;
 /// Outcomes of retired rollouts.
 pub const TOMBSTONES_MAX: usize = 64;

@@ -104,7 +104,7 @@
 //! | recovering the node's own facts before signing | `node/signing.rs` |
 //! | signatures, live and in a replay | `node/signing_source.rs` |
 //! | sync | `sync/summary.rs`, `node/syncing.rs` |
-//! | what older agents may receive | `node/versions.rs` |
+//! | what differs while a fleet is being upgraded | `node/versions.rs` |
 //! | which release supersedes which; retention | `node/succession.rs`, `node/retention.rs` |
 //! | a service and its settings; retries; which machines are behind | `node/install/pairing.rs`, `node/install/retry.rs`, `node/behind.rs` |
 //! | continuing without absent jurors; a clean shutdown | `node/waiver.rs`, `node/leaving.rs` |

@@ -19,31 +19,13 @@ pub struct AgentVersion {
 pub struct BadVersion(String);
 
 impl AgentVersion {
-    /// The first release, which reads only documents without extensions.
+    /// The first release. A document that needs no more than this states no minimum.
     pub const FIRST: Self = Self::new(0, 1, 0);
-    /// The first agents that read extensions.
-    pub const EXTENSIBLE: Self = Self::new(0, 2, 0);
-    /// The first agents that keep a release for each audience.
-    pub const AUDIENCES: Self = Self::new(0, 3, 0);
-    /// The first agents that read an operator's waiver.
-    pub const WAIVERS: Self = Self::new(0, 3, 0);
-    /// The first agents that read what `swell deploy` adds to definitions and plans.
-    pub const DEPLOY: Self = Self::new(0, 3, 0);
-    /// The first agents that know devices, and beacons that announce a pause.
-    pub const DEVICES: Self = Self::new(0, 3, 0);
-    /// The first agents that route through the [overlay](crate::overlay).
-    pub const OVERLAY: Self = Self::new(0, 4, 0);
-    /// The first agents that read hosts, further processes, schedules and snapshot options in a definition.
-    pub const APPLICATIONS: Self = Self::new(0, 4, 0);
-    /// The first agents that can be fronts.
-    pub const HTTPS: Self = Self::new(0, 4, 0);
-    /// The first agents that give an application its variables.
-    pub const VARIABLES: Self = Self::new(0, 4, 0);
-    /// The first agents that take snapshots by default, without stopping the service.
-    pub const DEFAULT_SNAPSHOTS: Self = Self::new(0, 4, 0);
-    /// The first agents that enforce a policy's limits on `swell run`.
-    pub const RUN_LIMITS: Self = Self::new(0, 4, 0);
-    pub const V0_5: Self = Self::new(0, 5, 0);
+    // Signed documents state these, as the first versions that read their extensions.
+    pub(crate) const V0_2: Self = Self::new(0, 2, 0);
+    pub(crate) const V0_3: Self = Self::new(0, 3, 0);
+    pub(crate) const V0_4: Self = Self::new(0, 4, 0);
+    pub(crate) const V0_5: Self = Self::new(0, 5, 0);
     /// The previous release: the only other version that shares a fleet with this one, while that is being upgraded.
     pub const PREVIOUS: Self = Self::V0_5;
     /// What everything needs that was added since [`Self::PREVIOUS`]. At a release, its uses are pinned to that version.
@@ -137,7 +119,6 @@ mod tests {
         }
         assert!(AgentVersion::new(0, 10, 0) > AgentVersion::new(0, 9, 9));
         assert_eq!(AgentVersion::new(1, 2, 3).to_string(), "1.2.3");
-        assert!(AgentVersion::FIRST < AgentVersion::EXTENSIBLE);
     }
 
     #[test]

@@ -148,11 +148,7 @@ impl Fleet {
             },
             previous: Digest([0; 32]),
             expires: calendar.begins + TEN_YEARS,
-            needs_agent: if rings_with_keys.is_empty() {
-                AgentVersion::FIRST
-            } else {
-                AgentVersion::V0_5
-            },
+            needs_agent: AgentVersion::FIRST,
             ended: None,
             named_keys: limited_keys(rings_with_keys),
             limits,

@@ -90,7 +90,7 @@ pub(super) fn fixed_form(manifest: &Manifest) -> Vec<u8> {
     codec::encode(&fixed)
 }
 
-/// Refuses what earlier agents refuse.
+/// Refuses `judge = 3`, which only an extension may state.
 pub(super) fn read_fixed_form(payload: &[u8]) -> Result<Manifest, Malformed> {
     codec::decode::<Manifest>(payload)
         .ok()
@@ -164,9 +164,9 @@ impl Statement {
                 )
             }
             Self::Pin(x) if x.register >= PINS_MAX => (AgentVersion::V0_5, Vec::new()),
-            Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
-            Self::Inventory(_) | Self::Directive(_) => (AgentVersion::DEPLOY, Vec::new()),
-            Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::WAIVERS, Vec::new()),
+            Self::Pin(_) | Self::Kill(_) => (AgentVersion::V0_2, Vec::new()),
+            Self::Inventory(_) | Self::Directive(_) => (AgentVersion::V0_3, Vec::new()),
+            Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::V0_3, Vec::new()),
             Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
         };
         let extension = |(number, value): (u16, Option<Vec<u8>>)| {

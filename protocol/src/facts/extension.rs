@@ -1,8 +1,8 @@
 //! Numbered extensions, which let signed statements gain fields.
 //!
 //! The fixed form of a statement never changes. An extension has a number, a value, and the minimum agent version that
-//! understands it, or none if it may be ignored. A statement without extensions is encoded exactly as in 0.1, whose
-//! agents read nothing else.
+//! understands it, or none if it may be ignored. A statement without extensions is encoded exactly as in 0.1. The
+//! versions below are part of the signed bytes, and never change.
 //!
 //! | number | in | what | must be understood since |
 //! |---|---|---|---|
@@ -117,9 +117,9 @@ impl Extended {
 /// The first agents that read an extension which must be understood.
 pub(super) fn since(number: u16) -> AgentVersion {
     match number {
-        LEAST_AGENT..=CLOCK => AgentVersion::EXTENSIBLE,
-        ENOUGH..=BUILD => AgentVersion::DEPLOY,
-        RUN => AgentVersion::RUN_LIMITS,
+        LEAST_AGENT..=CLOCK => AgentVersion::V0_2,
+        ENOUGH..=BUILD => AgentVersion::V0_3,
+        RUN => AgentVersion::V0_4,
         NAMED_KEYS | CONFINES => AgentVersion::V0_5,
         _ => AgentVersion::UNRELEASED,
     }
@@ -127,7 +127,7 @@ pub(super) fn since(number: u16) -> AgentVersion {
 
 pub(super) fn min_agent_of(extensions: &[Extension]) -> AgentVersion {
     let needs = extensions.iter().filter_map(|extension| extension.needs);
-    needs.fold(AgentVersion::EXTENSIBLE, AgentVersion::max)
+    needs.fold(AgentVersion::V0_2, AgentVersion::max)
 }
 
 pub(super) fn min_agent_extension(needs: AgentVersion) -> Option<Extension> {

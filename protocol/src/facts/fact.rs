@@ -368,7 +368,7 @@ impl Fact {
             PLAIN => (Statement::decode(tag, &body[HEADER_BYTES..])?, AgentVersion::FIRST),
             _ => Self::read_extended(tag, &body[HEADER_BYTES..])?,
         };
-        // Earlier agents refuse `judge = 2`, pins, kills and waivers, so those must not reach them.
+        // A statement must not state a lower version than its content needs.
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
             Statement::Policy(_) => body.len() > POLICY_MAX && needs < AgentVersion::V0_5,

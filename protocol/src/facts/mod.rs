@@ -22,7 +22,4 @@ pub use statements::{
     Failure, Heads, Propose, RolloutId, SkipReason, StopReason, Vote, VoteState,
 };
 
-#[doc(hidden)]
-pub use statements::Say;
-
 pub(crate) use statements::{are_valid_addresses, valid_addresses};

@@ -12,7 +12,7 @@ use super::relayed::RelayWindow;
 use super::statements::RolloutId;
 use crate::digest::{Digest, prefix_u64};
 use crate::identity::NodeId;
-use crate::small_map::{SmallMap, SmallSet};
+use crate::small_map::SmallMap;
 use crate::sorted::SortedMultimap;
 use crate::version::AgentVersion;
 
@@ -70,8 +70,6 @@ pub struct Registers {
     document_versions: SmallMap<Digest, AgentVersion>,
     /// Minimum agent version by policy version, which is how commands refer to a policy.
     policy_versions: SmallMap<u32, AgentVersion>,
-    /// Documents that agents before [`AgentVersion::AUDIENCES`] have dropped, and would refuse at every sync.
-    withheld: SmallSet<Digest>,
     /// Covers the facts that every agent understands.
     digest: [u8; 32],
     /// Cover the other facts, by minimum agent version.
@@ -193,7 +191,7 @@ impl Registers {
 
     /// Minimum agent version for a fact and the document that it is about.
     pub fn needs(&self, fact: &Fact) -> AgentVersion {
-        if self.document_versions.is_empty() && self.withheld.is_empty() {
+        if self.document_versions.is_empty() {
             return fact.needs;
         }
         let policy = match &fact.statement {
@@ -204,23 +202,8 @@ impl Registers {
             Statement::Inventory(inventory) => self.policy_versions.get(&inventory.policy).copied(),
             _ => None,
         };
-        let document = fact.key.document();
-        let withheld = document.filter(|id| self.withheld.contains(id)).map(|_| AgentVersion::AUDIENCES);
-        let document = document.map(|document| self.document_needs(document));
-        document.max(policy).max(withheld).unwrap_or_default().max(fact.needs)
-    }
-
-    /// Keeps exactly these documents, and all facts about them, from agents before [`AgentVersion::AUDIENCES`].
-    pub(crate) fn withhold(&mut self, documents: SmallSet<Digest>) {
-        if self.withheld.iter().eq(documents.iter()) {
-            return;
-        }
-        let changes = |id: Digest| self.withheld.contains(&id) != documents.contains(&id);
-        let facts = self.iter().filter(|(key, _)| key.document().is_some_and(changes));
-        let facts: Vec<Arc<Fact>> = facts.map(|(_, fact)| Arc::clone(fact)).collect();
-        facts.iter().for_each(|fact| self.update_digest(Some(fact), None));
-        self.withheld = documents;
-        facts.iter().for_each(|fact| self.update_digest(None, Some(fact)));
+        let document = fact.key.document().map(|document| self.document_needs(document));
+        document.max(policy).unwrap_or_default().max(fact.needs)
     }
 
     /// Call before merging the policy.

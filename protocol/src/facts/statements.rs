@@ -85,7 +85,7 @@ impl Vote {
     /// The beat of a node that has been healthy for the plan's bake on its own clock.
     pub const BAKED: u32 = 1;
     pub const BAKED_WITH_READINGS: u32 = 1 << 31;
-    /// A vote to skip ranks below a retracted `Trying`, so this bit of the beat says it. Earlier agents ignore it.
+    /// A vote to skip ranks below a retracted `Trying`, so this bit of the beat says it.
     pub const SKIPS: u32 = 1 << 30;
 
     /// A device adds this to the beat of `Trying` once the release is up.
@@ -174,10 +174,6 @@ pub enum BallotValue {
     Open(u32),
     Stop(StopReason),
 }
-
-/// The name in 0.1.0.
-#[doc(hidden)]
-pub use BallotValue as Say;
 
 /// Which of a juror's three registers of a rollout a ballot is for.
 #[derive(
@@ -317,11 +313,11 @@ pub struct Beacon {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock: Option<UnixSeconds>,
-    /// For people only. Never in a beacon for the first agents.
+    /// For people only. Never in a beacon that states no version.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<BeaconBehind>,
-    /// The next one may take [`crate::bounds::BEACON_RESTING`]. Never in a beacon for the first agents.
+    /// The next one may take [`crate::bounds::BEACON_RESTING`]. Never in a beacon that states no version.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rests: bool,

@@ -85,7 +85,7 @@ impl Node {
                 if matches!(ballot.say, BallotValue::Open(open) if open > roster.done()) {
                     return Err(Refusal::OutOfRange);
                 }
-                // The first agents could not read these.
+                // A juror has no such reason to stop this release.
                 let is_unknown = |manifest: &Manifest| match ballot.say {
                     BallotValue::Stop(StopReason::Comparison) => !manifest.plan.is_measured(),
                     BallotValue::Stop(StopReason::Bundle) => manifest.bundle.is_none(),

@@ -22,7 +22,7 @@ pub(super) struct Beacons {
     next_at: Option<Time>,
     last_at: Option<Time>,
     latest: Option<(AgentVersion, SignedFact)>,
-    /// When the last beacon that every agent understands was signed.
+    /// When the last beacon that states no version was signed.
     last_compatible_at: Option<Time>,
     /// Beacons still to be sent at the plan's period, whatever the fleet's size.
     fast_remaining: u8,
@@ -172,7 +172,7 @@ impl Node {
     }
 
     /// A beacon for a peer of this agent version. Newly signed to prove freshness, subject to a rate limit.
-    pub(super) fn beacon_on_demand(
+    fn beacon_on_demand(
         &mut self,
         now: Time,
         agent: AgentVersion,
@@ -199,8 +199,7 @@ impl Node {
         agent: AgentVersion,
         out: &mut impl Outbox,
     ) -> Option<SignedFact> {
-        // A peer that knows of a released agent asks by sync, and waits a period longer.
-        if self.is_all_to_all() && (!self.is_routed() || agent < AgentVersion::OVERLAY) {
+        if self.is_all_to_all() && !self.is_routed() {
             self.beacon_on_demand(now, agent, out)
         } else {
             self.cached_beacon(agent)

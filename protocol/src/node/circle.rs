@@ -14,7 +14,6 @@ use std::sync::Arc;
 use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
-use super::syncing::send_facts;
 use crate::bounds::{
     CIRCLE_EVERY, CIRCLE_FORMS_WITHIN, CIRCLE_OFFERS_FROM, COMPARE_VOTES_EVERY, DIRECT_FLEET_MAX,
     LIVE_LINGER, VOTE_MARKS_MAX,
@@ -82,7 +81,7 @@ impl Node {
         }
         let members = self.members.always_on();
         // A rollout from before the fleet became large goes on by gossip.
-        let has_circle = self.enrolled && !self.is_full_mesh() && members.len() <= DIRECT_FLEET_MAX;
+        let has_circle = self.enrolled && self.is_routed() && members.len() <= DIRECT_FLEET_MAX;
         has_circle.then_some(members)
     }
 
@@ -109,7 +108,7 @@ impl Node {
             return;
         }
         let is_needed = |rollout: &Rollout| self.circle_of(rollout).is_some() && rollout.depends_on(fact);
-        if !self.is_full_mesh() && self.rollouts.live(now).any(is_needed) {
+        if self.is_routed() && self.rollouts.live(now).any(is_needed) {
             // Only the first sets the time, or a steady stream of facts would put it off for ever.
             if self.circle.risen.is_empty() {
                 self.circle.next_at = self.circle.next_at.max(now + Span(1));
@@ -143,7 +142,7 @@ impl Node {
             }
         }
         for (partner, rollouts) in rollouts_of {
-            let version = self.versions.of(&partner).unwrap_or(self.versions.own());
+            let version = self.versions.shared_with(&partner);
             let lacking = risen.iter().filter(|(_, holders)| !holders.contains(&partner));
             let held = lacking.filter_map(|(key, _)| self.registers.get(key));
             let facts = held.filter(|fact| self.registers.needs(fact) <= version).cloned().collect();
@@ -161,10 +160,6 @@ impl Node {
         mut facts: Vec<Arc<Fact>>,
         out: &mut impl Outbox,
     ) {
-        facts.retain(|fact| rollouts.iter().any(|rollout| rollout.depends_on(fact)));
-        if !self.reads_packed(&partner) {
-            return send_facts(partner, &facts, false, false, out);
-        }
         for rollout in rollouts {
             let its_own = Vec::from_iter(facts.extract_if(.., |fact| rollout.depends_on(fact)));
             if rollout.roster.is_large && its_own.len() >= CIRCLE_OFFERS_FROM {

@@ -32,6 +32,7 @@ pub enum Effect<Bytes = Vec<u8>> {
     Admit(Vec<NodeId>),
     Learn { node: NodeId, addresses: Vec<String> },
     Report(Event),
+    // No node asks for this any more, but stored recordings have it.
     BroadcastTo { agents: AgentVersion, frame: Bytes },
     RunCheck { rollout: RolloutId, component: ComponentName, tree: Digest, check: Check },
     Migrate { rollout: RolloutId, component: ComponentName, tree: Digest },
@@ -66,9 +67,6 @@ impl Outbox for Effects {
     }
     fn broadcast(&mut self, frame: Vec<u8>) {
         self.list.push(Effect::Broadcast(frame));
-    }
-    fn broadcast_to(&mut self, agents: AgentVersion, frame: Vec<u8>) {
-        self.list.push(Effect::BroadcastTo { agents, frame });
     }
     fn check_in(&mut self, frame: Vec<u8>) {
         self.list.push(Effect::CheckIn(frame));

@@ -42,10 +42,6 @@ pub enum DriverError {
     Refused(String),
 }
 
-/// The name in 0.1.0.
-#[doc(hidden)]
-pub use DriverError as Trouble;
-
 impl DriverError {
     pub fn words(&self) -> &str {
         match self {
@@ -103,7 +99,7 @@ pub enum Input<'a> {
     },
     /// A fact submitted locally. It is validated like any other, then gossiped.
     Submitted(SignedFact),
-    /// A linked peer's agent version. Until then [`AgentVersion::FIRST`] is assumed.
+    /// A peer's agent version. Until then it counts as running this agent.
     PeerRuns { peer: NodeId, version: AgentVersion },
     /// A `fetch` has made progress. Sent at most every [`crate::bounds::RECEIVING_EVERY`].
     Receiving(RolloutId),

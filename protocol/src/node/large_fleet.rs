@@ -3,7 +3,7 @@
 //! | always-on members | votes and beacons go to | by |
 //! |---|---|---|
 //! | up to [`FULL_MESH_MAX`] | all | gossip |
-//! | up to [`DIRECT_FLEET_MAX`] | all; the jurors alone if the jury is drawn | a [circle](super::circle); beside released agents by gossip, or directly to each juror |
+//! | up to [`DIRECT_FLEET_MAX`] | all; the jurors alone if the jury is drawn | a [circle](super::circle) |
 //! | more | the jurors alone | their circle, which a member enters at two or three of them |
 //!
 //! Where only the jury counts:
@@ -117,24 +117,12 @@ impl Rollout {
 impl Node {
     /// Whether a node hears from few others, since only the jury of a new rollout would count its votes.
     pub(super) fn is_large(&self) -> bool {
-        self.members.electors.len() > JURY_MAX || self.needs_overlay()
+        self.members.electors.len() > JURY_MAX || self.members.always_on().len() > DIRECT_FLEET_MAX
     }
 
-    /// Whether the fleet is too large for agents that link with all whom they talk to.
-    pub(super) fn needs_overlay(&self) -> bool {
-        self.members.always_on().len() > DIRECT_FLEET_MAX
-    }
-
-    pub(super) fn is_full_mesh(&self) -> bool {
-        self.members.always_on().len() <= FULL_MESH_MAX
-    }
-
-    /// Whether frames take the [overlay](crate::overlay), and all agents that matter know the rules for that.
+    /// Whether frames take the [overlay](crate::overlay). Otherwise all members are linked with each other.
     pub(super) fn is_routed(&self) -> bool {
-        if self.is_full_mesh() || self.versions.own() < AgentVersion::OVERLAY {
-            return false;
-        }
-        self.needs_overlay() || !self.versions.before_overlay().any(|node| self.is_always_on(node))
+        self.members.always_on().len() > FULL_MESH_MAX
     }
 
     /// Whether it is a member and no device.
@@ -268,56 +256,7 @@ impl Node {
             })
     }
 
-    /// Cheaper than a sync, which would also carry every ballot in flight. No juror could do that for half a fleet at
-    /// once.
-    pub(super) fn request_beacon(&self, juror: NodeId, out: &mut impl Outbox) {
-        let frame = Frame::Want { keys: vec![Key::Beacon(juror).short()] };
-        out.send(juror, frame.encode_for(self.versions.shared_with(&juror)));
-    }
-
-    /// Unambiguous, because summaries never list beacons.
-    pub(super) fn is_beacon_request(&self, keys: &[u64]) -> bool {
-        // The fleet may have shrunk since the release was built.
-        let is_asked_so = self.is_large() || self.rollouts.iter().any(Rollout::only_jury_counts);
-        keys.len() == 1 && is_asked_so && keys[0] == Key::Beacon(self.me).short()
-    }
-
-    /// A member cannot see that its wave is full, so jurors withhold their beacon. The request names no rollout, so
-    /// they do that only if no wave admits it.
-    fn must_wait(&self, member: &NodeId) -> bool {
-        let mut must_wait = false;
-        for rollout in self.rollouts.unfinished().filter(|rollout| rollout.only_jury_counts()) {
-            let rank = rollout.roster.rank(member).filter(|rank| *rank < rollout.derived.open);
-            let Some(rank) = rank.filter(|_| rollout.is_juror) else { continue };
-            if rollout.wave_admits(rank) {
-                return false;
-            }
-            must_wait = true;
-        }
-        must_wait
-    }
-
-    /// Also returns the requester's own votes: sync does not carry them, and its disk may have been restored.
-    pub(super) fn answer_beacon_request(
-        &mut self,
-        now: Time,
-        to: NodeId,
-        version: AgentVersion,
-        out: &mut impl Outbox,
-    ) {
-        if self.must_wait(&to) {
-            return;
-        }
-        if let Some(beacon) = self.beacon_on_demand(now, version, out) {
-            let of_asker = self.rollouts.unfinished().filter(|rollout| rollout.only_jury_counts());
-            let of_asker = of_asker.filter(|rollout| rollout.needs <= version);
-            let votes = of_asker.filter_map(|rollout| self.registers.get(&Key::Vote(rollout.id, to)));
-            let facts = votes.map(|vote| vote.signed.clone()).chain([beacon]).collect();
-            out.send(to, Frame::Facts { facts, confirm: false, last: false }.encode());
-        }
-    }
-
-    /// Sends a new fact, and those that go with it, to so many jurors. Beside released agents it goes to all.
+    /// Sends a new fact, and those that go with it, to so many jurors. If the fleet has shrunk to a full mesh, it goes to all.
     pub(super) fn send_to_jury(
         &mut self,
         now: Time,

@@ -26,7 +26,6 @@ use crate::trust::lane::Lane;
 use crate::trust::manifest::Manifest;
 use crate::trust::plan::Rung;
 use crate::trust::unavailable::{Unavailable, machines};
-use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
 
 #[derive(Debug, Default)]
@@ -305,7 +304,6 @@ impl Node {
         let claim = request.claim;
         if let Some(first) = request.only
             && self.uses_roll_calls()
-            && self.knows_roll_calls(&first)
         {
             if first == self.me {
                 self.handle_first_lease_request(now, first, round, claim, out);
@@ -329,7 +327,7 @@ impl Node {
     ) {
         if to == self.me {
             self.handle_lease_request(now, to, round, claim, out);
-        } else if self.versions.of(&to) != Some(AgentVersion::FIRST) {
+        } else {
             out.send(to, Frame::LeaseRequest { round, claim }.encode());
         }
     }

@@ -65,7 +65,7 @@ impl Node {
             open: rollout.derived.open,
             stop: false,
         });
-        // Earlier agents take it for fresh news, so it must hide no stop.
+        // It replaces this node's usual beacon, so it must hide no stop.
         let stops = usual.active.iter().filter(|active| active.stop).copied();
         let active = causes.chain(stops).take(BEACON_ACTIVE_MAX).collect();
         let fact = self.sign(Statement::Beacon(Beacon { count: Beacon::LAST, active, ..usual }), out);

@@ -91,7 +91,6 @@ impl Node {
                     out.report(Event::Policy { version: policy.version });
                 }
                 self.forget_newer();
-                self.update_assumed_version();
                 self.apply_policy(now, out);
                 self.rollouts.review_all_at(now);
                 self.report_conflict(out);

@@ -144,9 +144,6 @@ pub use sizes::TableSize;
 pub use status::Status;
 pub use versions::{DocumentName, NewerDocument};
 
-#[doc(hidden)]
-pub use {input::Trouble, outbox::Verdict, sizes::Size};
-
 #[derive(Clone, Debug)]
 pub struct Config {
     pub fleet: FleetId,
@@ -454,7 +451,7 @@ impl Node {
         out: &mut impl Outbox,
     ) -> InputVerdict {
         match frame {
-            Frame::Device(message) if self.versions.own() >= AgentVersion::DEVICES => {
+            Frame::Device(message) => {
                 self.handle_device_message(now, from, message, out);
             }
             _ if self.is_device() => {}

@@ -20,7 +20,6 @@ use crate::facts::{Fact, Key};
 use crate::identity::NodeId;
 use crate::sync::summary::{self, Difference};
 use crate::time::{Span, Time};
-use crate::version::AgentVersion;
 use crate::wire::frame::{Entry, Frame};
 
 #[derive(Debug, Default)]
@@ -103,15 +102,11 @@ impl Node {
         // An older census is soon dropped, and would go round for ever.
         let newest = self.newest_census_key();
         risen.retain(|key| !matches!(key, Key::Census(..)) || Some(key) == newest.as_ref());
-        for peer in self.links.iter().filter(|peer| self.takes_offers(peer)) {
+        for peer in self.links.iter().filter(|peer| !self.members.is_device(peer)) {
             let version = self.versions.shared_with(peer);
             let held = risen.iter().filter_map(|key| self.registers.get(key));
             send_offer(*peer, held.filter(|fact| self.registers.needs(fact) <= version), out);
         }
-    }
-
-    fn takes_offers(&self, peer: &NodeId) -> bool {
-        self.versions.shared_with(peer) >= AgentVersion::OVERLAY && !self.members.is_device(peer)
     }
 
     pub(super) fn handle_offer(&mut self, from: NodeId, entries: &[Entry]) {
@@ -166,8 +161,7 @@ impl Node {
         sketch: &Sketch,
         out: &mut impl Outbox,
     ) {
-        // Only such agents ask, whether or not their version is known yet.
-        let version = self.versions.shared_with(&peer).max(AgentVersion::OVERLAY);
+        let version = self.versions.shared_with(&peer);
         for fact in summary::facts_of(&self.registers, version, &[entry.key]) {
             if !sketch.is_empty()
                 && let Some(patch) = Table::of(&fact.statement).and_then(|table| table.patch(&fact, sketch))
@@ -216,7 +210,7 @@ impl Node {
         difference: &mut Difference,
         out: &mut impl Outbox,
     ) {
-        if !self.is_routed() || !self.takes_offers(&peer) {
+        if !self.is_routed() || self.members.is_device(&peer) {
             return;
         }
         if !difference.surplus.iter().any(|fact| Key::is_of_policy_or_manifest(fact.short)) {

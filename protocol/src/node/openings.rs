@@ -4,7 +4,7 @@
 //! a node holds a quorum, it [offers](super::pulling) those ballots to its neighbours, who fetch them in one frame.
 //!
 //! The leader gains no power by this. A juror whose wave has not opened after [`BALLOT_PATIENCE`] gossips its ballot.
-//! Ballots that stop a rollout or elect a leader always go by gossip, and so do all beside agents before 0.5.
+//! Ballots that stop a rollout or elect a leader always go by gossip.
 
 use std::sync::Arc;
 
@@ -17,7 +17,6 @@ use crate::facts::{BallotKind, Fact, Key};
 use crate::identity::NodeId;
 use crate::small_map::{SmallMap, SmallSet};
 use crate::time::Time;
-use crate::version::AgentVersion;
 
 #[derive(Debug, Default)]
 pub(super) struct Openings {
@@ -50,7 +49,7 @@ impl Node {
         let Key::Ballot(rollout, _, BallotKind::Open) = fact.key else { return None };
         let position = self.rollouts.position(rollout)?;
         let is_large = self.rollouts.at(position).roster.is_large && self.is_routed();
-        (is_large && self.versions.own() >= AgentVersion::V0_5).then_some(position)
+        is_large.then_some(position)
     }
 
     /// Hands this node's new fact to the leader if it is such a ballot. Returns false if it must be gossiped.
@@ -58,10 +57,6 @@ impl Node {
         let Some(position) = self.large_rollout_opened_by(fact) else { return false };
         let rollout = self.rollouts.at(position);
         let Some(leader) = rollout.roster.leader(rollout.derived.term) else { return false };
-        let is_leader_old = self.versions.of(&leader).is_some_and(|runs| runs < AgentVersion::V0_5);
-        if is_leader_old || !self.is_among_unreleased_agents() {
-            return false;
-        }
         if leader == self.me {
             self.note_ballot(now, self.me, fact);
         } else {
@@ -118,9 +113,7 @@ impl Node {
         }
         let rollout = self.rollouts.at(position);
         for peer in self.links.iter().filter(|peer| self.takes_ballots(peer, rollout)) {
-            if !self.reads_packed(peer) {
-                self.send_for(rollout, *peer, &ballots, false, out);
-            } else if offerers.get(peer).is_none_or(|highest| *highest < u64::from(open)) {
+            if offerers.get(peer).is_none_or(|highest| *highest < u64::from(open)) {
                 self.offer_for(rollout, *peer, &ballots, out);
             }
         }

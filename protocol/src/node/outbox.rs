@@ -9,7 +9,6 @@ use crate::time::Time;
 use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
 use crate::trust::rings::Check;
-use crate::version::AgentVersion;
 
 use super::event::{Event, Refusal};
 use super::input::WriteId;
@@ -66,10 +65,6 @@ pub enum InputVerdict {
     Refused(Refusal),
 }
 
-/// The name in 0.1.0.
-#[doc(hidden)]
-pub use InputVerdict as Verdict;
-
 /// Performs what the core decides. Calls come in the order in which they must take effect; none may
 /// call back into the core. Results come in as later inputs.
 pub trait Outbox {
@@ -84,10 +79,6 @@ pub trait Outbox {
     }
     /// Gossips a frame to all. May be lost.
     fn broadcast(&mut self, frame: Vec<u8>);
-    /// Gossips a frame only to agents of at least this version; others would refuse it. May be lost.
-    fn broadcast_to(&mut self, _agents: AgentVersion, frame: Vec<u8>) {
-        self.broadcast(frame);
-    }
     /// Hands a device's frame to any hub, or to a neighbour if none can be reached. What that sends in return comes in as
     /// `Received`; otherwise the answer is `CheckInFailed`.
     fn check_in(&mut self, _frame: Vec<u8>) {}

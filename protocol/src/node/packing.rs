@@ -10,21 +10,15 @@ use super::syncing::send_facts;
 use crate::facts::{Fact, RolloutId, SignedFact};
 use crate::identity::NodeId;
 use crate::time::Time;
-use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
 use crate::wire::packed::Packer;
 
 impl Node {
-    /// Whether the peer reads packed facts, and offers of them.
-    pub(super) fn reads_packed(&self, peer: &NodeId) -> bool {
-        self.versions.shared_with(peer) >= AgentVersion::V0_5
-    }
-
     fn packer<'a>(&self, rollout: &'a Rollout) -> Packer<'a> {
         Packer { fleet: self.fleet, rollout: rollout.id, roster: &rollout.roster }
     }
 
-    /// Sends votes, beacons and ballots that matter to a rollout, in the shortest form that the peer reads.
+    /// Sends votes, beacons and ballots that matter to a rollout, packed unless all members are linked.
     pub(super) fn send_for(
         &self,
         rollout: &Rollout,
@@ -33,7 +27,7 @@ impl Node {
         confirm: bool,
         out: &mut impl Outbox,
     ) {
-        if !self.reads_packed(&to) || !self.is_routed() {
+        if !self.is_routed() {
             return send_facts(to, facts, confirm, false, out);
         }
         let packed = self.packer(rollout).pack(facts.iter().map(|fact| &fact.signed));

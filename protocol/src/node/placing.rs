@@ -26,7 +26,6 @@ use crate::placement::usage::History;
 use crate::time::Time;
 use crate::trust::directive::{Demand, Directive, GroupId};
 use crate::trust::names::ComponentName;
-use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
 
 #[derive(Default)]
@@ -336,7 +335,7 @@ impl Node {
         for (to, message) in outgoing {
             if to == self.me {
                 self.handle_placement_message(now, to, message, out);
-            } else if self.versions.of(&to).is_none_or(|version| version >= AgentVersion::DEPLOY) {
+            } else {
                 out.send(to, Frame::Placement(message).encode());
             }
         }

@@ -9,14 +9,13 @@ use super::rollouts::Position;
 use crate::bounds::{BEACON_COPIES, PRESENCE_WAIT};
 use crate::facts::Key;
 use crate::time::{Span, Time};
-use crate::version::AgentVersion;
 
 impl Node {
     /// Call when a rollout arrives, and at the start.
     pub(super) fn plan_word_of_presence(&mut self, position: Position, now: Time) {
         let rollout = self.rollouts.at_mut(position);
         let is_unheard = rollout.my_rank.is_some() && !rollout.takes_part() && !rollout.is_on_device;
-        if rollout.roster.is_large && is_unheard && self.versions.own() >= AgentVersion::V0_5 {
+        if rollout.roster.is_large && is_unheard {
             let jitter = Span(self.generator.below(rollout.roster.presence_spread().0.max(1)));
             rollout.present_at = Some(now + PRESENCE_WAIT + jitter);
         }

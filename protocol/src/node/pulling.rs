@@ -121,7 +121,7 @@ impl Rollout {
 }
 
 impl Node {
-    /// Offers the facts to a peer that [reads offers](Self::reads_packed), and sends those that have no name.
+    /// Offers the facts to a peer, and sends those that have no name.
     pub(super) fn offer_for(
         &self,
         rollout: &Rollout,

@@ -2,7 +2,7 @@
 //!
 //! Gossip delivers each beacon several times. A node that has a link with every member that it hears sends its beacons
 //! over those links instead, leaves out every second one that says nothing new, and syncs less often. No reader waits
-//! longer than it always did for one lost beacon, so older agents need not know of this.
+//! longer than it always did for one lost beacon.
 
 use super::Node;
 use super::outbox::Outbox;
@@ -20,7 +20,7 @@ pub(super) struct Quiet {
     /// This node's boot number, and since when it has that.
     boot: Option<(u32, Time)>,
     gossiped_at: Option<Time>,
-    /// The last beacon for the first agents that went to all, with a count of 0.
+    /// The last beacon without a version that went to all, with a count of 0.
     sent: Option<Box<(Time, Beacon)>>,
 }
 

@@ -19,10 +19,6 @@ pub enum DecodedFrame {
     Direct(Arc<Frame>),
 }
 
-/// The name in 0.1.0.
-#[doc(hidden)]
-pub use DecodedFrame as Heard;
-
 /// The default methods define the required results.
 pub trait Reader: Send + Sync {
     /// Reads a frame, and the fact in it if it is gossip.

@@ -17,7 +17,6 @@ use crate::digest::Digest;
 use crate::facts::{Key, RolloutId};
 use crate::marks::mark;
 use crate::mutations::swappable;
-use crate::small_map::SmallSet;
 use crate::time::Time;
 use crate::trust::manifest::Manifest;
 use crate::trust::names::ComponentName;
@@ -114,7 +113,7 @@ impl Node {
     fn review_audiences(&mut self, now: Time, out: &mut impl Outbox) {
         let is_plain = |r: &Rollout| r.manifest.select.is_everybody() && !r.has_lost_members;
         if self.rollouts.iter().all(is_plain) {
-            return self.registers.withhold(SmallSet::default());
+            return;
         }
         for position in self.rollouts.positions() {
             let has_lost_members = self.has_lost_its_members(self.rollouts.at(position));
@@ -128,29 +127,6 @@ impl Node {
                 out.report(Event::Holding { rollout: rollout.id, hold: Hold::Superseded });
             }
         }
-        if self.versions.own() >= AgentVersion::AUDIENCES {
-            self.registers.withhold(self.dropped_by_older_agents());
-        }
-    }
-
-    /// The manifests and censuses that are kept here only for their audiences' sake.
-    fn dropped_by_older_agents(&self) -> SmallSet<Digest> {
-        let is_dropped = |rollout: &Rollout| {
-            let later = self.rollouts.of_component(&rollout.manifest.component).filter(|other| {
-                other.manifest.order > rollout.manifest.order && other.needs < AgentVersion::AUDIENCES
-            });
-            later.clone().any(|other| other.is_done() && other.is_for(rollout.needs))
-                || !rollout.is_done()
-                    && later.filter(|other| other.needs <= rollout.needs).count() > ROLLOUTS_MAX
-        };
-        let mut dropped = SmallSet::default();
-        self.rollouts.iter().filter(|r| is_dropped(r)).for_each(|r| dropped.insert(r.id.0));
-        for (_, census) in self.older_censuses() {
-            if self.rollouts.iter().all(|r| r.manifest.census != census || dropped.contains(&r.id.0)) {
-                dropped.insert(census);
-            }
-        }
-        dropped
     }
 
     /// Those that are kept only while a manifest pins them.

@@ -10,17 +10,12 @@ use crate::lease::budget::roll::Scope;
 use crate::lease::{Answer, Claim};
 use crate::mutations::swappable;
 use crate::time::Time;
-use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
 
 impl Node {
     pub(super) fn uses_roll_calls(&self) -> bool {
         swappable!(uses_roll_calls());
-        self.is_large() && self.is_routed()
-    }
-
-    pub(super) fn knows_roll_calls(&self, peer: &NodeId) -> bool {
-        self.versions.of(peer).is_none_or(|runs| runs >= AgentVersion::OVERLAY)
+        self.is_large()
     }
 
     pub(super) fn handle_first_lease_request(
@@ -90,11 +85,8 @@ impl Node {
             if member == self.me {
                 let is_on_trial = self.has_trial_under_way();
                 self.roll.note_answer(now, member, is_on_trial);
-            } else if self.knows_roll_calls(&member) {
-                out.send(member, Frame::RollCall.encode());
             } else {
-                // A released agent cannot answer, so only its lease counts.
-                self.roll.note_answer(now, member, false);
+                out.send(member, Frame::RollCall.encode());
             }
         }
     }

@@ -122,7 +122,6 @@ impl Node {
         if let Some((_, census)) = self.trust.newest_census() {
             self.members = self.reader.members(census);
             self.enrolled = census.member(&self.me).is_some();
-            self.update_assumed_version();
         }
     }
 
@@ -192,8 +191,7 @@ impl Node {
             return true;
         };
         let knows = |synced_version: &AgentVersion| *synced_version >= rollout.needs;
-        // These would do for any rollout if they ran this agent. Few of them are jurors, and a sync through a tunnel covers
-        // only what all agents of a large fleet understand.
+        // These would do for any rollout if they ran this agent, and in a large fleet few of them are jurors.
         let electors = synced_versions.values().filter(|synced_version| knows(synced_version)).count();
         if rollout.roster.is_large && electors as u64 >= u64::from(self.electors().confirmers()) {
             return true;
@@ -316,19 +314,6 @@ impl Node {
         if frame.len() > crate::bounds::FRAME_MAX || is_offered && self.is_routed() {
             return self.offer_document(fact);
         }
-        match self.registers.needs(fact) {
-            needs if needs.is_first() => out.broadcast(frame),
-            // Gossip also reaches agents of 0.2, which do not know its tag, and would blame the sender.
-            needs if matches!(fact.statement, Statement::Inventory(_) | Statement::Directive(_)) => {
-                let is_able =
-                    |peer: &NodeId| self.versions.shared_with(peer) >= needs && !self.members.is_device(peer);
-                let able = self.links.iter().copied().filter(is_able);
-                out.send_all(
-                    able,
-                    Frame::Facts { facts: vec![fact.signed.clone()], confirm: false, last: false }.encode(),
-                );
-            }
-            needs => out.broadcast_to(needs, frame),
-        }
+        out.broadcast(frame);
     }
 }

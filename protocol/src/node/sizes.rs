@@ -20,10 +20,6 @@ pub struct TableSize {
     pub most: usize,
 }
 
-/// The name in 0.1.0.
-#[doc(hidden)]
-pub use TableSize as Size;
-
 impl Node {
     /// Every table that peers can make grow.
     pub fn sizes(&self) -> Vec<TableSize> {

@@ -162,7 +162,7 @@ pub struct MemberStatus {
     /// From its beacons.
     pub installed: Vec<BeaconInstalled>,
     pub addresses: Vec<String>,
-    /// The version of its agent; `None` if this node was not linked with it since it started.
+    /// The version of its agent; `None` if this node has not heard of it since it started.
     #[serde(default)]
     pub agent: Option<AgentVersion>,
     /// Of a device that is known to have checked in. `silent_ms` is since then.
@@ -189,7 +189,7 @@ pub struct RolloutStatus {
     pub kind: ComponentKind,
     pub version: String,
     pub order: ReleaseOrder,
-    /// Its audience. Agents before 0.3.0 do not report it.
+    /// Its audience.
     #[serde(default, skip_serializing_if = "Select::is_everybody")]
     pub select: Select,
     pub note: String,

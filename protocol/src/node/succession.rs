@@ -239,16 +239,12 @@ impl Node {
             .chain(retired.map(|other| (other.rollout, other.audience(), true)))
     }
 
-    /// Whether a release that is new here and a known one would stop each other (S8). Agents before
-    /// [`AgentVersion::AUDIENCES`] stop any two of one order, so with such a member audiences make no difference.
+    /// Whether a release that is new here and a known one would stop each other (S8).
     pub fn would_conflict(&self, signed: &SignedFact) -> bool {
         let Ok(fact) = self.reader.fact(self.fleet, signed) else { return false };
         let (id, Statement::Manifest(manifest)) = (RolloutId(fact.id), &fact.statement) else { return false };
-        let has_older = self.versions.has_peer_before(AgentVersion::AUDIENCES);
         self.rollouts.get(id).is_none()
             && !self.tombstones.contains(id)
-            && self
-                .twins(id, manifest)
-                .any(|(_, audience, _)| has_older || audience.overlaps(&manifest.select))
+            && self.twins(id, manifest).any(|(_, audience, _)| audience.overlaps(&manifest.select))
     }
 }

@@ -236,7 +236,7 @@ impl Node {
                 return fresh.get(self.draw(fresh.len())).copied();
             }
         }
-        if self.is_routed() || self.is_large() {
+        if self.is_routed() {
             return self.choose_partner_among_many(now);
         }
         if self.has_later_rollouts() && self.draw(2) == 0 {
@@ -275,7 +275,6 @@ impl Node {
         Some(partner)
     }
 
-    /// A tunnel tells this node the agent of a juror, so a sync with one can cover a rollout that needs a new agent.
     fn draw_juror_for_recovery(&mut self) -> Option<NodeId> {
         if self.is_recovering() {
             return None;
@@ -340,9 +339,6 @@ impl Node {
                 self.accept_beacon(now, from, beacon.as_ref(), out);
                 self.accept_beacon(now, from, yours.as_ref(), out);
                 self.answer_page(now, from, version, *first..=*last, entries, out);
-            }
-            Frame::Want { keys } if self.is_beacon_request(keys) => {
-                self.answer_beacon_request(now, from, version, out);
             }
             Frame::Want { keys } => {
                 let facts = summary::facts_of(&self.registers, version, keys);

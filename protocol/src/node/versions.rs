@@ -1,9 +1,8 @@
-//! Support for fleets with mixed agent versions.
+//! Lets agents of two versions share a fleet while it is being upgraded.
 //!
-//! A document that needs a newer agent is withheld from older ones, with all facts about it: they would refuse it,
-//! blame the sender and keep requesting it. So syncs carry what both sides understand, gossip uses
-//! [`Outbox::broadcast_to`], and a second beacon is sent while such a rollout is live. An
-//! agent that is too old for a release reports that and keeps running what it has.
+//! A peer counts as running this agent until it reports another version. A document that needs a newer agent is left out
+//! of syncs with an older one, with all facts about it, or that agent would keep requesting it. Each beacon covers the
+//! rollouts of one version. An agent that is too old for a release reports that and keeps running what it has.
 
 use std::sync::Arc;
 
@@ -65,10 +64,8 @@ pub struct NewerDocument {
 #[derive(Debug)]
 pub(super) struct Versions {
     own: AgentVersion,
-    /// As reported by linked peers.
+    /// As reported by links and tunnels.
     peers: SmallMap<NodeId, AgentVersion>,
-    /// What the others count as: the first version, or in a large fleet the first that can take part in it.
-    pub(super) assumed: AgentVersion,
     /// Documents that this agent is too old for, the newest last.
     newer: Vec<NewerDocument>,
     /// Rollouts that need a newer agent and whose signatures cannot be checked, newest last.
@@ -82,7 +79,6 @@ impl Default for Versions {
         Self {
             own: AgentVersion::OWN,
             peers: SmallMap::default(),
-            assumed: AgentVersion::FIRST,
             newer: Vec::new(),
             unverified: Vec::new(),
             restored: Vec::new(),
@@ -93,20 +89,11 @@ impl Default for Versions {
 impl Versions {
     /// The highest version that both sides understand.
     pub(super) fn shared_with(&self, peer: &NodeId) -> AgentVersion {
-        self.of(peer).unwrap_or(self.assumed).min(self.own)
+        self.of(peer).unwrap_or(self.own).min(self.own)
     }
 
     pub(super) fn of(&self, peer: &NodeId) -> Option<AgentVersion> {
         self.peers.get(peer).copied()
-    }
-
-    pub(super) fn has_peer_before(&self, version: AgentVersion) -> bool {
-        self.peers.values().any(|runs| *runs < version)
-    }
-
-    /// The peers whose agents know no overlay.
-    pub(super) fn before_overlay(&self) -> impl Iterator<Item = &NodeId> {
-        self.peers.iter().filter(|(_, runs)| **runs < AgentVersion::OVERLAY).map(|(node, _)| node)
     }
 
     pub(super) fn own(&self) -> AgentVersion {
@@ -135,27 +122,11 @@ impl Versions {
 }
 
 impl Node {
-    /// This node behaves as an agent of an earlier version: for tests and simulations of mixed fleets.
+    /// This node behaves as an agent of an earlier version: for tests and simulations of a fleet that is being upgraded.
     #[must_use]
     pub fn as_version(mut self, own: AgentVersion) -> Self {
         self.versions.own = own.min(AgentVersion::OWN);
         self
-    }
-
-    /// Whether this agent and its neighbours are later than 0.4. In a large fleet, they are all that it knows for sure.
-    pub(super) fn is_among_unreleased_agents(&self) -> bool {
-        let is_old =
-            |node: &NodeId| self.versions.of(node).is_some_and(|runs| runs < AgentVersion::V0_5);
-        self.versions.own >= AgentVersion::V0_5
-            && !self.links.iter().any(|node| is_old(node) && self.is_always_on(node))
-    }
-
-    /// In a large fleet a juror has too few links to recover from known versions alone. An agent that is older than the
-    /// policy requires cannot follow the fleet in any case.
-    pub(super) fn update_assumed_version(&mut self) {
-        let required = self.trust.newest_policy().map(|policy| policy.needs_agent).unwrap_or_default();
-        self.versions.assumed =
-            if self.needs_overlay() { required.max(AgentVersion::OVERLAY) } else { AgentVersion::FIRST };
     }
 
     pub(super) fn handle_peer_version(
@@ -165,33 +136,46 @@ impl Node {
         version: AgentVersion,
         out: &mut impl Outbox,
     ) {
-        if self.needs_overlay() && self.is_always_on(&peer) && !self.links.contains(&peer) {
-            return self.note_version_in_tunnel(peer, version);
-        }
-        self.schedule.mark_changed();
         let before = self.versions.shared_with(&peer);
-        self.versions.peers.insert(peer, version);
-        let is_partner = self.is_full_mesh() || self.links.contains(&peer) || self.syncs.is_with(&peer);
+        let is_in_tunnel = self.is_routed() && self.is_always_on(&peer) && !self.links.contains(&peer);
+        if is_in_tunnel {
+            self.note_version_in_tunnel(peer, version);
+        } else {
+            self.versions.peers.insert(peer, version);
+        }
+
+        // An older peer has refused a sync that began for this agent's version.
+        let is_partner = !self.is_routed() || self.links.contains(&peer) || self.syncs.is_with(&peer);
         if is_partner && self.versions.shared_with(&peer) != before {
             self.syncs.drop_session(&peer);
             self.begin_sync(now, peer, out);
         }
+        if is_in_tunnel {
+            return;
+        }
+        self.schedule.mark_changed();
         self.send_newer_documents(peer, version, out);
         self.ask_for_sightings(peer, out);
     }
 
-    /// A juror of a large fleet meets thousands of members. What matters are the agents of jurors, also of future ones.
+    /// A juror of a large fleet meets thousands of members. Once the table is full, only an older agent is worth a place.
     fn note_version_in_tunnel(&mut self, peer: NodeId, version: AgentVersion) {
-        let is_juror = self.rollouts.iter().any(|rollout| rollout.roster.is_juror(&peer));
-        let has_room = self.versions.peers.len() < TUNNEL_VERSIONS_MAX;
-        if is_juror || has_room || self.versions.of(&peer).is_some() {
-            self.versions.peers.insert(peer, version);
+        let is_full = self.versions.peers.len() >= TUNNEL_VERSIONS_MAX;
+        if is_full && self.versions.of(&peer).is_none() {
+            if version >= self.versions.own {
+                return;
+            }
+            let unlinked = self.versions.peers.keys().filter(|node| !self.links.contains(node));
+            if let Some(newest) = unlinked.max_by_key(|node| self.versions.of(node)).copied() {
+                self.versions.peers.remove(&newest);
+            }
         }
+        self.versions.peers.insert(peer, version);
     }
 
-    /// Sends a peer the documents that it is too old for, so that it can report them. The first agents cannot.
+    /// Sends a peer the documents that it is too old for, so that it can report them.
     fn send_newer_documents(&self, peer: NodeId, version: AgentVersion, out: &mut impl Outbox) {
-        if version < AgentVersion::EXTENSIBLE || version >= self.versions.own {
+        if version >= self.versions.own {
             return;
         }
         let live = self
@@ -313,8 +297,7 @@ impl Node {
         if self.versions.peers.keys().any(|node| !self.is_member(node)) {
             let peers = std::mem::take(&mut self.versions.peers);
             // A linked guest says its version only once, and needs to be offered what is not gossiped.
-            let stays =
-                |node: &NodeId| self.is_member(node) || !self.is_full_mesh() && self.links.contains(node);
+            let stays = |node: &NodeId| self.is_member(node) || self.is_routed() && self.links.contains(node);
             let kept = peers.iter().filter(|(node, _)| stays(node));
             self.versions.peers = kept.map(|(node, version)| (*node, *version)).collect();
         }
@@ -352,8 +335,7 @@ impl Node {
     /// by syncing with each other.
     pub(super) fn capable_members(&self) -> Vec<NodeId> {
         let needs = self.later_versions().max().unwrap_or_default();
-        let is_able =
-            |node: &&NodeId| **node != self.me && self.versions.of(node).is_none_or(|runs| runs >= needs);
+        let is_able = |node: &&NodeId| **node != self.me && self.versions.shared_with(node) >= needs;
         self.members.always_on().iter().filter(is_able).copied().collect()
     }
 
@@ -367,8 +349,8 @@ impl Node {
         self.later_versions().filter(|needs| *needs <= agent).max().unwrap_or_default()
     }
 
-    /// The agent versions for which a beacon is due, ascending. The first agents get theirs as if newer rollouts did
-    /// not exist.
+    /// The agent versions for which a beacon is due, ascending. The one that states no version says that this
+    /// machine is there, also to peers that track none of its rollouts.
     pub(super) fn beacons_due(&self, now: Time) -> Vec<AgentVersion> {
         let live = self.rollouts.live(now);
         let mut due: Vec<AgentVersion> = live.map(|rollout| rollout.needs).collect();

@@ -108,7 +108,7 @@ impl Hop {
 
 impl Overlay {
     pub(super) fn has_relay(&self) -> bool {
-        self.neighbours.values().any(Neighbour::carries_packets)
+        self.neighbours.values().any(|neighbour| neighbour.is_member)
     }
 
     /// Takes in a packet that is for this machine, and passes on any other.
@@ -179,13 +179,12 @@ impl Overlay {
 
     fn unvisited(&self, packet: &Packet) -> impl Iterator<Item = (&NodeId, &Neighbour)> {
         let is_new = |node| !packet.trail.contains(&position(node));
-        self.neighbours.iter().filter(move |(node, neighbour)| neighbour.carries_packets() && is_new(node))
+        self.neighbours.iter().filter(move |(node, neighbour)| neighbour.is_member && is_new(node))
     }
 
     /// Returns the target if that is a neighbour, or else the last neighbour on the packet's route.
     fn follow_route(&self, packet: &mut Packet) -> Option<NodeId> {
-        let target =
-            self.neighbours.iter().find(|(node, neighbour)| position(node) == packet.to && neighbour.relays);
+        let target = self.neighbours.iter().find(|(node, _)| position(node) == packet.to);
         if let Some((node, neighbour)) = target
             && !packet.trail.contains(&packet.to)
             && !neighbour.hop.is_silent()

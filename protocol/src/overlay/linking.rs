@@ -277,12 +277,11 @@ impl Overlay {
         }
     }
 
-    /// The neighbours that can be part of the ring. A link whose agent is not yet known counts, lest another be dialled.
+    /// The neighbours that can be part of the ring.
     fn reachable_neighbours(&self) -> Vec<NodeId> {
-        let counts = |(node, neighbour): &(&NodeId, &Neighbour)| {
-            neighbour.is_member && neighbour.is_reachable() && !self.survey.is_old(node)
-        };
-        self.neighbours.iter().filter(counts).map(|(node, _)| *node).collect()
+        let reachable =
+            self.neighbours.iter().filter(|(_, neighbour)| neighbour.is_member && neighbour.is_reachable());
+        reachable.map(|(node, _)| *node).collect()
     }
 
     /// Returns the nearest links on one side, and dials candidates that are nearer.

@@ -22,7 +22,6 @@
 //! | `forwarding` | the next hop, and another if that one is silent |
 //! | `lag` | longer timeouts while everything is slow |
 //! | `tunnels`, `replays` | frames between members without a link |
-//! | `survey` | learning every member's agent version, while a fleet could have released agents |
 
 mod forwarding;
 mod lag;
@@ -33,7 +32,6 @@ mod reachability;
 mod replays;
 mod ring;
 mod searching;
-mod survey;
 #[cfg(test)]
 mod tests;
 mod tunnels;
@@ -47,12 +45,11 @@ use self::neighbours::Neighbour;
 use self::reachability::Invitations;
 use self::ring::Ring;
 use self::searching::Lookups;
-use self::survey::Survey;
 use self::tunnels::Tunnels;
-use crate::bounds::{DIRECT_FLEET_MAX, FULL_MESH_MAX, TUNNEL_FRAME_MAX};
+use crate::bounds::{FULL_MESH_MAX, TUNNEL_FRAME_MAX};
 use crate::identity::NodeId;
 use crate::node::entropy::{Entropy, Generator};
-use crate::small_map::SmallMap;
+use crate::small_map::{SmallMap, SmallSet};
 use crate::time::Time;
 
 /// Authenticated encryption between this machine and one other. What was sealed in one direction must not open in the
@@ -103,7 +100,7 @@ pub enum Action {
         beside: Contact,
     },
     Close(NodeId),
-    /// A member without a link runs this agent.
+    /// A member without a link runs this agent. It is reported with the first letter of each tunnel and each restart.
     Runs {
         node: NodeId,
         version: crate::version::AgentVersion,
@@ -140,7 +137,8 @@ pub struct Overlay {
     linking: Linking,
     lookups: Lookups,
     tunnels: Tunnels,
-    survey: Survey,
+    /// In a full mesh, the members that have opened a tunnel, which shows that they allow themselves few links.
+    short_of_links: SmallSet<NodeId>,
     cipher: Box<dyn Cipher>,
     generator: Generator,
     actions: Vec<Action>,
@@ -162,7 +160,7 @@ impl Overlay {
             linking: Linking::default(),
             lookups: Lookups::default(),
             tunnels: Tunnels::new(Generator::new(entropy, "overlay run").draw()),
-            survey: Survey::default(),
+            short_of_links: SmallSet::default(),
             cipher,
             generator: Generator::new(entropy, "overlay"),
             actions: Vec::new(),
@@ -172,15 +170,12 @@ impl Overlay {
 
     /// Sets the members that are always on. They must be sorted.
     pub fn set_members(&mut self, now: Time, members: Arc<[NodeId]>) {
-        let was_active = self.is_active();
         self.ring = Ring::new(members, &self.me);
         for (node, neighbour) in self.neighbours.iter_mut() {
             neighbour.is_member = self.ring.contains(node);
         }
-        self.survey.restart(now, &self.ring);
-        if was_active && !self.is_active() {
-            self.survey.forget_meetings();
-        }
+        let is_active = self.is_active();
+        self.short_of_links.retain(|node| !is_active && self.ring.contains(node));
         self.restart_linking(now);
     }
 
@@ -196,20 +191,17 @@ impl Overlay {
     }
 
     /// Whether the overlay chooses this machine's links. Otherwise the driver links with whomever it needs: the fleet is
-    /// small enough for a full mesh, or it has released agents and is small enough for those.
+    /// small enough for a full mesh.
     pub fn is_active(&self) -> bool {
         let members = self.ring.len();
         let fits_links = members <= self.links_max + 1;
-        let is_direct =
-            members <= FULL_MESH_MAX || members <= DIRECT_FLEET_MAX && self.survey.knows_old_agent();
-        self.ring.has_me() && !(fits_links && is_direct)
+        self.ring.has_me() && !(fits_links && members <= FULL_MESH_MAX)
     }
 
     /// Whether the driver is to hand frames for this member to [`Self::send`] while there is no link, and not dial it.
     pub fn routes_to(&self, node: &NodeId) -> bool {
-        // A member that allows itself few links opens tunnels in a small fleet too.
-        let has_tunnels = self.is_active() || self.survey.has_met_in_tunnel(node);
-        has_tunnels && self.ring.contains(node) && *node != self.me && !self.survey.is_old(node)
+        let has_tunnels = self.is_active() || self.short_of_links.contains(node);
+        has_tunnels && self.ring.contains(node) && *node != self.me
     }
 
     /// Sends bytes to a member, over a link or through a tunnel. They may be lost. Above [`TUNNEL_FRAME_MAX`] they wait
@@ -228,8 +220,6 @@ impl Overlay {
         self.note_use(now, &to);
         if channel == Channel::Core {
             self.actions.push(Action::Transmit { to, bytes });
-        } else if self.survey.is_old(&to) {
-            self.counters.frames_dropped += 1;
         } else {
             self.transmit(to, &Message::Direct { channel, bytes });
         }
@@ -242,7 +232,6 @@ impl Overlay {
             return;
         };
         if let Some(neighbour) = self.neighbours.get_mut(&from) {
-            neighbour.relays = true;
             neighbour.hop.note_life(now);
         }
         match message {
@@ -268,19 +257,13 @@ impl Overlay {
         self.check_hops(now);
         self.maintain_links_if_due(now);
         self.repeat_lookups(now);
-        self.survey_if_due(now);
         self.maintain_tunnels(now);
     }
 
     /// When to call [`Self::wake`]. Every other call may change it.
     pub fn deadline(&self) -> Option<Time> {
-        let all = [
-            self.check_hops_at,
-            self.linking.deadline(),
-            self.lookups.deadline(),
-            self.survey.deadline(),
-            self.tunnels.deadline(),
-        ];
+        let all =
+            [self.check_hops_at, self.linking.deadline(), self.lookups.deadline(), self.tunnels.deadline()];
         all.into_iter().flatten().min()
     }
 

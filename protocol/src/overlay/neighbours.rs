@@ -8,7 +8,6 @@ use crate::bounds::LINKS_KEPT_MAX;
 use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::time::{Span, Time};
-use crate::version::AgentVersion;
 
 /// A link that neither end needs is closed when it has not been used for this long.
 const SPARE_IDLE: Span = Span::seconds(8);
@@ -18,8 +17,6 @@ const GRACE: Span = Span::seconds(2);
 #[derive(Debug)]
 pub(super) struct Neighbour {
     pub(super) is_member: bool,
-    /// Its agent knows the overlay.
-    pub(super) relays: bool,
     pub(super) own_need: Need,
     pub(super) hop: Hop,
     pub(super) since: Time,
@@ -37,11 +34,7 @@ impl Neighbour {
         self.dialled == Dialled::ByMe || self.dialled == Dialled::ByPeer && says_so
     }
 
-    pub(super) fn carries_packets(&self) -> bool {
-        self.is_member && self.relays
-    }
-
-    /// Released agents say nothing, and would dial again.
+    /// A peer that takes the fleet for a full mesh says nothing, and would dial again.
     fn peers_need(&self) -> Need {
         self.hello.as_ref().map_or(Need::Near, |hello| hello.need)
     }
@@ -57,7 +50,6 @@ impl Overlay {
     pub fn link_up(&mut self, now: Time, node: NodeId, dialled: Dialled) {
         let new = || Neighbour {
             is_member: self.ring.contains(&node),
-            relays: false,
             own_need: Need::None,
             hop: Hop::default(),
             since: now,
@@ -78,16 +70,6 @@ impl Overlay {
         }
         self.linking.note_link(now, &node);
         self.flush_tunnel(now, node);
-    }
-
-    /// Reports a linked peer's agent version.
-    pub fn peer_runs(&mut self, now: Time, node: NodeId, version: AgentVersion) {
-        let Some(neighbour) = self.neighbours.get_mut(&node) else { return };
-        neighbour.relays = version >= AgentVersion::OVERLAY;
-        if neighbour.is_member {
-            self.survey.note_version(node, version);
-        }
-        self.linking.review_soon(now);
     }
 
     pub fn link_down(&mut self, now: Time, node: NodeId) {
@@ -161,7 +143,7 @@ impl Overlay {
         let is_reachable = self.is_reachable || !is_active && self.ring.has_me();
         for (node, neighbour) in self.neighbours.iter_mut() {
             let need = if is_active { neighbour.own_need } else { Need::Near };
-            let is_expected = neighbour.relays && (is_active || neighbour.hello.is_some());
+            let is_expected = is_active || neighbour.hello.is_some();
             if is_expected && neighbour.told != Some((need, is_reachable)) {
                 neighbour.told = Some((need, is_reachable));
                 let hello = Hello { addresses: self.addresses.clone(), is_reachable, need };

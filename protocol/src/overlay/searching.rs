@@ -84,7 +84,7 @@ impl Overlay {
         let Some(&asker) = lookup.trail.first() else { return };
         let mut relays = Vec::new();
         for (node, neighbour) in self.neighbours.iter() {
-            if neighbour.carries_packets() && neighbour.is_reachable() {
+            if neighbour.is_member && neighbour.is_reachable() {
                 relays.extend(self.contact_of(*node));
             }
         }
@@ -107,7 +107,7 @@ impl Overlay {
         let mut all = Vec::new();
         let mut reachable = Vec::new();
         for (node, neighbour) in self.neighbours.iter() {
-            if neighbour.carries_packets() && position(node) != asker {
+            if neighbour.is_member && position(node) != asker {
                 all.push(*node);
                 reachable.extend(neighbour.is_reachable().then_some(*node));
             }

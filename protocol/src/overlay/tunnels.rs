@@ -9,7 +9,7 @@ use super::message::{Cargo, Channel, Letter, Packet, Position, Stamp};
 use super::replays::{Novelty, Replays};
 use super::ring::position;
 use super::{Action, Overlay};
-use crate::bounds::{DIRECT_FLEET_MAX, LETTER_AGE_MAX, LINKS_ON_DEMAND_MAX, MESSAGE_MAX, TUNNEL_FRAME_MAX};
+use crate::bounds::{LETTER_AGE_MAX, LINKS_ON_DEMAND_MAX, MESSAGE_MAX, TUNNEL_FRAME_MAX};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
@@ -25,8 +25,6 @@ const GREETING_PAUSE: Span = Span::seconds(1);
 const GREETING_DOUBLINGS: u8 = 3;
 /// After so many greetings a link is tried, in case the ring is broken or the peer does not know it.
 const GREETINGS_BEFORE_LINK: u8 = 2;
-/// How often that is repeated while the peer may be a released agent, which answers no greeting when it returns.
-const LINK_AGAIN_AFTER: Span = Span::seconds(60);
 /// How long a frame waits for its tunnel.
 const WAIT_MAX: Span = Span::seconds(6);
 const WAITING_FRAMES_MAX: usize = 64;
@@ -64,7 +62,7 @@ struct Tunnel {
     /// The frames that were sent since `counted_from`.
     frames: u32,
     counted_from: Time,
-    tried_link_at: Option<Time>,
+    has_tried_link: bool,
 }
 
 impl Tunnel {
@@ -158,7 +156,7 @@ impl Overlay {
     }
 
     /// Greets the peer, unless the tunnel is open or opening.
-    pub(super) fn open_tunnel(&mut self, now: Time, peer: NodeId) {
+    fn open_tunnel(&mut self, now: Time, peer: NodeId) {
         let tunnel = self.tunnels.entry(now, peer);
         tunnel.wanted_until = now + WAIT_MAX;
         if !tunnel.is_open(now) && tunnel.answer_by.is_none() {
@@ -168,9 +166,6 @@ impl Overlay {
 
     fn greet(&mut self, now: Time, peer: NodeId) {
         let tunnel = self.tunnels.entry(now, peer);
-        if self.ring.len() <= DIRECT_FLEET_MAX {
-            tunnel.tried_link_at.take_if(|at| now >= *at + LINK_AGAIN_AFTER);
-        }
         let failures = tunnel.greetings.min(GREETING_DOUBLINGS);
         tunnel.greetings = tunnel.greetings.saturating_add(1);
         let route = std::mem::take(&mut tunnel.route);
@@ -191,7 +186,7 @@ impl Overlay {
         let is_open = tunnel.is_open(now);
         let is_linked = self.neighbours.contains_key(&peer);
         if is_linked {
-            tunnel.tried_link_at = None;
+            tunnel.has_tried_link = false;
         }
         let lag = self.lag.of_route();
         let is_expired = |frame: &Waiting| now >= frame.since + WAIT_MAX + lag;
@@ -255,8 +250,8 @@ impl Overlay {
             && self.spare_links() < LINKS_ON_DEMAND_MAX
             && self.neighbours.len() < self.link_budget();
         let tunnel = self.tunnels.entry(now, peer);
-        if has_room && tunnel.tried_link_at.is_none() {
-            tunnel.tried_link_at = Some(now);
+        if has_room && !tunnel.has_tried_link {
+            tunnel.has_tried_link = true;
             self.tunnels.connects += 1;
             self.actions.push(Action::Connect(peer));
         }
@@ -305,7 +300,12 @@ impl Overlay {
         if answers_greeting && let Some(echo) = letter.echo {
             self.lag.note_greeting(now.since(echo.at));
         }
-        self.note_met(now, from, &letter, is_first);
+        if !self.is_active() {
+            self.short_of_links.insert(from);
+        }
+        if is_first {
+            self.actions.push(Action::Runs { node: from, version: letter.agent });
+        }
         let sent = self.flush_tunnel(now, from);
         // The peer could not trust the greeting, and has yet to learn who is there.
         if sent == 0 && (letter.wants_answer || has_greeted) {

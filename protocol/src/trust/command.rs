@@ -21,7 +21,7 @@ pub enum Instruction {
     Stop,
     /// Approves the ring at this position in the plan, and those before it.
     Approve(u32),
-    /// Needs agent 0.3.0. It has a register of its own, so earlier agents keep the promotion that goes with it.
+    /// It has a register of its own, beside the promotion that goes with it.
     Waive(Waiver),
 }
 

@@ -1,6 +1,6 @@
 //! The inventory: the machines' names and own labels, for which the census has no room. The enrol role signs it.
 //!
-//! It has a single register, and agents before 0.3.0 never get it.
+//! It has a single register.
 
 use std::collections::{BTreeMap, BTreeSet};
 

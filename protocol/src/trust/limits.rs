@@ -30,7 +30,7 @@ pub struct ReleaseLimits {
     /// Signatures that every release needs in addition to those of the release role.
     pub approvals: Vec<Approval>,
     /// Whether machines may allow `swell run` and `swell forward`. Default: `true`, but `false` if there are approvals or
-    /// a role's threshold is above 1. Needs agent 0.4.0.
+    /// a role's threshold is above 1.
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<bool>,

@@ -53,10 +53,6 @@ pub enum ComponentKind {
     SecurityPatch,
 }
 
-/// The name in 0.1.0.
-#[doc(hidden)]
-pub use ComponentKind as Kind;
-
 /// A binary patch from an earlier tree to this release's tree.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct DeltaOffer {
@@ -276,7 +272,7 @@ impl Manifest {
         self.devices = devices.filter_map(|member| census.index_of(&member.node)).collect();
         self.large_fleet = census.always_on().nth(DIRECT_FLEET_MAX).is_some();
         if !self.devices.is_empty() {
-            self.needs_agent = self.needs_agent.max(AgentVersion::DEVICES);
+            self.needs_agent = self.needs_agent.max(AgentVersion::V0_3);
         }
         self
     }

@@ -13,7 +13,6 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::inventory::{Description, Inventory};
 use groundswell_protocol::trust::manifest::{Manifest, Requirement, Select};
-use groundswell_protocol::version::AgentVersion;
 
 use super::fleet::fixtures::{plan, web};
 use super::fleet::labelled::MINUTE;
@@ -169,10 +168,6 @@ fn an_agent_can_tell_beforehand_that_a_release_would_conflict() {
     assert!(conflicts(&fleet, new, "staging", 1) && conflicts(&fleet, new, "", 1));
     assert!(!conflicts(&fleet, known, "staging", 1) && !conflicts(&fleet, new, "staging", 2));
     assert!(!conflicts(&fleet, new, "production", 1));
-    fleet.crash(0);
-    fleet.machines[0].version = AgentVersion::EXTENSIBLE;
-    fleet.start(0);
-    assert!(conflicts(&fleet, new, "production", 1), "an older agent would stop both");
 }
 
 #[test]
@@ -239,18 +234,6 @@ fn a_requirement_that_is_done_in_staging_is_not_met_in_production() {
     assert_eq!((fleet.seen(production).hold, fleet.seen(production).open), (Hold::RequirementNotDone, 0));
     fleet.publish_manifest(base(&fleet, "production", 3));
     await_versions(&mut fleet, "staging1", "production1");
-}
-
-#[test]
-fn what_older_agents_have_dropped_is_kept_out_of_their_syncs() {
-    let mut fleet = fleet();
-    complete(&mut fleet, "production", 1);
-    let before = fleet.summary_entries(0);
-    complete(&mut fleet, "staging", 2);
-    let for_first_agents = fleet.summary_entries(0);
-    assert!(!before.is_empty() && !for_first_agents.is_empty());
-    let documents = 2;
-    assert_eq!(before.iter().filter(|entry| for_first_agents.contains(entry)).count(), documents);
 }
 
 #[test]

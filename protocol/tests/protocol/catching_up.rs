@@ -139,9 +139,8 @@ fn a_done_release_is_retried_with_growing_pauses_and_stays_after_a_restart() {
 
 #[test]
 fn a_new_machine_says_why_it_runs_nothing_and_keeps_trying() {
-    for needs_agent in [AgentVersion::EXTENSIBLE, AgentVersion::FIRST] {
+    for needs_agent in [AgentVersion::PREVIOUS, AgentVersion::FIRST] {
         let mut fleet = Fleet::bare(5);
-        fleet.network.exchanges_versions = true;
         // Neither is in the release's census, and the second has no such component.
         fleet.machines[1].components.clear();
         let all: Vec<NodeId> = fleet.machines.iter().map(|machine| machine.id).collect();

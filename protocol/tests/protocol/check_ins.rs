@@ -118,7 +118,6 @@ fn an_imported_release_needs_no_jury_and_reaches_the_neighbours_but_only_if_it_i
 #[test]
 fn members_that_are_cut_off_pass_an_imported_release_on() {
     let mut fleet = Fleet::of(Fixtures::with_electors(5, 3));
-    fleet.network.exchanges_versions = true;
     fleet.install_first();
     (0..3).for_each(|node| fleet.start(node));
     let rollout = fleet.publish(0, 1, "1");

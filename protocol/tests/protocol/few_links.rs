@@ -29,14 +29,13 @@ fn started(fixtures: Fixtures) -> Fleet {
     started_with_released(fixtures, |_| false)
 }
 
-/// The machines that `is_released` picks run the last released agent.
+/// The machines that `is_released` picks run the previous release.
 fn started_with_released(fixtures: Fixtures, is_released: impl Fn(usize) -> bool) -> Fleet {
     let mut fleet = Fleet::of(fixtures);
     for (_, machine) in fleet.machines.iter_mut().enumerate().filter(|(node, _)| is_released(*node)) {
         machine.version = AgentVersion::PREVIOUS;
     }
     fleet.network.link_distances = Some(&[1, 4, 11]);
-    fleet.network.exchanges_versions = true;
     fleet.install_first();
     fleet.start_all();
     fleet.advance(Span::seconds(10));
@@ -107,7 +106,6 @@ fn a_release_completes_with_any_number_of_electors_and_no_vote_is_gossiped() {
     }
 }
 
-/// A sync through a tunnel covers only what released agents understand, and that is enough for such a release.
 #[test]
 fn a_release_in_a_large_fleet_needs_no_further_recovery() {
     let mut fleet = started(Fixtures::with_electors(100, 100));
@@ -116,6 +114,26 @@ fn a_release_in_a_large_fleet_needs_no_further_recovery() {
     assert!(fleet.run_until(Span::seconds(2), |fleet| fleet.stage(canary, rollout) == Some(Stage::Trial)));
     let syncs = sent(&fleet).filter(|frame| matches!(frame, Frame::Digest { equal: false, .. })).count();
     assert!(syncs < 100, "{syncs}");
+}
+
+/// The policy states no version, and most members have never met.
+#[test]
+fn a_large_fleet_takes_up_a_new_feature_without_a_new_policy() {
+    let mut fleet = started(Fixtures::with_electors(100, 100));
+    let rollout = publish(&mut fleet, 20, |manifest| manifest.needs_agent = AgentVersion::UNRELEASED);
+    let canary = fleet.rank_order(rollout)[0];
+    assert!(fleet.run_until(Span::seconds(2), |fleet| fleet.stage(canary, rollout) == Some(Stage::Trial)));
+}
+
+#[test]
+fn an_upgraded_agent_recovers_from_electors_that_it_took_for_upgraded_too() {
+    let mut fleet = started_with_released(Fixtures::with_electors(80, 4), |_| true);
+    // None of the four electors is its neighbour.
+    let node = 40;
+    fleet.crash(node);
+    fleet.machines[node].version = AgentVersion::OWN;
+    fleet.start(node);
+    assert!(fleet.run_until(Span::seconds(5), Fleet::all_can_sign));
 }
 
 #[test]

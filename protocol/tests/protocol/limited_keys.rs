@@ -38,7 +38,7 @@ fn fleet_with(change: impl FnOnce(&mut Policy)) -> Fleet {
         policy.named_keys = vec![NamedKey { key: key("ci").public(), name: "ci".to_owned(), limit }];
         change(policy);
     });
-    assert!(policy.needs > AgentVersion::PREVIOUS);
+    assert_eq!(policy.needs, AgentVersion::new(0, 5, 0));
     assert_eq!(fleet.submit(0, policy.signed), ACCEPTED);
     fleet
 }

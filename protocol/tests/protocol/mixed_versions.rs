@@ -6,12 +6,11 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::extension::Extension;
 use groundswell_protocol::facts::fact::{body_id, sign_body};
 use groundswell_protocol::facts::{Ballot, BallotValue, Fact, RolloutId, SignedFact, Statement, VoteState};
-use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::event::{Blame, Stage};
 use groundswell_protocol::node::status::Signing;
 use groundswell_protocol::node::{DocumentName, Event, InputVerdict, Record, Refusal};
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::inventory::{Description, Inventory};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
@@ -22,19 +21,21 @@ use groundswell_protocol::wire::codec;
 use crate::fleet::fixtures::web;
 use crate::fleet::{FIRST, Fleet};
 
-const LATER: AgentVersion = AgentVersion::EXTENSIBLE;
+const LATER: AgentVersion = AgentVersion::UNRELEASED;
 const LONG: Span = Span::seconds(600);
 
-/// A fleet in which the `old` nodes run the first agent version. Nodes know their peers' versions.
+/// A fleet in which the `old` nodes run the previous release.
 fn fleet(count: usize, old: &[usize]) -> Fleet {
     let mut fleet = Fleet::bare(count);
-    fleet.network.exchanges_versions = true;
     for node in old {
-        fleet.machines[*node].version = AgentVersion::FIRST;
+        fleet.machines[*node].version = AgentVersion::PREVIOUS;
     }
     fleet.install_first();
     fleet.start_all();
-    assert!(fleet.run_until(LONG, Fleet::all_can_sign));
+    assert!(
+        fleet.run_until(LONG, |fleet| fleet.all_can_sign()
+            && (0..count).all(|node| runs(fleet, node).is_some()))
+    );
     fleet
 }
 
@@ -57,9 +58,11 @@ fn tree(version: &str) -> Digest {
     Digest::of(version.as_bytes())
 }
 
-/// Old agents would refuse extended facts and blame the sender, so none may reach them.
-fn assert_old_agents_refused_nothing(fleet: &Fleet, old: &[usize]) {
-    let refused = |node: usize, event: &Event| old.contains(&node) && matches!(event, Event::Refused { .. });
+/// Gossip brings old agents what they cannot read, which must not count against its sender.
+fn assert_old_agents_blamed_nobody(fleet: &Fleet, old: &[usize]) {
+    let refused = |node: usize, event: &Event| {
+        old.contains(&node) && matches!(event, Event::Refused { why, .. } if why.blame() != Blame::Nobody)
+    };
     let first = fleet.events.iter().find(|(_, node, event)| refused(*node, event));
     assert!(first.is_none(), "{first:?}");
 }
@@ -81,7 +84,7 @@ fn old_agents_install_plain_releases_and_skip_extended_ones_until_upgraded() {
         assert_eq!((runs(&fleet, node), fleet.stage(node, rollout)), (Some(tree("1.0")), None));
     }
     fleet.advance(Span::seconds(120));
-    assert_old_agents_refused_nothing(&fleet, &old);
+    assert_old_agents_blamed_nobody(&fleet, &old);
 
     // After an agent upgrade, the excluded nodes catch up.
     for node in old {
@@ -109,7 +112,7 @@ fn newer_agents_stop_a_bad_extended_release_without_involving_old_ones() {
     assert!(fleet.run_until(LONG, stopped));
     fleet.advance(Span::seconds(60));
     assert!((0..7).all(|node| runs(&fleet, node) == Some(tree(FIRST))));
-    assert_old_agents_refused_nothing(&fleet, &old);
+    assert_old_agents_blamed_nobody(&fleet, &old);
 
     // A stop that old agents never received does not block them.
     let plain = fleet.publish(0, 2, "3.0");
@@ -140,7 +143,7 @@ fn sync_alone_completes_an_extended_release_in_a_mixed_fleet() {
     let done =
         |fleet: &Fleet| [0, 2, 3, 5].iter().all(|node| fleet.stage(*node, rollout) == Some(Stage::Confirmed));
     assert!(fleet.run_until(Span::seconds(3_600), done));
-    assert_old_agents_refused_nothing(&fleet, &old);
+    assert_old_agents_blamed_nobody(&fleet, &old);
 }
 
 /// Adds extensions to a fact and signs it again with the release key.
@@ -160,7 +163,7 @@ fn an_unknown_optional_extension_is_ignored() {
     let unknown = Extension { number: 999, needs: None, value: vec![1, 2, 3] };
     let signed = with_extensions(&fleet, &plain.signed, vec![unknown]);
     let fact = Fact::read(fleet.fixtures.fleet, signed.clone()).expect("it is understood");
-    assert_eq!(fact.needs, AgentVersion::EXTENSIBLE);
+    assert_eq!(fact.needs, AgentVersion::new(0, 2, 0));
     let rollout = RolloutId(fact.id);
     let Statement::Manifest(manifest) = &fact.statement else { unreachable!() };
     fleet.register_release(rollout, manifest);
@@ -224,7 +227,7 @@ fn old_agents_keep_their_policy_when_the_next_needs_newer_agents() {
     assert_eq!(fleet.submit(1, fact), InputVerdict::Accepted);
     let done = |fleet: &Fleet| (0..3).all(|node| fleet.stage(node, rollout) == Some(Stage::Confirmed));
     assert!(fleet.run_until(LONG, done));
-    assert_old_agents_refused_nothing(&fleet, &old);
+    assert_old_agents_blamed_nobody(&fleet, &old);
 }
 
 #[test]
@@ -421,37 +424,4 @@ fn old_agents_finish_a_rollout_while_newer_agents_move_to_the_next() {
     assert!(fleet.run_until(LONG, done));
     fleet.advance(Span::seconds(600));
     assert!(old.iter().all(|node| runs(&fleet, *node) == Some(tree("1.0"))));
-}
-
-#[test]
-fn old_agents_get_the_inventory_only_once_they_are_upgraded_and_sync_no_more_for_it() {
-    let mut fleet = fleet(5, &[1, 3]);
-    fleet.crash(3);
-    fleet.machines[3].version = LATER;
-    fleet.start(3);
-    let syncs_while_idle = |fleet: &mut Fleet| {
-        fleet.advance(Span::seconds(120));
-        let before = fleet.events.len();
-        fleet.advance(LONG);
-        fleet.events[before..].iter().filter(|(.., event)| matches!(event, Event::Synced { .. })).count()
-    };
-    let usual = syncs_while_idle(&mut fleet);
-    let named = Description { name: Some("till".to_owned()), ..Description::default() };
-    let inventory =
-        Statement::Inventory(Inventory::new(1, 1, &[(fleet.machines[1].id, named)].into()).into());
-    fleet.submit(0, Fact::sign(fleet.fixtures.fleet, inventory, &[&fleet.fixtures.enrol]).signed);
-    let with_it = syncs_while_idle(&mut fleet);
-    assert!(with_it <= usual + 5, "{with_it} syncs, and {usual} before");
-    let plain = fleet.publish(1, 1, "1.0");
-    assert!(fleet.run_until(LONG, |fleet| fleet.all_at(plain, Stage::Confirmed)));
-    assert_old_agents_refused_nothing(&fleet, &[1, 3]);
-
-    let has_it = |fleet: &Fleet, node| {
-        fleet.events.iter().any(|(_, at, event)| *at == node && matches!(event, Event::Inventory { .. }))
-    };
-    assert_eq!([0, 1, 2, 3, 4].map(|node| has_it(&fleet, node)), [true, false, true, false, true]);
-    fleet.crash(3);
-    fleet.machines[3].version = AgentVersion::OWN;
-    fleet.start(3);
-    assert!(fleet.run_until(LONG, |fleet| has_it(fleet, 3)));
 }

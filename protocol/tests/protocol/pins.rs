@@ -5,12 +5,11 @@ use std::sync::Arc;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::{Event, InputVerdict, Refusal};
+use groundswell_protocol::node::{InputVerdict, Refusal};
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::trust::plan::Plan;
-use groundswell_protocol::version::AgentVersion;
 
 use super::fleet::Fleet;
 use super::fleet::fixtures::{plan, web};
@@ -97,21 +96,15 @@ fn a_skipped_release_is_overtaken_by_the_next() {
 }
 
 #[test]
-fn only_operators_pin_and_old_agents_never_see_it() {
+fn only_operators_pin_and_syncs_spread_it() {
     let mut fleet = fleet(4, 0);
-    fleet.crash(3);
-    fleet.machines[3].version = AgentVersion::FIRST;
-    fleet.start(3);
-    fleet.advance(Span::seconds(1));
-    fleet.events.clear();
     let statement = Statement::Pin(Arc::new(pin(Machines::All, 60)));
     let forged = Fact::sign(fleet.fixtures.fleet, statement, &[&fleet.fixtures.release]).signed;
     assert_eq!(fleet.submit(0, forged), InputVerdict::Refused(Refusal::Unsigned));
     fleet.network.gossip = false;
     set(&mut fleet, pin(Machines::All, 3_600));
     fleet.advance(MINUTE.times(5));
-    assert_eq!((0..4).map(|node| fleet.status(node).pins.len()).collect::<Vec<_>>(), [1, 1, 1, 0]);
-    assert_eq!(fleet.count_events(|node, event| node == 3 && matches!(event, Event::Refused { .. })), 0);
+    assert_eq!((0..4).map(|node| fleet.status(node).pins.len()).collect::<Vec<_>>(), [1, 1, 1, 1]);
 }
 
 #[test]

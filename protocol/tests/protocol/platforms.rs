@@ -18,11 +18,10 @@ fn each_machine_runs_its_own_build_and_one_without_any_holds_nobody_up() {
     for (machine, platform) in fleet.machines.iter_mut().zip(["amd64", "arm64", "amd64", "arm64", "s390x"]) {
         machine.platform = Some(platform);
     }
-    fleet.network.exchanges_versions = true;
     fleet.install_first();
     fleet.start_all();
     assert!(fleet.run_until(minute, Fleet::all_can_sign));
-    let plain = Manifest { needs_agent: AgentVersion::DEPLOY, ..fleet.fixtures.manifest(1, "1.0") };
+    let plain = Manifest { needs_agent: AgentVersion::PREVIOUS, ..fleet.fixtures.manifest(1, "1.0") };
     let build = |platform: &str| Build {
         platform: platform.to_owned(),
         tree: Digest::of(platform.as_bytes()),

@@ -184,13 +184,13 @@ fn replay_reports_the_first_diverging_input_with_both_effects() {
     assert_ne!(recorded, replayed);
 }
 
-/// `agent-80d997b.rec` was recorded at that commit, in a fleet of three during one rollout. It replays identically up
-/// to the end of the bake, where nodes now send an additional vote.
+/// `agent-80d997b.rec` was recorded at that commit, in a fleet of three during one rollout. Today's core answers
+/// differently from its first sync on.
 #[test]
-fn a_recording_of_the_first_released_agent_replays_up_to_the_first_rule_change() {
+fn a_recording_of_the_first_released_agent_opens_whole() {
     let recording = include_bytes!("../released/agent-80d997b.rec");
-    let first = replay_ok(recording).difference.expect("the vote after the bake is new");
-    assert_eq!((first.input, first.recorded.as_str()), (87, "nothing more"));
+    let first = replay_ok(recording).difference.expect("syncs name a version now");
+    assert_eq!(first.input, 1);
     let mut blocks = Recording::open(recording).expect("a recording");
     let mut inputs = 0;
     while let Some(block) = blocks.next_block().expect("known blocks") {

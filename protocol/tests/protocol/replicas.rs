@@ -19,7 +19,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
 use super::fleet::Fleet;
-use super::fleet::fixtures::{Fixtures, plan, web};
+use super::fleet::fixtures::{plan, web};
 use super::fleet::labelled::{MINUTE, MONDAY, named};
 
 fn fleet(count: usize) -> Fleet {
@@ -28,7 +28,6 @@ fn fleet(count: usize) -> Fleet {
 
 fn started(mut fleet: Fleet) -> Fleet {
     let count = fleet.machines.len();
-    fleet.network.exchanges_versions = true;
     fleet.wall_clocks = (0..count).map(|node| (node, MONDAY)).collect();
     fleet.machines.iter_mut().for_each(|machine| machine.components.extend(["db", "kernel"].map(named)));
     fleet.start_all();
@@ -58,7 +57,7 @@ impl Fleet {
             added: added.iter().map(index).collect(),
             eligible: self.machines.len().try_into().unwrap(),
         };
-        Manifest { placement: Some(Arc::new(placement)), needs_agent: AgentVersion::DEPLOY, ..manifest }
+        Manifest { placement: Some(Arc::new(placement)), needs_agent: AgentVersion::PREVIOUS, ..manifest }
     }
 
     #[track_caller]
@@ -79,7 +78,7 @@ impl Fleet {
 
     fn remove(&mut self, component: &str, sequence: u64) -> RolloutId {
         let manifest = self.manifest_of(component, sequence, Plan { trial_s: 10, ..plan() });
-        self.publish_manifest(Manifest { removes: true, needs_agent: AgentVersion::DEPLOY, ..manifest })
+        self.publish_manifest(Manifest { removes: true, needs_agent: AgentVersion::PREVIOUS, ..manifest })
     }
 
     fn drain(&mut self, node: usize) {
@@ -227,7 +226,7 @@ fn a_machine_has_no_replica_when_it_reboots_for_a_kernel() {
     let kernel = fleet.publish_manifest(Manifest {
         kind: ComponentKind::Kernel,
         definition: Some(String::new()),
-        needs_agent: AgentVersion::EXTENSIBLE,
+        needs_agent: AgentVersion::PREVIOUS,
         ..fleet.manifest_of("kernel", 1, Plan { trial_s: 20, ..plan() })
     });
     let have_rebooted = |fleet: &Fleet| {
@@ -240,22 +239,6 @@ fn a_machine_has_no_replica_when_it_reboots_for_a_kernel() {
     assert!(fleet.run_until(MINUTE.times(10), have_rebooted));
     fleet.advance(MINUTE);
     assert!(fleet.group("web").unwrap().is_settled());
-}
-
-#[test]
-fn an_older_agent_gets_no_replica_and_goes_on_with_other_releases() {
-    let mut fleet = Fleet::of(Fixtures::with_electors(5, 3));
-    fleet.machines[4].version = AgentVersion::EXTENSIBLE;
-    let mut fleet = started(fleet);
-    let manifest = fleet.with_replicas(fleet.manifest_of("web", 1, plan()), exactly(5), &[], &[0]);
-    let (rollout, fact) = fleet.sign(manifest);
-    assert_eq!(fleet.submit(0, fact), InputVerdict::Accepted);
-    fleet.await_done(rollout);
-    fleet.drain(0);
-    let plain = fleet.publish_manifest(fleet.manifest_of("db", 1, plan()));
-    fleet.await_all(plain, Stage::Confirmed);
-    fleet.advance(MINUTE);
-    assert_eq!(fleet.holders("web-1"), [0, 1, 2, 3]);
 }
 
 #[test]
@@ -344,7 +327,6 @@ fn confine_exclusive(has_same_files: bool) -> (Fleet, RolloutId) {
     manifest = fleet.with_replicas(manifest, replicas, &[1], &[]);
     manifest.select.rings = vec!["r".to_owned()];
     manifest.confines_to = manifest.select.rings.clone();
-    manifest.needs_agent = AgentVersion::V0_5;
     let rollout = fleet.publish_manifest(manifest);
     (fleet, rollout)
 }

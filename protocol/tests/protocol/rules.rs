@@ -28,7 +28,6 @@ const COMPARE: &str = r#"metric = "queue", compare = true"#;
 
 fn fleet(count: usize) -> Fleet {
     let mut fleet = Fleet::bare(count);
-    fleet.network.exchanges_versions = true;
     fleet.install_first();
     fleet.start_all();
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
@@ -215,7 +214,6 @@ fn machines_are_compared_only_with_those_that_run_the_same_build() {
         let mut fleet = Fleet::bare(16);
         let platform_of = |node: usize| ["amd64", "arm64"][node % 2];
         (0..16).for_each(|node| fleet.machines[node].platform = Some(platform_of(node)));
-        fleet.network.exchanges_versions = true;
         fleet.install_first();
         fleet.start_all();
         assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
@@ -262,7 +260,6 @@ fn one_machine_with_bad_numbers_does_not_stop_a_release() {
 #[test]
 fn a_first_release_has_nothing_to_be_compared_with() {
     let mut fleet = Fleet::bare(5);
-    fleet.network.exchanges_versions = true;
     fleet.start_all();
     let objective = Objective { target: 999_000, over_s: 3_600, wait: true };
     let rollout = publish(&mut fleet, COMPARE, |manifest| manifest.plan.objective = Some(objective));
@@ -335,7 +332,7 @@ fn the_first_agents_never_see_rules_or_their_consequences() {
     let mut fleet = fleet(4);
     let mut measured = fleet.fixtures.manifest(2, "3.0");
     measured.plan.judge = 2;
-    assert_eq!(fleet.fixtures.sign(measured).1.needs, AgentVersion::EXTENSIBLE);
+    assert_eq!(fleet.fixtures.sign(measured).1.needs, AgentVersion::new(0, 2, 0));
     let rollout = fleet.publish(0, 1, NEW);
     let stop =
         Ballot { rollout, juror: fleet.machines[1].id, say: BallotValue::Stop(StopReason::Comparison) };

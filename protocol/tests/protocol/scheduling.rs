@@ -295,7 +295,6 @@ fn a_switch_may_take_long_only_while_the_driver_says_that_it_goes_on() {
 fn only_a_rollback_is_tried_by_all_jurors_together() {
     for rolls_back in [false, true] {
         let mut fleet = Fleet::bare(6);
-        fleet.network.exchanges_versions = true;
         fleet.start_all();
         let mut manifest = fleet.fixtures.manifest(1, "1.0");
         manifest.rolls_back = rolls_back;

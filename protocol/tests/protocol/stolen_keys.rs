@@ -11,7 +11,6 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::policy::{EndedRollout, Role};
-use groundswell_protocol::version::AgentVersion;
 
 use crate::fleet::Fleet;
 use crate::fleet::fixtures::{key, web};
@@ -21,10 +20,6 @@ const MINUTE: Span = Span::seconds(60);
 /// A fleet of agents of this version on which release 1 is done.
 fn fleet_with_a_release(count: usize) -> (Fleet, RolloutId) {
     let mut fleet = Fleet::bare(count);
-    fleet.network.exchanges_versions = true;
-    for machine in &mut fleet.machines {
-        machine.version = AgentVersion::OWN;
-    }
     fleet.install_first();
     fleet.start_all();
     assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));

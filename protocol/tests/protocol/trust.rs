@@ -124,7 +124,6 @@ fn a_release_outside_the_policy_limits_neither_opens_nor_blocks_others() {
 #[test]
 fn a_release_waits_for_the_approvals_that_the_policy_asks_for() {
     let mut fleet = Fleet::bare(4);
-    fleet.network.exchanges_versions = true;
     fleet.start_all();
     assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));
     let fixtures = fleet.fixtures.clone();

@@ -31,7 +31,7 @@ impl Fleet {
         self.publish_manifest(Manifest {
             kind: ComponentKind::Kernel,
             definition: Some(String::new()),
-            needs_agent: AgentVersion::EXTENSIBLE,
+            needs_agent: AgentVersion::PREVIOUS,
             ..self.manifest_of("swell.os", sequence, one_at_a_time())
         })
     }

@@ -1,4 +1,4 @@
-//! Golden wire-format vectors for every statement and frame type. Older agents depend on these exact bytes.
+//! Golden wire-format vectors for every statement and frame type. Released agents and stored data depend on these exact bytes.
 //! `GROUNDSWELL_REWRITE=1` regenerates them.
 
 mod few_links;
@@ -41,7 +41,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     probes[1].action = ProbeAction::Http { port: 8080, path: "/health".into() };
     manifest.plan.probes = probes;
     let with_extensions = Manifest {
-        needs_agent: AgentVersion::EXTENSIBLE,
+        needs_agent: AgentVersion::new(0, 2, 0),
         left_out: [0, 2].into_iter().collect(),
         ..manifest.clone()
     };
@@ -97,7 +97,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         clock: None,
         behind: Vec::new(),
     };
-    let later_beacon = Beacon { needs_agent: AgentVersion::EXTENSIBLE, ..beacon.clone() };
+    let later_beacon = Beacon { needs_agent: AgentVersion::new(0, 2, 0), ..beacon.clone() };
     let command = Command {
         rollout,
         policy: 1,
@@ -175,7 +175,7 @@ pub(crate) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
         (
             "for-agents",
             Frame::ForAgents {
-                version: AgentVersion::EXTENSIBLE,
+                version: AgentVersion::new(0, 2, 0),
                 frame: Frame::Want { keys: vec![1, 2] }.encode(),
             },
         ),

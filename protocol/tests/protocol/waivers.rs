@@ -1,7 +1,6 @@
 //! Releases to the machines that are left when too many jurors are gone.
 
 use groundswell_protocol::facts::{Fact, RolloutId};
-use groundswell_protocol::node::Event;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::status::Signing;
 use groundswell_protocol::time::Span;
@@ -10,7 +9,6 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::pin::Machines;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::unavailable::Unavailable;
-use groundswell_protocol::version::AgentVersion;
 
 use super::fleet::Fleet;
 use super::fleet::fixtures::plan;
@@ -123,33 +121,6 @@ fn a_waiver_lets_a_restarted_machine_sign_in_that_rollout_alone() {
     let id = fleet.machines[1].id;
     let votes = fleet.seen(other).votes;
     assert!(votes.iter().any(|vote| vote.node == id && vote.state.is_none()), "{votes:?}");
-}
-
-#[test]
-fn earlier_agents_never_get_a_waiver_and_go_on_waiting() {
-    for version in [AgentVersion::FIRST, AgentVersion::EXTENSIBLE] {
-        let mut fleet = Fleet::labelled(4, |_| ("a", "r"));
-        fleet.network.gossip = false;
-        fleet.crash(1);
-        fleet.machines[1].version = version;
-        fleet.start(1);
-        assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));
-        (2..4).for_each(|node| fleet.crash(node));
-        let rollout = fleet.publish_plan(plan());
-        fleet.advance(MINUTE);
-        fleet.events.clear();
-        promote_all(&mut fleet, rollout);
-        fleet.advance(MINUTE.times(2));
-        assert_eq!(
-            [0, 1].map(|node| fleet.stage(node, rollout)),
-            [Stage::Healthy, Stage::Freshening].map(Some)
-        );
-        let is_refusal =
-            |(_, node, event): &&(_, usize, Event)| *node == 1 && matches!(event, Event::Refused { .. });
-        assert_eq!(fleet.events.iter().find(is_refusal), None, "{version}");
-        (2..4).for_each(|node| fleet.start(node));
-        fleet.await_all(rollout, Stage::Confirmed);
-    }
 }
 
 #[test]

@@ -40,17 +40,6 @@ impl Checkers {
         }
     }
 
-    #[must_use]
-    pub fn beside_released_agents(mut self, has_released_agents: bool) -> Self {
-        self.has_released_agents = has_released_agents;
-        self
-    }
-
-    /// A large fleet needs roll calls for that, which released agents neither ask for nor hold.
-    fn counts_machines_down(&self) -> bool {
-        self.is_all_to_all() || !self.has_released_agents
-    }
-
     fn noticed_milliseconds(&self) -> u64 {
         let called = if self.is_all_to_all() { 0 } else { self.nodes.len() as u64 };
         NOTICED_MILLISECONDS + called * ROLL_MILLISECONDS_PER_MEMBER
@@ -88,7 +77,7 @@ impl Checkers {
             let is_down = |(other, since): &(&u32, &Moment)| {
                 self.is_in(scope, **other) && !budgets.contains_key(other) && now.milliseconds_since(**since) > self.noticed_milliseconds()
             };
-            let down = if self.counts_machines_down() { self.off.iter().filter(is_down).count() } else { 0 };
+            let down = self.off.iter().filter(is_down).count();
             (budgets.len() + down > most).then(|| {
                 let trying = budgets.keys().collect::<Vec<_>>();
                 let of = scope.unwrap_or("the fleet");

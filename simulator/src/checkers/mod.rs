@@ -130,7 +130,6 @@ pub struct Checkers {
     /// The new ring of each machine that does not know of it yet, by machine and census version.
     moves: BTreeMap<(u32, u32), String>,
     electors: usize,
-    has_released_agents: bool,
     clocks: windows::WallClocks,
     /// The pins that each machine knows, by register.
     pins: BTreeMap<(u32, u16), Pin>,
@@ -203,7 +202,6 @@ impl Checkers {
             labels: fleet.labels.clone(),
             moves: BTreeMap::new(),
             electors: fleet.labels.iter().filter(|labels| labels.elector).count(),
-            has_released_agents: false,
             clocks: windows::WallClocks::default(),
             pins: BTreeMap::new(),
             on_trial: BTreeSet::new(),

@@ -16,6 +16,7 @@ use groundswell_simulator::whatif::{
 };
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, span};
+use groundswell_units::text;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{CliError, print_json, print_line, roster, time_zones};
@@ -160,7 +161,7 @@ fn read(path: &Path) -> Result<String, CliError> {
         return Err(unreadable(format!("it has {size} bytes, more than {FILE_BYTES_MAX}")));
     }
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    file::decode(bytes).map_err(unreadable)
+    text::decode(&bytes).map_err(|error| unreadable(error.to_string()))
 }
 
 fn read_fleet(path: &Path) -> Result<Vec<Group>, CliError> {

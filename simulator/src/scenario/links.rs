@@ -48,7 +48,7 @@ pub struct LinkSpec {
     /// The links that a machine allows. This and the next two make even a small fleet dial its links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
-    /// The share of machines that run the last agent without an overlay.
+    /// The share of machines that report the version of the previous release, as during an upgrade.
     #[serde(rename = "released-agents", with = "Written::<Permille>", skip_serializing_if = "is_zero")]
     pub released_permille: u32,
     /// Machines begin with the address of one peer, the same for all.
@@ -56,14 +56,15 @@ pub struct LinkSpec {
     pub cold_start: bool,
 }
 
-/// The last agent without an overlay.
-const RELEASED_AGENT: AgentVersion = AgentVersion::new(0, 3, 0);
-
 impl LinkSpec {
     /// Released agents are spread evenly over the fleet.
     pub fn agent_of(&self, node: u32) -> AgentVersion {
         let released_below = |index: u32| u64::from(index) * u64::from(self.released_permille) / 1000;
-        if released_below(node + 1) > released_below(node) { RELEASED_AGENT } else { AgentVersion::OWN }
+        if released_below(node + 1) > released_below(node) {
+            AgentVersion::PREVIOUS
+        } else {
+            AgentVersion::OWN
+        }
     }
 }
 

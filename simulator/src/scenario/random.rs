@@ -85,7 +85,7 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     }
     if root.split("later agents", 0).chance(250) {
         for release in &mut scenario.releases[1..] {
-            release.needs_agent = AgentVersion::EXTENSIBLE;
+            release.needs_agent = AgentVersion::PREVIOUS;
         }
     }
     scenario

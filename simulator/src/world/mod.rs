@@ -21,7 +21,6 @@ pub mod fingerprint;
 pub mod flows;
 mod gates;
 pub mod gossip;
-mod identify;
 mod install;
 mod lies;
 pub mod links;
@@ -62,7 +61,6 @@ use crate::report::kinds::EventKind;
 use crate::report::narrator::Narrator;
 use crate::report::trace::{Trace, TraceRecorder};
 use crate::report::{KillSpread, Outcome, ReleaseTimes, RunCounters};
-use crate::scenario::releases::ReleaseSpec;
 use crate::scenario::{Act, Group, Lie, Scenario};
 use crate::time::Moment;
 use event::SimEvent;
@@ -70,7 +68,6 @@ use faults::Faults;
 use fetch::Transfers;
 use fingerprint::{Fingerprint, RunOptions};
 use gossip::{Gossip, HEARTBEAT_MILLISECONDS};
-use identify::IdentifiedPeers;
 use lies::LiarState;
 use links::Links;
 use measure::Meter;
@@ -126,7 +123,6 @@ pub struct World {
     skips: skip::Skips,
     replicas: replicas::Replicas,
     migrations: migrations::Migrations,
-    identified: IdentifiedPeers,
     /// Operator submissions that are not yet acknowledged.
     submissions: Vec<Submission>,
     serial: u64,
@@ -151,33 +147,6 @@ pub struct World {
     impossible: Option<Impossible>,
     bytes_when_idle: Option<(Moment, u64)>,
     over: bool,
-}
-
-/// Whether the scenario signs anything that the first agent version does not understand.
-fn needs_later_agents(scenario: &Scenario) -> bool {
-    let is_later = |release: &ReleaseSpec| {
-        let plan = scenario.plan_of(release);
-        let has_gates = !(plan.schedule.is_empty() && plan.rings.is_empty() && plan.unavailable.is_empty());
-        let is_tied = release.bundle.is_some() || !release.uses.is_empty();
-        plan.is_measured()
-            || has_gates
-            || is_tied
-            || release.replicas.is_some()
-            || release.migration.is_some()
-            || plan.whole_waves
-            || plan.enough.is_some()
-            || !plan.lane.is_normal()
-            || !release.select.is_everybody()
-            || !release.needs_agent.is_first()
-    };
-    scenario.emergency.is_some()
-        || scenario.steps.iter().any(|step| {
-            matches!(
-                step.act,
-                Act::Rotate | Act::Pin(_) | Act::KillFlag { .. } | Act::Drain { .. } | Act::Scale { .. }
-            )
-        })
-        || scenario.releases.iter().any(is_later)
 }
 
 impl World {
@@ -289,7 +258,6 @@ impl World {
                 .with_validation_delay(scenario.links.judging_micros),
             checkers: Checkers::new(&fleet, &releases, lying, Arc::clone(&reader))
                 .with_gossip(scenario.gossip)
-                .beside_released_agents(scenario.links.released_permille > 0)
                 .with_wall_start(scenario.calendar.begins),
             narrator: Narrator::new(on_line, &releases),
             recorder: TraceRecorder::default(),
@@ -308,7 +276,6 @@ impl World {
             skips: skip::Skips::default(),
             replicas: replicas::Replicas::of(&releases),
             migrations: migrations::Migrations::default(),
-            identified: IdentifiedPeers::new(needs_later_agents(&scenario) && !network.is_modelled()),
             submissions: Vec::new(),
             serial: 0,
             steps_done: vec![false; scenario.steps.len()],
@@ -390,9 +357,6 @@ impl World {
             SimEvent::Link { node, peer, up } => {
                 let id = self.fleet.nodes[peer as usize];
                 self.deliver(node, if up { Input::LinkUp(id) } else { Input::LinkDown(id) });
-                if up {
-                    self.identify_peer(node, peer);
-                }
             }
             SimEvent::Links { node, changes } => {
                 changes.into_iter().for_each(|(peer, up)| self.dispatch(SimEvent::Link { node, peer, up }));

@@ -225,14 +225,12 @@ impl World {
     /// Passes a frame that is no gossip to the core, whichever way it took.
     pub(super) fn receive(&mut self, to: u32, from: u32, frame: &Payload) {
         self.fingerprint.mix(frame.id() ^ u64::from(from));
-        let sender = from;
         let from = self.fleet.nodes[from as usize];
         let read = self.translate_version(to, frame);
         let frame = read.as_ref().unwrap_or(frame);
         self.checkers.on_receive(to, from, frame);
         self.reader.set_current_frame(frame);
         self.liar_state.capture(to, false, frame);
-        self.identify_peer(to, sender);
         self.deliver(to, Input::Received { from, via: Via::Direct, frame: frame.bytes() });
         self.counters.kinds.count(EventKind::of(frame.decoded()));
     }

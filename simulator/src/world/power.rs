@@ -19,7 +19,6 @@ impl World {
         }
         machine.start();
         let boot = machine.boot;
-        self.identified.forget(node);
         self.recorder.power(self.now, node, true);
         self.recorder.ended(self.now, "power", Some(node));
         self.start_network(node);

@@ -65,8 +65,7 @@ impl Agent {
             Effect::Forget(key) => self.journal.forget(key),
 
             Effect::Send { to, frame } => link.send(to, frame),
-            Effect::Broadcast(frame) => link.broadcast(frame),
-            Effect::BroadcastTo { agents, frame } => link.broadcast_to(agents, frame),
+            Effect::Broadcast(frame) | Effect::BroadcastTo { frame, .. } => link.broadcast(frame),
             Effect::Admit(members) => link.admit(members.into_iter().collect()),
             Effect::Learn { node, addresses } => {
                 if let Some(device) = &self.device {

@@ -11,6 +11,8 @@
 //! traced to their signer, and the next census can remove it. Scoring would only penalise nodes that share an address,
 //! as behind one router or on loopback.
 
+#![allow(unreachable_code, reason = "libp2p's derive handles the events of behaviours that have none")]
+
 use std::time::Duration;
 
 use groundswell_protocol::version::AgentVersion;
@@ -25,7 +27,7 @@ use super::gate::Gate;
 use super::handshake_limit::HandshakeLimit;
 use super::pings::Pings;
 use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings};
-use super::topics::{Audience, Topics};
+use super::topics::Topics;
 
 /// How often peers identify themselves again. Listen addresses rarely change, and beacons carry them too.
 const IDENTIFY_EVERY: Duration = Duration::from_secs(3600);
@@ -36,11 +38,9 @@ const HISTORY: usize = 8;
 const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(60);
 /// Messages of at least this size trigger IDONTWANT, to avoid duplicates.
 const IDONTWANT_BYTES_MIN: usize = 512;
-/// Message ids per IHAVE or IWANT. Each takes 34 bytes, and the first agent version stops gossiping with a peer that
-/// sends more than 16 KiB of them.
+/// Message ids per IHAVE or IWANT. Each takes 34 bytes.
 const ANNOUNCED_MAX: usize = 400;
-/// Largest gossipsub RPC accepted: the first agent version announces up to 5,000 messages at once. Each message's own
-/// size is checked on receipt.
+/// Largest gossipsub RPC accepted. Each message's own size is checked on receipt.
 const RECEIVED_BYTES_MAX: usize = 256 * 1024;
 const _: () =
     assert!(RECEIVED_BYTES_MAX > GOSSIP_FRAME_BYTES_MAX + 1024, "a full frame fits, with its envelope");
@@ -119,7 +119,7 @@ impl Behaviour {
     }
 }
 
-/// Identify's protocol version, followed by the fleet name. The first agent version omits the fleet.
+/// Identify's protocol version, followed by the fleet name.
 const PROTOCOL: &str = "/groundswell/1/";
 
 /// The fleet named in a peer's identify protocol version.
@@ -210,7 +210,9 @@ fn gossip(topics: &Topics, is_device: bool, registry: &mut Registry) -> Result<G
         .connection_handler_queue_len(QUEUE_PER_PEER_MAX)
         .build()
         .map_err(|error| LinkError::Setup(error.to_string()))?;
-    let only_topics = gossipsub::WhitelistSubscriptionFilter(topics.hashes());
+    let only_topics = gossipsub::WhitelistSubscriptionFilter(
+        topics.subscribed().iter().map(gossipsub::Topic::hash).collect(),
+    );
     let mut gossip =
         Gossip::new_with_subscription_filter(gossipsub::MessageAuthenticity::Anonymous, config, only_topics)
             .map_err(|error| LinkError::Setup(error.into()))?
@@ -218,8 +220,8 @@ fn gossip(topics: &Topics, is_device: bool, registry: &mut Registry) -> Result<G
     if is_device {
         return Ok(gossip);
     }
-    for audience in Audience::ALL {
-        gossip.subscribe(topics.of(audience)).map_err(|error| LinkError::Setup(error.to_string()))?;
+    for topic in topics.subscribed() {
+        gossip.subscribe(&topic).map_err(|error| LinkError::Setup(error.to_string()))?;
     }
     Ok(gossip)
 }

@@ -1,6 +1,6 @@
 //! Direct frames: one long-lived substream per peer and direction.
 //!
-//! After the greeting, frames follow in the format of the stream's protocol. Bytes that break the format close the link,
+//! After the greeting, frames follow in [batches](mod@format). Bytes that break the format close the link,
 //! because framing is lost. Memory is reserved from a shared budget as bytes arrive, and before they are decompressed.
 
 mod compression;
@@ -30,10 +30,7 @@ use super::settings::INCOMING_BYTES_MAX;
 use super::streams;
 use super::traffic::TrafficCounters;
 
-/// Carries frames in compressed batches.
-pub(super) const COMPACT_PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/frames/2");
-/// Carries plain frames, to and from agents before 0.4.
-pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/frames/1");
+pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/frames/2");
 /// How long a peer may take over each [`PART_BYTES`] of a frame, in either direction.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// Frames are read and written in parts, so that memory use follows the bytes actually received.
@@ -62,23 +59,18 @@ async fn with_timeout<T>(transfer: impl Future<Output = io::Result<T>>) -> io::R
 
 /// Accepts one stream per peer (a newer one replaces the older) and forwards its frames until the link shuts down.
 pub(super) async fn accept(
-    plain: IncomingStreams,
-    compact: IncomingStreams,
+    mut incoming: IncomingStreams,
     inbound: mpsc::Sender<Inbound>,
     counters: Arc<TrafficCounters>,
 ) {
-    let plain = plain.map(|(peer, stream)| (peer, stream, Format::Plain));
-    let compact = compact.map(|(peer, stream)| (peer, stream, Format::compact()));
-    let mut incoming = futures::stream::select(plain, compact);
     let budget = ReceiveBudget::new(INCOMING_BYTES_MAX);
     let mut readers = JoinSet::new();
     let mut by_node: HashMap<NodeId, AbortHandle> = HashMap::new();
     loop {
         tokio::select! {
-            Some((peer, stream, format)) = incoming.next() => {
+            Some((peer, stream)) = incoming.next() => {
                 let Some(node) = node_of(&peer) else { continue };
-                let reader =
-                    read_frames(node, stream, format, Arc::clone(&budget), inbound.clone(), Arc::clone(&counters));
+                let reader = read_frames(node, stream, Arc::clone(&budget), inbound.clone(), Arc::clone(&counters));
                 if let Some(older) = by_node.insert(node, readers.spawn(reader)) {
                     older.abort();
                 }
@@ -93,13 +85,13 @@ pub(super) async fn accept(
 async fn read_frames(
     node: NodeId,
     mut stream: Stream,
-    mut format: Format,
     budget: Arc<ReceiveBudget>,
     inbound: mpsc::Sender<Inbound>,
     counters: Arc<TrafficCounters>,
 ) {
     let forwarding = async {
         streams::greet(&mut stream).await?;
+        let mut format = Format::default();
         loop {
             let mut record = format.read(&mut stream, &budget).await?;
             while let Some(bytes) = record.next_frame()? {

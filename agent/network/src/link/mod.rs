@@ -109,7 +109,6 @@ pub use traffic::Traffic;
 
 use outgoing::QueuedFrame;
 use shared_overlay::SharedOverlay;
-use topics::Audience;
 use traffic::TrafficCounters;
 
 /// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
@@ -192,7 +191,7 @@ enum LinkCommand {
         channel: Channel,
         frame: QueuedFrame,
     },
-    Broadcast(Audience, QueuedFrame),
+    Broadcast(QueuedFrame),
     ReportValidation(GossipToken, GossipValidation),
     LearnAddresses {
         node: NodeId,
@@ -299,13 +298,7 @@ impl Link {
     /// exceeds [`GOSSIP_FRAME_BYTES_MAX`] or overflows a queue is dropped and counted in [`Traffic::gossip_dropped`].
     /// Duplicates within a minute are suppressed.
     pub fn broadcast(&self, frame: Vec<u8>) {
-        self.broadcast_to(AgentVersion::FIRST, frame);
-    }
-
-    /// Like [`Self::broadcast`], but only to agents that can read frames meant for version `agents`.
-    pub fn broadcast_to(&self, agents: AgentVersion, frame: Vec<u8>) {
-        let audience = Audience::of(agents);
-        if !self.try_queue(frame, GOSSIP_FRAME_BYTES_MAX, |frame| LinkCommand::Broadcast(audience, frame)) {
+        if !self.try_queue(frame, GOSSIP_FRAME_BYTES_MAX, LinkCommand::Broadcast) {
             self.shared.counters.gossip_dropped.add_one();
         }
     }
@@ -397,7 +390,7 @@ impl Link {
         self.open(to, pieces::PROTOCOL).await
     }
 
-    /// Like [`Self::open_pieces`], for a call. `Unsupported` if the peer's agent is too old.
+    /// Like [`Self::open_pieces`], for a call.
     pub async fn open_call(&self, to: NodeId) -> io::Result<PieceStream> {
         self.open(to, CALLS).await
     }

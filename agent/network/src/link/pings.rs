@@ -15,8 +15,8 @@ use libp2p::{Multiaddr, PeerId, ping};
 pub(super) const PING_EVERY: Duration = Duration::from_secs(20);
 /// The swarm task closes a connection after `PING_EVERY` plus this without a reply.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(8);
-/// Pings over QUIC are rare, but not off. The library cannot answer pings without sending any, and older agents send
-/// them over QUIC too.
+/// Pings over QUIC are rare, but not off. The library cannot answer pings without sending any, and a peer may send
+/// one at any time.
 const QUIC_PING_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// libp2p's ping behaviour, with an interval that depends on the transport. All events go through `usual`.

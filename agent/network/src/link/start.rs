@@ -124,12 +124,7 @@ pub(super) async fn start(
 
     // One helper task accepts the streams of each protocol.
     let incoming = |protocol| streams.clone().accept(protocol).expect("BUG: each protocol is accepted once");
-    task.spawn_helper(frames::accept(
-        incoming(frames::PROTOCOL),
-        incoming(frames::COMPACT_PROTOCOL),
-        inbound,
-        Arc::clone(&counters),
-    ));
+    task.spawn_helper(frames::accept(incoming(frames::PROTOCOL), inbound, Arc::clone(&counters)));
     task.spawn_helper(peers::accept(incoming(peers::PROTOCOL), QueryKind::Any, exchange_sender.clone()));
     task.spawn_helper(peers::accept(incoming(peers::LOOKUP), QueryKind::Lookup, exchange_sender));
     task.spawn_helper(pieces::accept(incoming(pieces::PROTOCOL), usage.clone(), pieces_sender));

@@ -139,7 +139,7 @@ pub(super) struct SwarmTask {
     peer_cache: Option<PeerCache>,
     outgoing: SendQueues,
     /// The gossip that waits for a subscriber, in the order of `Audience::ALL`.
-    unpublished: [Unpublished; 2],
+    unpublished: Unpublished,
     backlog: Backlog,
     listeners: Listeners,
     listening: BTreeSet<Multiaddr>,
@@ -231,7 +231,7 @@ impl SwarmTask {
             notices: Notices::new(channels.notices.clone()),
             peer_cache,
             outgoing: SendQueues::default(),
-            unpublished: Default::default(),
+            unpublished: Unpublished::default(),
             backlog: Backlog::default(),
             listeners,
             listening: BTreeSet::new(),
@@ -312,10 +312,10 @@ impl SwarmTask {
             LinkCommand::SendDatagram { to, channel, frame } => {
                 self.send_datagram(to, channel, frame.into_frame());
             }
-            LinkCommand::Broadcast(audience, frame) => {
+            LinkCommand::Broadcast(frame) => {
                 let frame = frame.into_frame();
-                if !self.publish(audience, &frame, Attempt::First) {
-                    let dropped = self.unpublished[audience as usize].push(frame, Instant::now());
+                if !self.publish(&frame, Attempt::First) {
+                    let dropped = self.unpublished.push(frame, Instant::now());
                     self.counters.gossip_dropped.add(dropped);
                 }
             }
@@ -511,7 +511,6 @@ impl SwarmTask {
     /// Handles a peer's version, fleet and addresses, and the address it observes for this node.
     fn on_identified(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
         let version = behaviour::version_of(&info.agent_version);
-        self.note_version(node, version);
         if self.connections.is_linked(&node) {
             self.identified.insert(node);
         }
@@ -558,7 +557,6 @@ impl SwarmTask {
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
 
         let connection = Connection { id, kind, direction, since: now, last_pong: now, ip };
-        // A released agent that comes or goes changes this without a new census.
         self.connections.expect_crossing_dials(self.is_sparse());
         let outcome = self.connections.opened(node, connection);
         if let RouteKind::Relay { via } = kind {
@@ -618,7 +616,7 @@ impl SwarmTask {
         let now = Instant::now();
         if let CloseOutcome::Last(lasted) = self.connections.closed(node, id, now) {
             // A peer that has identified itself has let this node in, and may just not need the link.
-            let has_served = self.is_sparse() && self.overlaid.versions.contains_key(&node);
+            let has_served = self.is_sparse() && self.identified.contains(&node);
             // A member of a small fleet that uses tunnels is short of links, so dials to it must get rarer.
             let is_short_of_links = !self.overlay.is_active() && self.overlay.routes_to(&node);
             if is_short_of_links {
@@ -641,7 +639,6 @@ impl SwarmTask {
         self.draining.remove(&node);
         self.identified.remove(&node);
         self.queries.unlinked(&node);
-        self.overlaid.versions.remove(&node);
         self.overlay.tell(|overlay, now| overlay.link_down(now, node));
         self.report(LinkEvent::Down { node });
     }

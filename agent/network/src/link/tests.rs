@@ -328,7 +328,7 @@ async fn an_oversized_frame_is_refused_on_both_ends() {
     // A peer that lies about the length is cut off.
     let mut control = two.link.shared.streams.clone();
     let mut stream = streams::open(&mut control, node(1), frames::PROTOCOL).await.unwrap();
-    futures::AsyncWriteExt::write_all(&mut stream, &u32::MAX.to_be_bytes()).await.unwrap();
+    futures::AsyncWriteExt::write_all(&mut stream, &[0xfc, 0xff, 0xff, 0x7f]).await.unwrap();
     futures::AsyncWriteExt::flush(&mut stream).await.unwrap();
     let why = one
         .event("the refusal", |event| match event {
@@ -336,7 +336,7 @@ async fn an_oversized_frame_is_refused_on_both_ends() {
             _ => None,
         })
         .await;
-    assert!(why.contains("4294967295 bytes"), "{why}");
+    assert!(why.contains("67108863 bytes"), "{why}");
     assert_eq!(one.link.traffic().peers_misbehaved, 1);
 }
 

@@ -1,48 +1,18 @@
-//! The fleet's two gossip topics: one for all agents, and one for those that read extensions.
-//!
-//! The first agent version rejects documents with extensions and blames the forwarding peer, so those use a topic that
-//! it does not subscribe to.
+//! The fleet's gossip topics.
 
-use std::collections::HashSet;
-
-use groundswell_protocol::version::AgentVersion;
-use libp2p::gossipsub::{IdentTopic, TopicHash};
+use libp2p::gossipsub::IdentTopic;
 
 /// Bytes of the fleet id in a topic, which is sent with every message. A collision is harmless: every fact is signed
 /// for its fleet.
 const TOPIC_BYTES_MAX: usize = 16;
 
-/// Whom a gossiped frame is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Audience {
-    Everybody,
-    /// Agents that read extensions.
-    LaterAgents,
-}
-
-impl Audience {
-    pub(super) const ALL: [Self; 2] = [Self::Everybody, Self::LaterAgents];
-
-    /// The audience for a frame that needs this agent version.
-    pub(super) fn of(agents: AgentVersion) -> Self {
-        if agents.is_first() { Self::Everybody } else { Self::LaterAgents }
-    }
-}
-
 pub(super) struct Topics {
     fleet: String,
-    everybody: IdentTopic,
-    later_agents: IdentTopic,
 }
 
 impl Topics {
     pub(super) fn new(fleet: &str) -> Self {
-        let short = fleet.get(..TOPIC_BYTES_MAX).unwrap_or(fleet);
-        Self {
-            fleet: short.to_owned(),
-            everybody: IdentTopic::new(short),
-            later_agents: IdentTopic::new(format!("{short}+")),
-        }
+        Self { fleet: fleet.get(..TOPIC_BYTES_MAX).unwrap_or(fleet).to_owned() }
     }
 
     /// The shortened fleet id.
@@ -50,14 +20,13 @@ impl Topics {
         &self.fleet
     }
 
-    pub(super) fn of(&self, audience: Audience) -> &IdentTopic {
-        match audience {
-            Audience::Everybody => &self.everybody,
-            Audience::LaterAgents => &self.later_agents,
-        }
+    /// The topic of all that this agent publishes.
+    pub(super) fn own(&self) -> IdentTopic {
+        IdentTopic::new(&self.fleet)
     }
 
-    pub(super) fn hashes(&self) -> HashSet<TopicHash> {
-        Audience::ALL.into_iter().map(|audience| self.of(audience).hash()).collect()
+    /// The topics that this agent reads. The previous release reads both, and publishes most facts on the second.
+    pub(super) fn subscribed(&self) -> [IdentTopic; 2] {
+        [self.own(), IdentTopic::new(format!("{}+", self.fleet))]
     }
 }

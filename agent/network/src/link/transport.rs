@@ -84,7 +84,7 @@ fn websockets(keypair: &Keypair, settings: &LinkSettings) -> Result<Boxed<Connec
     if settings.listen.iter().filter_map(StreamAddress::of).any(|address| address.has_tls) {
         let generated =
             rcgen::generate_simple_self_signed(["groundswell".to_owned()]).map_err(setup_error)?;
-        let key = websocket::tls::PrivateKey::new(generated.key_pair.serialize_der());
+        let key = websocket::tls::PrivateKey::new(generated.signing_key.serialize_der());
         let certificate = websocket::tls::Certificate::new(generated.cert.der().to_vec());
         transport.set_tls_config(websocket::tls::Config::new(key, [certificate]).map_err(setup_error)?);
     }

@@ -10,7 +10,6 @@ use crate::bounds::HELD_MAX;
 use crate::device::message::Message;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
-use crate::version::AgentVersion;
 
 impl Node {
     /// Does nothing for a rollout that is not known.
@@ -45,7 +44,7 @@ impl Node {
     pub(in crate::node) fn offer_imported(&self, peer: NodeId, out: &mut impl Outbox) {
         let all: Vec<RolloutId> =
             self.imported().into_iter().filter(|id| self.passes_on(*id)).take(HELD_MAX).collect();
-        if !all.is_empty() && self.versions.shared_with(&peer) >= AgentVersion::DEVICES {
+        if !all.is_empty() {
             send(peer, Message::Imported(all), out);
         }
     }

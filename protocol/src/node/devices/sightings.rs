@@ -12,7 +12,6 @@ use crate::bounds::{
 use crate::device::message::{Message, Report, Sighting};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
-use crate::version::AgentVersion;
 
 #[derive(Debug, Default)]
 pub(super) struct Sightings {
@@ -110,9 +109,7 @@ impl Node {
             all.sort_unstable();
             all.dedup();
         }
-        all.retain(|node| {
-            *node != self.me && self.versions.of(node).is_none_or(|runs| runs >= AgentVersion::DEVICES)
-        });
+        all.retain(|node| *node != self.me);
         all
     }
 
@@ -131,10 +128,9 @@ impl Node {
         }
     }
 
-    /// Call when a peer's version is known.
+    /// Call when a peer has identified itself.
     pub(in crate::node) fn ask_for_sightings(&mut self, peer: NodeId, out: &mut impl Outbox) {
-        let may_know = self.members.electors.binary_search(&peer).is_ok()
-            && self.versions.shared_with(&peer) >= AgentVersion::DEVICES;
+        let may_know = self.members.electors.binary_search(&peer).is_ok();
         if may_know
             && !self.members.devices.is_empty()
             && !self.is_device()

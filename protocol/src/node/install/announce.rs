@@ -181,15 +181,14 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(now) {
             return;
         }
-        let only_jury_counts = rollout.only_jury_counts();
         let canvasses = rollout.install.canvass.is_some();
         let needed = rollout.roster.quorum.confirmers() as usize;
         let waited = now.since(rollout.install.freshening_since.unwrap_or(now));
         self.state_mut().lacks_news |= waited >= LANE_WAIT_MAX;
-        if (only_jury_counts || canvasses) && waited >= FRESHEN_TIMEOUT {
+        if canvasses && waited >= FRESHEN_TIMEOUT {
             return self.enter(Stage::Staged, Some(now + FRESHEN_PAUSE), "jurors give no news");
         }
-        if canvasses && !self.node.is_routed() {
+        if canvasses && !self.needs_canvass() {
             return self.enter(Stage::Staged, None, "its jurors are asked in another way now");
         }
         if canvasses {
@@ -202,11 +201,7 @@ impl<O: Outbox> Installer<'_, O> {
             missing[..linked].rotate_left(self.node.draw(linked));
         }
         for juror in missing.into_iter().take(needed + 2) {
-            if only_jury_counts {
-                self.node.request_beacon(juror, self.out);
-            } else {
-                self.node.begin_sync(now, juror, self.out);
-            }
+            self.node.begin_sync(now, juror, self.out);
         }
         self.state_mut().deadline = Some(now + FRESHEN_EVERY);
     }

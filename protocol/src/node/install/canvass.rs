@@ -51,8 +51,13 @@ impl Install {
 }
 
 impl<O: Outbox> Installer<'_, O> {
+    /// Also in a fleet that has shrunk to a full mesh, if this member cannot see its wave.
+    pub(super) fn needs_canvass(&self) -> bool {
+        self.node.is_routed() || self.rollout().only_jury_counts()
+    }
+
     pub(super) fn new_canvass(&mut self) -> Option<Box<Canvass>> {
-        if !self.node.is_routed() || self.goes_by_hub() {
+        if !self.needs_canvass() || self.goes_by_hub() {
             return None;
         }
         let nonce = self.node.generator.draw();

@@ -182,7 +182,7 @@ impl Node {
     /// machines allow themselves few links, and no juror is told of the publisher.
     pub(super) fn unlinked_in_turn(&self, now: Time) -> Vec<NodeId> {
         let members = self.members.always_on();
-        if members.is_empty() || !self.is_full_mesh() || self.is_device() {
+        if members.is_empty() || self.is_routed() || self.is_device() {
             return Vec::new();
         }
         let turn = usize::try_from(now.0 / NO_HOLDER_TIMEOUT.0).unwrap_or(0) % members.len();

@@ -2,7 +2,6 @@
 
 use super::network::{Network, Traffic};
 use crate::bounds::LINKS_KEPT_MAX;
-use crate::version::AgentVersion;
 
 const SIZE: usize = 120;
 
@@ -245,31 +244,6 @@ fn all_of_twenty_allow_eight_links() {
         assert_eq!(network.percent_delivered(2), 100);
         assert_rests(&mut network);
     }
-}
-
-#[test]
-fn older_agents_keep_the_full_mesh_until_they_are_upgraded() {
-    let mut network = Network::new(50, 13);
-    for old in 48..50 {
-        network.machines[old].version = AgentVersion::new(0, 3, 0);
-        for index in 0..48 {
-            network.learn_address(index, old);
-        }
-    }
-    network.start(0..50);
-    network.run(30);
-    assert!((0..48).all(|index| !network.overlay(index).is_active()));
-    assert!(network.machines.iter().all(|machine| machine.links.len() >= 48));
-
-    network.cut_power(48..50);
-    for machine in &mut network.machines {
-        machine.version = AgentVersion::OWN;
-    }
-    network.start(48..50);
-    network.run(45);
-    assert!((0..50).all(|index| network.overlay(index).is_active()));
-    assert_eq!(network.percent_delivered(2), 100);
-    assert_rests(&mut network);
 }
 
 #[test]

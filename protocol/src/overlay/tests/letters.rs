@@ -39,7 +39,6 @@ impl Pair {
         let mut overlay = self.dice.overlay(self.members[end], 72);
         overlay.set_members(self.now, self.members.as_slice().into());
         overlay.link_up(self.now, self.members[RELAY], Dialled::ByMe);
-        overlay.peer_runs(self.now, self.members[RELAY], AgentVersion::OWN);
         self.ends[end] = overlay;
     }
 
@@ -220,25 +219,5 @@ fn no_bytes_cause_a_panic() {
         overlay.wake(pair.now);
         overlay.take_actions();
         assert!(overlay.deadline().is_none_or(|at| at > pair.now));
-    }
-}
-
-#[test]
-fn a_silent_member_is_dialled_again_only_if_it_may_be_a_released_agent() {
-    for (size, expected) in [(50, 3), (100, 1)] {
-        let mut pair = Pair::new();
-        let silent = pair.members[RECEIVER];
-        let sender = &mut pair.ends[SENDER];
-        sender.set_members(pair.now, pair.members[..size].into());
-        // Without a relay there is no survey, which would ask for links too.
-        sender.link_down(pair.now, pair.members[RELAY]);
-        let mut connects = 0;
-        for second in 0..170 {
-            let now = pair.now + Span::seconds(second);
-            sender.send(now, silent, Channel::Core, vec![1]);
-            sender.wake(now);
-            connects += usize::from(sender.take_actions().contains(&Action::Connect(silent)));
-        }
-        assert_eq!(connects, expected);
     }
 }

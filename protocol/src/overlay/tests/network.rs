@@ -10,7 +10,6 @@ use crate::overlay::message::{Cargo, Channel, Message};
 use crate::overlay::ring::position;
 use crate::overlay::{Action, Dialled, Overlay};
 use crate::time::{Span, Time};
-use crate::version::AgentVersion;
 
 const LATENCY: Span = Span::milliseconds(20);
 const DIAL_TIME: Span = Span::milliseconds(150);
@@ -24,7 +23,6 @@ pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) overlay: Option<Overlay>,
     pub(super) links_max: usize,
-    pub(super) version: AgentVersion,
     /// It is behind NAT, and only machines of the same site can dial it.
     pub(super) site: Option<usize>,
     /// It gives receipts for the packets of others, and drops them.
@@ -81,7 +79,6 @@ impl Network {
             id: dice.node(),
             overlay: None,
             links_max: 72,
-            version: AgentVersion::OWN,
             site: None,
             drops: false,
             is_slow: false,
@@ -238,14 +235,14 @@ impl Network {
         link.is_some() && link == self.machines[peer].links.get(&index)
     }
 
-    /// A driver whose overlay rests links with all members by itself. Released agents wait to be found.
+    /// A driver whose overlay rests links with all members by itself.
     fn link_directly(&mut self) {
         if !self.now.0.is_multiple_of(5000) {
             return;
         }
         let running = self.running();
         for &index in &running {
-            if self.overlay(index).is_active() || self.machines[index].version < AgentVersion::OVERLAY {
+            if self.overlay(index).is_active() {
                 continue;
             }
             for &peer in &running {
@@ -269,9 +266,6 @@ impl Network {
     pub(super) fn call(&mut self, index: usize, input: impl FnOnce(&mut Overlay, Time)) {
         let machine = &mut self.machines[index];
         let Some(overlay) = &mut machine.overlay else { return };
-        if machine.version < AgentVersion::OVERLAY {
-            return;
-        }
         input(overlay, self.now);
         let actions = overlay.take_actions();
         if let Some(deadline) = overlay.deadline()
@@ -335,7 +329,6 @@ impl Network {
     }
 
     fn transmit(&mut self, index: usize, peer: usize, bytes: Vec<u8>) {
-        assert!(self.machines[peer].version >= AgentVersion::OVERLAY, "a released agent gets a message");
         self.traffic.messages += 1;
         assert!(self.traffic.messages < 1500 * self.machines.len(), "a storm: {:?}", self.traffic);
         if let Message::Packet { packet, .. } = Message::decode(&bytes).unwrap() {
@@ -387,14 +380,11 @@ impl Network {
         self.serial += 1;
         let link = self.serial;
         for (end, other, dialled) in [(index, peer, Dialled::ByMe), (peer, index, Dialled::ByPeer)] {
-            let Machine { id, version, .. } = self.machines[other];
+            let id = self.machines[other].id;
             // A lingering link is replaced without a report of its end, as a second connection would be.
             self.machines[end].links.insert(other, link);
             self.learn_address(end, other);
-            self.call(end, |overlay, now| {
-                overlay.link_up(now, id, dialled);
-                overlay.peer_runs(now, id, version);
-            });
+            self.call(end, |overlay, now| overlay.link_up(now, id, dialled));
         }
     }
 

@@ -142,7 +142,6 @@ pub struct WrittenPlan {
     /// with `preset`, otherwise 1. With `rules`, `without`, `objective` or `enough`, 1 counts as 3.
     judge: Option<u8>,
     /// With `true`, paths that used to succeed may now be refused or gone, as with `--allow-refusals`. Default: `false`.
-    /// Needs agent 0.4.0. Earlier ones ignore it, and watch no refusals anyway.
     allow_refusals: bool,
     /// The percentage of new connections that the new version gets on each machine, in equal steps over its trial. Write
     /// up to 16 rising numbers that end with 100, such as `[5, 25, 100]`, or `"blue-green"` for `[0, 100]`. The versions

@@ -2,8 +2,6 @@
 
 use super::*;
 
-const MEMBERS: usize = 80;
-
 /// Signs a release in waves of 1, 20 and 80 that take 10 s each. A silent member is replaced after 20 s.
 fn sign(fleet: &mut Fleet) -> (RolloutId, SignedFact) {
     let Statement::Census(census) = &fleet.fixtures.census.statement else { unreachable!() };
@@ -50,13 +48,6 @@ fn open_with_slow_members(mut fleet: Fleet, meanwhile: impl FnOnce(&mut Fleet)) 
 fn the_rollout_waits_for_those_that_are_off_once_and_not_in_each_wave() {
     let seconds = seconds_with_two_off(large_fleet());
     assert!((40..=45).contains(&seconds), "{seconds} s");
-}
-
-#[test]
-fn beside_released_agents_each_wave_waits() {
-    let fleet = started_with_released(Fixtures::with_electors(MEMBERS, 4), |node| node % 5 == 0);
-    let seconds = seconds_with_two_off(fleet);
-    assert!(seconds >= 60, "{seconds} s");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::lease::{Answer, Claim, Place};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::unavailable::Unavailable;
-use groundswell_protocol::version::AgentVersion;
 
 use super::*;
 use crate::fleet::fixtures::enrolment;
@@ -112,14 +111,11 @@ fn a_trial_without_a_lease_takes_a_place() {
 }
 
 #[test]
-fn a_call_of_the_fleet_is_paced_and_leaves_out_a_released_agent() {
+fn a_call_of_the_fleet_is_paced() {
     let mut fleet = zoned_fleet();
-    fleet.crash(50);
-    let peer = fleet.machines[50].id;
-    fleet.input(0, Input::PeerRuns { peer, version: AgentVersion::new(0, 3, 0) });
     let claim = Claim { zone: None, fleet: Some(Place { number: 0, of: 1 }), lasts_s: 600 };
     assert_eq!(refusal(&mut fleet, 41, 0, claim), None);
     assert!(questions(&fleet) <= ROLL_BATCH);
     fleet.advance(ROLL_ASK_AGAIN_AFTER);
-    assert_eq!(questions(&fleet), 78);
+    assert_eq!(questions(&fleet), 79);
 }

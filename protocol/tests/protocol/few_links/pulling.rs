@@ -1,7 +1,6 @@
 //! Votes and beacons that jurors offer each other by name.
 
 use groundswell_protocol::bounds::PULL_TIMEOUT;
-use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::wire::listing::{self, Listed, Register};
 
 use super::*;
@@ -66,25 +65,4 @@ fn a_machine_that_runs_no_version_seldom_repeats_that() {
     let before = writes(&fleet);
     fleet.advance(Span::seconds(20));
     assert_eq!(writes(&fleet), before);
-}
-
-/// Returns how many healthy votes are sent if the whole fleet is one wave.
-fn copies_of_votes(mut fleet: Fleet) -> usize {
-    let rollout = publish(&mut fleet, 20, |manifest| {
-        manifest.plan.ladder = vec![Rung::Permille(1000)];
-        manifest.plan.whole_waves = true;
-        manifest.plan.bake_s = 0;
-        manifest.plan.beacon_ms = 2_000;
-    });
-    assert!(fleet.run_until(MINUTE, |fleet| fleet.all_at(rollout, Stage::Confirmed)));
-
-    let is_healthy = |statement: &Statement| matches!(statement, Statement::Vote(vote) if vote.state == VoteState::Healthy);
-    sent(&fleet).flat_map(statements_in).filter(is_healthy).count()
-}
-
-#[test]
-fn even_a_small_jury_gets_fewer_copies_of_votes_than_with_released_agents() {
-    let pulled = copies_of_votes(started(Fixtures::with_electors(80, 16)));
-    let pushed = copies_of_votes(started_with_released(Fixtures::with_electors(80, 16), |_| true));
-    assert!(pulled * 6 <= pushed * 5, "{pulled} against {pushed}");
 }

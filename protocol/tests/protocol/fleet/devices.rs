@@ -40,7 +40,6 @@ impl Fleet {
         fixtures.census = census;
         let mut fleet = Self::of(fixtures);
         fleet.joined = Some(joined);
-        fleet.network.exchanges_versions = true;
         fleet.wall_clocks = (0..hubs + devices).map(|node| (node, MONDAY)).collect();
         fleet.install_first();
         let record = Record::Fact(inventory.signed);

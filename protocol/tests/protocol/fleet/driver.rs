@@ -16,7 +16,6 @@ impl Fleet {
                     // Cloned machines share a key, so both receive the frame.
                     for other in (0..self.machines.len()).filter(|other| *other != node) {
                         if self.machines[other].id == to {
-                            assert_readable(&frame, self.machines[other].version);
                             self.check_in_bytes += self.machines[other].line.map_or(0, |_| frame.len());
                             self.transmit(node, other, Via::Direct, &frame);
                         }
@@ -26,13 +25,9 @@ impl Fleet {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
                     self.check_in(node, &frame);
                 }
-                Effect::Broadcast(frame) => {
+                Effect::Broadcast(frame) | Effect::BroadcastTo { frame, .. } => {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
-                    self.gossip(node, AgentVersion::FIRST, &frame);
-                }
-                Effect::BroadcastTo { agents, frame } => {
-                    self.checker.check_frame(fleet, &self.machines[node], &frame);
-                    self.gossip(node, agents, &frame);
+                    self.gossip(node, &frame);
                 }
                 Effect::Persist { id, record } => {
                     let disk = &mut self.machines[node].disk;
@@ -170,13 +165,11 @@ impl Fleet {
         self.input(node, Input::Probed { component, tree, report });
     }
 
-    /// Gossips a frame to all agents, or only to those that understand extensions if `agents` requires it.
-    fn gossip(&mut self, from: usize, agents: AgentVersion, frame: &[u8]) {
+    fn gossip(&mut self, from: usize, frame: &[u8]) {
         self.log_frame(frame);
-        let least = agents.min(AgentVersion::EXTENSIBLE);
         let reached = if self.network.gossip { self.machines.len() } else { 0 };
         for to in (0..reached).filter(|to| *to != from) {
-            if self.machines[to].version >= least && self.machines[to].line.is_none() {
+            if self.machines[to].line.is_none() {
                 self.transmit(from, to, Via::Gossip, frame);
             }
         }
@@ -193,23 +186,16 @@ impl Fleet {
         if !reachable || self.generator.below(1000) < self.network.loss_permille {
             return;
         }
+        let is_in_tunnel = via == Via::Direct && !self.are_neighbours(from, to);
+        if is_in_tunnel && self.machines[from].version != self.machines[to].version {
+            self.schedule(from, 1, MachineEvent::TunnelOpened { with: to });
+            self.schedule(to, 1, MachineEvent::TunnelOpened { with: from });
+        }
         let twice = self.generator.below(1000) < self.network.duplicate_permille;
         for _ in 0..=u8::from(twice) {
             let delay = 1 + self.generator.below(self.network.jitter_ms + 1);
             self.schedule(to, delay, MachineEvent::Frame { from, via, bytes: frame.to_vec() });
         }
-    }
-}
-
-/// A released agent would refuse these frames, and blame their sender.
-fn assert_readable(bytes: &[u8], agent: AgentVersion) {
-    if agent < AgentVersion::V0_5 {
-        let frame = unwrapped(bytes);
-        let is_new = matches!(
-            frame,
-            Frame::PackedFacts { .. } | Frame::FactsOffer { .. } | Frame::FactsRequest { .. }
-        );
-        assert!(!is_new, "{agent} cannot read {frame:?}");
     }
 }
 

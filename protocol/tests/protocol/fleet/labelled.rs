@@ -27,7 +27,6 @@ impl Fleet {
         let census = Census::new(1, 1, Digest([0; 32]), &(0..count).map(enrol).collect::<Vec<_>>());
         fixtures.census = Fact::sign(fixtures.fleet, Statement::Census(Arc::new(census)), &[&fixtures.enrol]);
         let mut fleet = Self::of(fixtures);
-        fleet.network.exchanges_versions = true;
         fleet.wall_clocks = (0..count).map(|node| (node, MONDAY)).collect();
         fleet.install_first();
         let installed = Box::new(fleet.installed(0));

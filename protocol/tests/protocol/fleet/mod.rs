@@ -29,7 +29,6 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::{Entry, Frame};
 
 use self::checker::{Checker, Published};
@@ -50,8 +49,6 @@ pub(crate) struct Network {
     pub(crate) group: Vec<usize>,
     /// Two nodes behind NAT have no direct link, but still receive each other's gossip.
     pub(crate) behind_nat: BTreeSet<usize>,
-    /// Whether linked nodes exchange their agent versions.
-    pub(crate) exchanges_versions: bool,
     /// If set, nodes stand in a ring and link only at these distances. Other frames arrive as through a tunnel.
     pub(crate) link_distances: Option<&'static [usize]>,
     /// The direct frames that are lost.
@@ -61,6 +58,7 @@ pub(crate) struct Network {
 /// An event scheduled for a machine.
 enum MachineEvent {
     Frame { from: usize, via: Via, bytes: Vec<u8> },
+    TunnelOpened { with: usize },
     Flush(WriteId),
     Stored(RolloutId),
     Staged(RolloutId),
@@ -140,16 +138,6 @@ impl Fleet {
         fleet
     }
 
-    /// Like [`Self::new`], but the last node runs a released agent, so that all talk directly at any size up to 72.
-    pub(crate) fn with_released_agent(count: usize) -> Self {
-        let mut fleet = Self::bare(count);
-        fleet.machines[count - 1].version = AgentVersion::new(0, 3, 0);
-        fleet.network.exchanges_versions = true;
-        fleet.install_first();
-        fleet.start_all();
-        fleet
-    }
-
     /// Installs `FIRST` on machines that have not started.
     pub(crate) fn install_first(&mut self) {
         let installed =
@@ -192,7 +180,6 @@ impl Fleet {
                 jitter_ms: 4,
                 group,
                 behind_nat: BTreeSet::new(),
-                exchanges_versions: false,
                 link_distances: None,
                 drops: |_| false,
             },
@@ -279,7 +266,7 @@ impl Fleet {
                     let input = if up { Input::LinkUp(peer) } else { Input::LinkDown(peer) };
                     self.input(node, input);
                 }
-                if up && self.network.exchanges_versions {
+                if up {
                     for (node, peer) in [(a, b), (b, a)] {
                         let Machine { id: peer, version, .. } = self.machines[peer];
                         self.input(node, Input::PeerRuns { peer, version });
@@ -530,6 +517,10 @@ impl Fleet {
             }
             MachineEvent::Activated { component, tree } => self.finish_activation(to, component, tree),
             MachineEvent::Probed { component, tree } => self.finish_probe(to, component, tree),
+            MachineEvent::TunnelOpened { with } => {
+                let Machine { id: peer, version, .. } = self.machines[with];
+                self.input(to, Input::PeerRuns { peer, version });
+            }
             MachineEvent::Frame { .. } | MachineEvent::Restart => {}
         }
     }

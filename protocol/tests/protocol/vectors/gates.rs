@@ -83,7 +83,8 @@ pub(super) fn statements(fixtures: &Fixtures, vote: &Vote, beacon: &Beacon) -> V
         });
     let check = Some(Box::new(CheckResult { passed: true, note: "exit code 0".into() }));
     let checked = Vote { state: VoteState::Healthy, check, ..vote.clone() };
-    let with_clock = Beacon { needs_agent: AgentVersion::EXTENSIBLE, clock: Some(MONDAY), ..beacon.clone() };
+    let with_clock =
+        Beacon { needs_agent: AgentVersion::new(0, 2, 0), clock: Some(MONDAY), ..beacon.clone() };
     let flag = "new".to_owned();
     let variant = Some("off".to_owned());
     let reason = "a bug".to_owned();

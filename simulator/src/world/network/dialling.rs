@@ -118,10 +118,7 @@ impl World {
     fn report_link(&mut self, node: u32, peer: u32, dialled: Dialled) {
         let name = self.name_in_overlay(peer);
         let version = self.machines[peer as usize].version;
-        self.drive_overlay(node, |overlay, now| {
-            overlay.link_up(now, name, dialled);
-            overlay.peer_runs(now, name, version);
-        });
+        self.drive_overlay(node, |overlay, now| overlay.link_up(now, name, dialled));
         self.send_parked(node, peer);
         let peer = self.fleet.nodes[peer as usize];
         self.deliver(node, Input::LinkUp(peer));

@@ -1,4 +1,4 @@
-//! How an agent chooses its links without the overlay, as released agents do: two dozen at random, and one more for
+//! How an agent chooses its links in a fleet that is too small for the overlay: two dozen at random, and one more for
 //! each machine that it sends a frame to.
 
 use groundswell_protocol::bounds::JURY_MAX;

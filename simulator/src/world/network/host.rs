@@ -50,7 +50,7 @@ pub(super) struct Parked {
 
 #[derive(Default)]
 pub(super) struct Host {
-    /// `None` for a released agent, and while the machine is off.
+    /// `None` while the machine is off.
     pub(super) overlay: Option<Box<Overlay>>,
     pub(super) wakes_at: Option<Moment>,
     pub(super) ends: SmallMap<u32, End>,

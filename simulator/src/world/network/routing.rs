@@ -7,7 +7,6 @@ use groundswell_protocol::node::{Entropy, Input};
 use groundswell_protocol::overlay::message::{Channel, Contact, is_message};
 use groundswell_protocol::overlay::{Action, Overlay};
 use groundswell_protocol::time::Time;
-use groundswell_protocol::version::AgentVersion;
 
 use super::{Cargo, NetworkEvent, World};
 use crate::checkers::tunnels::Postmark;
@@ -34,9 +33,6 @@ impl World {
     }
 
     pub(super) fn start_overlay(&mut self, node: u32) {
-        if self.machines[node as usize].version < AgentVersion::OVERLAY {
-            return;
-        }
         let name = self.name_in_overlay(node);
         let entropy = Entropy(self.network.generator.bytes32());
         let cipher = self.network.post_office.cipher(name);
@@ -144,7 +140,9 @@ impl World {
             Action::Connect(name) => self.connect(node, self.machine_named(name)),
             Action::Located { member, beside } => self.dial_located(node, &member, &beside),
             Action::Close(name) => self.close_link(node, self.machine_named(name)),
-            Action::Runs { node: name, version } => {
+            // Every simulated overlay is of this build, whichever version its machine plays.
+            Action::Runs { node: name, .. } => {
+                let version = self.machines[self.machine_named(name) as usize].version;
                 self.deliver(node, Input::PeerRuns { peer: self.network.alias(name), version });
             }
         }

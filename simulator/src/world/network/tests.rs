@@ -90,21 +90,12 @@ fn the_ordeal_fails_if_the_bad_release_reaches_more_machines() {
 
 #[test]
 #[ignore = "long"]
-fn released_agents_manage_64_machines_also_beside_new_ones() {
-    for (nodes, permille) in [(32, 1000), (32, 500), (64, 1000), (64, 500), (64, 20)] {
+fn a_fleet_that_is_being_upgraded_finishes_a_release() {
+    for (nodes, permille) in [(32, 500), (64, 500), (100, 20), (100, 500), (100, 980)] {
         let mut scenario = shipped("released-agents", nodes);
         scenario.links.released_permille = permille;
         assert_eq!(play_checked(scenario).exposed, nodes);
     }
-}
-
-#[test]
-#[ignore = "long"]
-fn released_agents_stall_at_100_machines_as_real_ones_do() {
-    let outcome = World::play(shipped("released-agents", 100), 1, Box::new(|_| {}));
-    let is_stalled = outcome.violations.iter().any(|violation| violation.property == Property::L1);
-    assert!(is_stalled && outcome.ending.is_none(), "{}", outcome.summary());
-    assert_eq!(jurors_of(&outcome).links.most, LINKS_MAX as u64);
 }
 
 #[test]

@@ -1,8 +1,6 @@
-//! The two ways in which frames are written on a stream.
+//! How frames are written on a stream.
 //!
-//! In the *plain* format, each frame follows its length as four bytes, big-endian.
-//!
-//! The *compact* format has records. Each begins with four times its length plus its kind, in LEB128.
+//! A stream has records. Each begins with four times its length plus its kind, in LEB128.
 //!
 //! | kind | content |
 //! |---|---|
@@ -43,23 +41,16 @@ pub(super) enum ReadError {
     Stream(#[from] io::Error),
 }
 
-/// The format of one stream, with the state that each end keeps for it.
-pub(super) enum Format {
-    Plain,
-    Compact(History),
+/// The state that each end keeps for one stream.
+#[derive(Default)]
+pub(super) struct Format {
+    history: History,
 }
 
 impl Format {
-    pub(super) fn compact() -> Self {
-        Self::Compact(History::default())
-    }
-
     /// Encodes frames of 1 to [`DIRECT_FRAME_BYTES_MAX`] bytes. Unless all of it is written, the stream is of no more use.
     pub(super) fn encode<'a>(&mut self, frames: &[&'a [u8]]) -> Encoded<'a> {
-        match self {
-            Self::Plain => encode_plain(frames),
-            Self::Compact(history) => encode_compact(frames, history),
-        }
+        encode_records(frames, &mut self.history)
     }
 
     pub(super) async fn read(
@@ -67,10 +58,7 @@ impl Format {
         stream: &mut (impl AsyncRead + Unpin),
         budget: &Arc<ReceiveBudget>,
     ) -> Result<Record, ReadError> {
-        let record = match self {
-            Self::Plain => read_plain(stream, budget).await?,
-            Self::Compact(history) => read_compact(stream, budget, history).await?,
-        };
+        let record = read_record(stream, budget, &mut self.history).await?;
         record.reservation.mark_complete();
         Ok(record)
     }
@@ -112,17 +100,7 @@ impl<'a> Encoded<'a> {
     }
 }
 
-fn encode_plain<'a>(frames: &[&'a [u8]]) -> Encoded<'a> {
-    let mut encoded = Encoded::default();
-    for frame in frames {
-        let length = u32::try_from(frame.len()).unwrap_or(u32::MAX);
-        encoded.end().extend_from_slice(&length.to_be_bytes());
-        encoded.push_frame(frame);
-    }
-    encoded
-}
-
-fn encode_compact<'a>(frames: &[&'a [u8]], history: &mut History) -> Encoded<'a> {
+fn encode_records<'a>(frames: &[&'a [u8]], history: &mut History) -> Encoded<'a> {
     let mut encoded = Encoded::default();
     let mut batch = Vec::new();
     for frame in frames {
@@ -210,16 +188,7 @@ impl Record {
     }
 }
 
-async fn read_plain(
-    stream: &mut (impl AsyncRead + Unpin),
-    budget: &Arc<ReceiveBudget>,
-) -> Result<Record, ReadError> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).await?;
-    read_content(stream, budget, u32::from_be_bytes(length) as usize).await
-}
-
-async fn read_compact(
+async fn read_record(
     stream: &mut (impl AsyncRead + Unpin),
     budget: &Arc<ReceiveBudget>,
     history: &mut History,

@@ -1,4 +1,4 @@
-//! Tests of both formats, and of the choice between them.
+//! Tests of the format of frames on a stream.
 
 use futures::io::Cursor;
 use groundswell_protocol::overlay::message::MARK;
@@ -23,15 +23,16 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     builder.enable_time().start_paused(true).build().unwrap().block_on(future)
 }
 
-fn write(format: Format, frames: &[Vec<u8>], at_once: usize) -> Vec<u8> {
-    let mut outlet = Outlet { stream: Vec::new(), format };
+fn write(frames: &[Vec<u8>], at_once: usize) -> Vec<u8> {
+    let mut outlet = Outlet { stream: Vec::new(), format: Format::default() };
     for group in frames.chunks(at_once) {
         run(outlet.write(&Vec::from_iter(group.iter().map(Vec::as_slice)))).unwrap();
     }
     outlet.stream
 }
 
-fn read(mut format: Format, mut bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReadError> {
+fn read(mut bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReadError> {
+    let mut format = Format::default();
     let budget = ReceiveBudget::new(INCOMING_BYTES_MAX);
     let mut frames = Vec::new();
     while !bytes.is_empty() {
@@ -46,7 +47,7 @@ fn read(mut format: Format, mut bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReadError>
 fn read_record(kind: usize, content: &[u8]) -> Result<Vec<Vec<u8>>, ReadError> {
     let mut bytes = Vec::new();
     push_record(&mut bytes, kind, content);
-    read(Format::compact(), &bytes)
+    read(&bytes)
 }
 
 /// Returns a frame that begins with `first`, and cannot be compressed by itself.
@@ -64,45 +65,44 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #[test]
     fn frames_round_trip_in_order(frames in vec(any_frame(), 1..20), at_once in 1..8_usize) {
-        let plain = write(Format::Plain, &frames, at_once);
-        prop_assert!(read(Format::Plain, &plain).unwrap() == frames);
-        let compact = write(Format::compact(), &frames, at_once);
-        prop_assert!(read(Format::compact(), &compact).unwrap() == frames);
+        let bytes = write(&frames, at_once);
+        prop_assert!(read(&bytes).unwrap() == frames);
     }
 
     #[test]
     fn arbitrary_bytes_never_panic(bytes in vec(any::<u8>(), 0..64), kind in 0..4_usize) {
-        let _ = read(Format::Plain, &bytes);
-        let _ = read(Format::compact(), &bytes);
+        let _ = read(&bytes);
         let _ = read_record(kind, &bytes);
     }
 }
 
 #[test]
-fn the_formats_keep_their_bytes() {
+fn the_format_keeps_its_bytes() {
     let frames = [vec![7, 8], vec![MARK]];
-    assert_eq!(write(Format::Plain, &frames, 2), [0, 0, 0, 2, 7, 8, 0, 0, 0, 1, MARK]);
-    assert_eq!(write(Format::compact(), &frames, 2), [13, 2, 7, 8, 4, MARK]);
+    assert_eq!(write(&frames, 2), [13, 2, 7, 8, 4, MARK]);
 }
 
 #[test]
 fn a_repeat_costs_little_even_after_many_packets_of_the_overlay() {
     let mut frames = vec![noise(1, 500), vec![MARK; 10_000]];
-    let before = write(Format::compact(), &frames, 1).len();
+    let before = write(&frames, 1).len();
     assert!(before > 10_500, "the overlay's frames are not compressed");
     frames.push(noise(1, 500));
-    assert!(write(Format::compact(), &frames, 1).len() < before + 50);
+    assert!(write(&frames, 1).len() < before + 50);
 }
 
 #[test]
 fn lengths_outside_the_range_are_refused_before_anything_is_read() {
-    let longest = u32::try_from(DIRECT_FRAME_BYTES_MAX).unwrap();
-    for length in [0, longest + 1, u32::MAX] {
-        assert!(matches!(read(Format::Plain, &length.to_be_bytes()), Err(ReadError::Length { .. })));
-    }
-    assert!(matches!(read(Format::Plain, &longest.to_be_bytes()), Err(ReadError::Stream(_))), "truncated");
+    let longest = DIRECT_FRAME_BYTES_MAX;
+    let header_of = |length| {
+        let mut bytes = Vec::new();
+        push_record(&mut bytes, SINGLE, &vec![0; length]);
+        bytes[..bytes.len() - length].to_vec()
+    };
+    assert!(matches!(read(&header_of(longest + 1)), Err(ReadError::Length { .. })));
+    assert!(matches!(read(&header_of(longest)), Err(ReadError::Stream(_))), "truncated");
     assert!(matches!(read_record(SINGLE, &[]), Err(ReadError::Length { .. })));
-    assert!(matches!(read(Format::compact(), &[0xfc, 0xff, 0xff, 0x7f]), Err(ReadError::Length { .. })));
+    assert!(matches!(read(&[0xfc, 0xff, 0xff, 0x7f]), Err(ReadError::Length { .. })));
 }
 
 #[test]
@@ -115,8 +115,8 @@ fn malformed_and_oversized_batches_are_refused() {
 
 #[test]
 fn the_budget_counts_decompressed_bytes() {
-    let bytes = write(Format::compact(), &[vec![1; 10_000]], 1);
-    let fits = |budget| run(Format::compact().read(&mut &bytes[..], &ReceiveBudget::new(budget))).is_ok();
+    let bytes = write(&[vec![1; 10_000]], 1);
+    let fits = |budget| run(Format::default().read(&mut &bytes[..], &ReceiveBudget::new(budget))).is_ok();
     assert!(fits(11_000) && !fits(9_000));
 }
 
@@ -124,7 +124,7 @@ fn the_budget_counts_decompressed_bytes() {
 fn a_failed_write_tells_whether_a_frame_may_have_arrived() {
     let may_have_arrived = |room: usize, frames: usize| {
         let stream = Cursor::new(vec![0_u8; room].into_boxed_slice());
-        let mut outlet = Outlet { stream, format: Format::Plain };
+        let mut outlet = Outlet { stream, format: Format::default() };
         run(outlet.write(&vec![&b"frame"[..]; frames])).unwrap_err().may_have_arrived
     };
     assert!(!may_have_arrived(0, 2) && !may_have_arrived(5, 1));
@@ -138,11 +138,11 @@ fn swarm_in_memory(seed: u8) -> Swarm<libp2p_stream::Behaviour> {
     Swarm::new(transport, libp2p_stream::Behaviour::new(), key.public().to_peer_id(), config)
 }
 
-/// Sends a burst to a peer that speaks only `protocol`, and returns in how many records it arrived.
-async fn send_burst(protocol: StreamProtocol, mut format: Format) -> usize {
+/// Sends a burst to a peer, and returns in how many records it arrived.
+async fn send_burst() -> usize {
     let mut receiver = swarm_in_memory(1);
     let to = node_of(receiver.local_peer_id()).unwrap();
-    let mut incoming = receiver.behaviour().new_control().accept(protocol).unwrap();
+    let mut incoming = receiver.behaviour().new_control().accept(PROTOCOL).unwrap();
     receiver.listen_on("/memory/0".parse().unwrap()).unwrap();
     let SwarmEvent::NewListenAddr { address, .. } = receiver.select_next_some().await else {
         panic!("no address")
@@ -167,6 +167,7 @@ async fn send_burst(protocol: StreamProtocol, mut format: Format) -> usize {
     let mut stream = incoming.next().await.unwrap().1;
     streams::greet(&mut stream).await.unwrap();
     let budget = ReceiveBudget::new(INCOMING_BYTES_MAX);
+    let mut format = Format::default();
     let mut arrived = Vec::new();
     let mut records = 0;
     while arrived.len() < frames.len() {
@@ -180,10 +181,5 @@ async fn send_burst(protocol: StreamProtocol, mut format: Format) -> usize {
 
 #[tokio::test]
 async fn a_burst_travels_as_one_batch() {
-    assert_eq!(timeout(PART_TIMEOUT, send_burst(COMPACT_PROTOCOL, Format::compact())).await, Ok(1));
-}
-
-#[tokio::test]
-async fn a_released_agent_gets_plain_frames() {
-    assert_eq!(timeout(PART_TIMEOUT, send_burst(PROTOCOL, Format::Plain)).await, Ok(2_000));
+    assert_eq!(timeout(PART_TIMEOUT, send_burst()).await, Ok(1));
 }

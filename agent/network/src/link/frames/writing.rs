@@ -10,7 +10,7 @@ use libp2p_stream::Control;
 use tokio::sync::mpsc;
 
 use super::format::{Encoded, Format};
-use super::{COMPACT_PROTOCOL, PART_BYTES, PROTOCOL, with_timeout};
+use super::{PART_BYTES, PROTOCOL, with_timeout};
 use crate::link::outgoing::QueuedFrame;
 use crate::link::streams;
 use crate::link::traffic::TrafficCounters;
@@ -83,13 +83,8 @@ impl Writer {
     }
 
     async fn open(&mut self) -> io::Result<Outlet<Stream>> {
-        match streams::open(&mut self.control, self.to, COMPACT_PROTOCOL).await {
-            Ok(stream) => return Ok(Outlet { stream, format: Format::compact() }),
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
-            Err(error) => return Err(error),
-        }
         let stream = streams::open(&mut self.control, self.to, PROTOCOL).await?;
-        Ok(Outlet { stream, format: Format::Plain })
+        Ok(Outlet { stream, format: Format::default() })
     }
 }
 

@@ -7,7 +7,6 @@ use libp2p::PeerId;
 use libp2p::gossipsub::{MessageAcceptance, MessageId, PublishError};
 
 use super::super::settings::GOSSIP_FRAME_BYTES_MAX;
-use super::super::topics::Audience;
 use super::super::{GossipToken, GossipValidation, LinkEvent, Via};
 use super::SwarmTask;
 
@@ -20,8 +19,8 @@ pub(super) enum Attempt {
 
 impl SwarmTask {
     /// Hands a frame to gossipsub. Returns false if it must be retried.
-    pub(super) fn publish(&mut self, audience: Audience, frame: &[u8], attempt: Attempt) -> bool {
-        let topic = self.topics.of(audience).hash();
+    pub(super) fn publish(&mut self, frame: &[u8], attempt: Attempt) -> bool {
+        let topic = self.topics.own().hash();
         match self.swarm.behaviour_mut().gossip.publish(topic, frame) {
             Ok(_) => {
                 self.counters.gossip_published.add_one();
@@ -47,13 +46,10 @@ impl SwarmTask {
 
     /// Retries the frames that could not be published earlier.
     pub(super) fn publish_waiting(&mut self) {
-        for audience in Audience::ALL {
-            let mut waiting = std::mem::take(&mut self.unpublished[audience as usize]);
-            let expired =
-                waiting.retry(Instant::now(), |frame| self.publish(audience, frame, Attempt::Retry));
-            self.unpublished[audience as usize] = waiting;
-            self.counters.gossip_dropped.add(expired);
-        }
+        let mut waiting = std::mem::take(&mut self.unpublished);
+        let expired = waiting.retry(Instant::now(), |frame| self.publish(frame, Attempt::Retry));
+        self.unpublished = waiting;
+        self.counters.gossip_dropped.add(expired);
     }
 
     /// Tells gossipsub whether to forward a message.

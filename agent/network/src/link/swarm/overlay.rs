@@ -1,6 +1,5 @@
 //! Drives the [overlay](groundswell_protocol::overlay): reports members, links and messages, and performs its actions.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,11 +7,9 @@ use groundswell_protocol::bounds::FULL_MESH_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::overlay::message::{Channel, Message, is_message};
 use groundswell_protocol::overlay::{Action, Dialled, Overlay};
-use groundswell_protocol::version::AgentVersion;
 
 use super::super::gate::Direction;
 use super::super::outgoing::QueuedFrame;
-use super::super::settings::PARKED_TIMEOUT;
 use super::super::{LinkEvent, Via};
 use super::SwarmTask;
 
@@ -20,7 +17,6 @@ use super::SwarmTask;
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// A stream that has ended within this time still counts as a use of its link.
 const STREAM_COUNTS_FOR: Duration = Duration::from_secs(3);
-const HELD_MAX: usize = 256;
 /// No member is dialled at random while so many dials are in flight.
 const BLIND_DIALS_MAX: usize = 8;
 
@@ -29,17 +25,7 @@ const BLIND_DIALS_MAX: usize = 8;
 pub(super) struct OverlayState {
     /// The members that are always on.
     pub(super) members: Arc<[NodeId]>,
-    /// The agents of the linked peers, as far as they are known.
-    pub(super) versions: BTreeMap<NodeId, AgentVersion>,
-    held: Vec<Held>,
     settled_at: Option<Instant>,
-}
-
-/// A message that waits until its receiver's agent is known. A released one would blame the sender for it.
-struct Held {
-    to: NodeId,
-    frame: QueuedFrame,
-    since: Instant,
 }
 
 // What the overlay is told.
@@ -91,21 +77,6 @@ impl SwarmTask {
                 self.overlay.tell(|overlay, now| overlay.link_up(now, node, dialled));
             }
         }
-        if let Some(version) = self.overlaid.versions.get(&node) {
-            self.overlay.tell(|overlay, now| overlay.peer_runs(now, node, *version));
-        }
-    }
-
-    /// Records a linked peer's agent, and releases the messages that have waited for that.
-    pub(super) fn note_version(&mut self, node: NodeId, version: AgentVersion) {
-        if !self.connections.is_linked(&node) {
-            return;
-        }
-        self.overlaid.versions.insert(node, version);
-        self.overlay.tell(|overlay, now| overlay.peer_runs(now, node, version));
-        for held in Vec::from_iter(self.overlaid.held.extract_if(.., |held| held.to == node)) {
-            self.send_message(node, held.frame);
-        }
     }
 
     /// Passes a direct frame to the overlay or to the driver.
@@ -113,9 +84,6 @@ impl SwarmTask {
         if !is_message(&bytes) {
             self.note_use(&from);
             return self.deliver(from, Channel::Core, bytes);
-        }
-        if !self.overlaid.versions.contains_key(&from) {
-            self.note_version(from, AgentVersion::OVERLAY);
         }
         self.overlay.tell(|overlay, now| overlay.receive(now, from, &bytes));
     }
@@ -188,27 +156,10 @@ impl SwarmTask {
     }
 
     fn transmit(&mut self, to: NodeId, bytes: Vec<u8>) {
-        let is_for_overlay = is_message(&bytes);
         match QueuedFrame::new(bytes, &self.channels.send_budget) {
-            Some(frame) if is_for_overlay => self.send_message(to, frame),
             Some(frame) => self.queue(to, frame),
             None => self.counters.count_overflow(),
         }
-    }
-
-    fn send_message(&mut self, to: NodeId, frame: QueuedFrame) {
-        match self.overlaid.versions.get(&to) {
-            Some(version) if *version >= AgentVersion::OVERLAY => self.queue(to, frame),
-            None if self.overlaid.held.len() < HELD_MAX => {
-                self.overlaid.held.push(Held { to, frame, since: Instant::now() });
-            }
-            _ => self.counters.frames_dropped.add_one(),
-        }
-    }
-
-    pub(super) fn expire_held_messages(&mut self, now: Instant) {
-        let expired = self.overlaid.held.extract_if(.., |held| now >= held.since + PARKED_TIMEOUT);
-        self.counters.frames_dropped.add(expired.count());
     }
 
     fn deliver(&mut self, from: NodeId, channel: Channel, bytes: Vec<u8>) {

@@ -50,8 +50,7 @@ impl SwarmTask {
     /// Dials a node for a call, or first looks for its address.
     pub(super) fn connect(&mut self, node: NodeId) {
         let is_expected = self.dial_on_demand(node);
-        // Released agents answer no search of the overlay, so a guest also asks its links.
-        let asks_links = if self.is_sparse() { !self.overlay.is_active() } else { !is_expected };
+        let asks_links = !self.is_sparse() && !is_expected;
         let is_unknown = self.book.addresses(&node).is_empty();
         if asks_links && is_unknown && self.is_meshed(&node) {
             self.lookups.want(node, Instant::now());

@@ -18,7 +18,6 @@ use super::super::address_book::AddressSource;
 use super::super::gate::Direction;
 use super::super::pings::{PING_EVERY, PING_TIMEOUT};
 use super::super::settings::over_tcp;
-use super::super::topics::Audience;
 use super::{LINGER, SwarmTask};
 
 /// Dials in flight.
@@ -48,8 +47,7 @@ impl SwarmTask {
         self.starvation.record_delay(now.saturating_duration_since(self.upkeep_at));
         let expired = self.outgoing.expire(now);
         self.counters.frames_dropped.add(expired);
-        self.expire_held_messages(now);
-        if self.unpublished.iter().any(|waiting| !waiting.is_empty()) {
+        if !self.unpublished.is_empty() {
             self.publish_waiting();
         }
 
@@ -123,11 +121,6 @@ impl SwarmTask {
         }
         if !self.is_sparse() {
             return self.dial_in_mesh(node);
-        }
-        // A guest cannot tell whether a fleet of this size has released agents, and so no overlay.
-        let may_be_mesh = !self.overlay.is_active() && self.overlaid.members.len() <= DIRECT_FLEET_MAX;
-        if may_be_mesh {
-            self.dial_in_mesh(node);
         }
         self.demand_link(node)
     }
@@ -287,7 +280,7 @@ impl SwarmTask {
 
     /// Disconnects the peers that have not subscribed to gossip within [`SUBSCRIBE_TIMEOUT`].
     fn relink_unsubscribed(&mut self, now: Instant) {
-        let topic = self.topics.of(Audience::Everybody).hash();
+        let topic = self.topics.own().hash();
         let gossip = &self.swarm.behaviour().gossip;
         let subscribed: BTreeSet<_> = gossip
             .all_peers()

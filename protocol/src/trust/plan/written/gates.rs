@@ -111,7 +111,7 @@ impl WrittenPlan {
         let (start, zone) = start.transpose().map_err(at(&["start"]))?.unzip();
         schedule.start = start;
         if schedule.windows.is_empty() && schedule.blackout.is_empty() {
-            // Only a start's time zone is kept, to show it in. One alone is no reason to leave out old agents.
+            // Only a start's time zone is kept, to show it in.
             let time_zone = zone.as_ref().map(|zone| zone.name.clone());
             return Ok(Schedule {
                 start,
