@@ -42,7 +42,7 @@ use crate::jury::JurorViews;
 use crate::messages::{
     ANSWER_MAX, AgentStatus, ERROR_MAX, RELEASE_MAX, ReloadOutcome, Submission, SubmitOutcome,
 };
-use crate::rollouts::{RolloutRecord, RolloutsAnswer, remove_values};
+use crate::rollouts::{RolloutRecord, RolloutsAnswer};
 
 pub use components::LogReader;
 pub use error::{ClientError, ClientErrorKind};
@@ -89,26 +89,20 @@ impl Client {
         self.status_at("/v1/status").await
     }
 
-    /// Returns the status with what the other members report, unless the agent is older than 0.3.0.
+    /// Returns the status with what the other members report.
     pub async fn fleet_status(&self) -> Result<AgentStatus, ClientError> {
         self.status_at("/v1/status?fleet").await
     }
 
     async fn status_at(&self, path: &str) -> Result<AgentStatus, ClientError> {
         let json = self.bytes(request(Method::GET, path, Body::empty()), ANSWER_MAX).await?;
-        let mut status = AgentStatus::from_json(&json).map_err(|error| invalid_json(&error))?;
-        // An older agent leaves them in.
-        remove_values(&mut status.node.rollouts);
-        Ok(status)
+        AgentStatus::from_json(&json).map_err(|error| invalid_json(&error))
     }
 
-    /// Returns the history of rollouts, newest first. It is empty for agents before 0.2.0.
+    /// Returns the history of rollouts, newest first.
     pub async fn rollouts(&self) -> Result<Vec<RolloutRecord>, ClientError> {
-        let asked: Result<RolloutsAnswer, _> = self.get("/v1/rollouts").await;
-        match asked {
-            Err(error) if error.kind == ClientErrorKind::NotFound => Ok(Vec::new()),
-            answer => Ok(answer?.rollouts.into_iter().map(RolloutRecord::without_values).collect()),
-        }
+        let answer: RolloutsAnswer = self.get("/v1/rollouts").await?;
+        Ok(answer.rollouts)
     }
 
     /// Streams buffered events numbered above `after` (0 for all), then live ones until the agent stops.
@@ -134,7 +128,7 @@ impl Client {
     /// Returns a rollout's signed manifest and pinned census. They are not verified.
     ///
     /// # Errors
-    /// `NotFound` if the agent does not keep the rollout, or is older than 0.2.0; see [`ClientErrorKind`].
+    /// `NotFound` if the agent does not keep the rollout; see [`ClientErrorKind`].
     pub async fn release(&self, rollout: RolloutId) -> Result<Vec<SignedFact>, ClientError> {
         let asked = request(Method::GET, &format!("/v1/rollouts/{rollout}"), Body::empty());
         let bytes = self.bytes(asked, RELEASE_MAX).await?;

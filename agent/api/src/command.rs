@@ -9,7 +9,6 @@ use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
 use groundswell_protocol::trust::scope::Subject;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner, Signer};
 use groundswell_release::problem::Problem;
@@ -59,10 +58,6 @@ impl CommandTarget {
         let documents = match client.release(claimed.rollout).await {
             Ok(documents) => documents,
             Err(error) if error.kind != ClientErrorKind::NotFound => return Err(error),
-            // Keeps scripts working during a fleet upgrade. Once the policy excludes old agents, none can pose as one.
-            Err(_) if may_be_too_old(&client.status().await?.version, &bundle) => {
-                return Ok(Self { rollout: claimed.clone(), bundle, vouched: None });
-            }
             Err(error) => {
                 return Err(ClientError {
                     what: what.to_owned(),
@@ -159,12 +154,6 @@ fn check_gates(
         return Err("the agent reports other environments or parts than were signed".to_owned());
     }
     Ok(())
-}
-
-/// Whether an agent of this version may be unable to serve the signed documents.
-fn may_be_too_old(agent: &str, bundle: &FleetBundle) -> bool {
-    let is_old = agent.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::EXTENSIBLE);
-    is_old && bundle.newest_policy().needs_agent < AgentVersion::EXTENSIBLE
 }
 
 fn bad_input(what: &str, why: String, todo: &str) -> ClientError {

@@ -48,8 +48,7 @@ pub struct Served {
     /// Where the machine can be reached. Empty if `components` is.
     pub addresses: Vec<IpAddr>,
     pub components: Vec<ServedComponent>,
-    /// The environment whose programs these are. It lags behind the member list while the machine moves. Agents before
-    /// 0.5.0 do not say.
+    /// The environment whose programs these are. It lags behind the member list while the machine moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
 }

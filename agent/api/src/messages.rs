@@ -20,7 +20,7 @@
 //! | `POST /v1/blobs/missing` with a [`DigestList`] | [`MissingAnswer`] |
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
 //! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |
-//! | `POST /v1/compressed-blobs` with such a batch as a zstd frame | the same; since 0.4.0 |
+//! | `POST /v1/compressed-blobs` with such a batch as a zstd frame | the same |
 //! | `PUT /v1/egress` with an [`EgressRequest`] | 204; 422 if the budget is out of bounds |
 //! | `POST /v1/imports` with facts and their rollouts in the codec's form | 204; 409 if they do not prove each done |
 //! | `POST /v1/busy` with a [`BusyRequest`] | `null` |
@@ -83,12 +83,12 @@ pub struct AgentStatus {
     /// When this status was taken.
     pub now_unix_ms: u64,
     pub node: Status,
-    /// Which of the node's rollouts are rollbacks. Agents before 0.5.0 do not say.
+    /// Which of the node's rollouts are rollbacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rollbacks: Vec<RolloutId>,
     /// The processes that the agent supervises.
     pub services: Vec<ServiceView>,
-    /// All configured components. Older agents send none.
+    /// All configured components.
     #[serde(default)]
     pub components: Vec<ComponentView>,
     /// Files that programs wrote into their active slots, as of the last scan.
@@ -236,7 +236,7 @@ pub struct BackgroundLimitView {
     pub bytes_per_second: Option<u64>,
 }
 
-/// Joining, and what other members keep for this machine. Older agents send none of it.
+/// Joining, and what other members keep for this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MembershipView {

@@ -10,7 +10,6 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::command::{Instruction, Waiver};
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::name_for_commands;
 use groundswell_release::problem::Problem;
 
@@ -26,20 +25,10 @@ pub fn absent_jurors(rollout: &RolloutStatus) -> Vec<NodeId> {
     if counts_votes && lacks_quorum { silent } else { Vec::new() }
 }
 
-/// Returns the members whose agents are known to be too old for a waiver.
-pub fn too_old(status: &Status) -> impl Iterator<Item = NodeId> {
-    status
-        .members
-        .iter()
-        .filter(|member| member.agent.is_some_and(|agent| agent < AgentVersion::WAIVERS))
-        .map(|member| member.enrolment.node)
-}
-
-/// Returns the waiver that a promotion to `open` ranks needs beyond the one in force, unless the agent would refuse it.
-pub fn waiver(status: &Status, rollout: &RolloutStatus, open: u32) -> Option<Waiver> {
+/// Returns the waiver that a promotion to `open` ranks needs beyond the one in force.
+pub fn waiver(rollout: &RolloutStatus, open: u32) -> Option<Waiver> {
     let absent = absent_seats(rollout);
-    let is_agent_too_old = too_old(status).any(|node| node == status.node);
-    if absent == 0 || is_agent_too_old {
+    if absent == 0 {
         return None;
     }
 
@@ -65,8 +54,8 @@ fn absent_seats(rollout: &RolloutStatus) -> u64 {
 }
 
 /// Returns the instructions that promote to `open` ranks, in the order in which to submit them.
-pub fn instructions(status: &Status, rollout: &RolloutStatus, open: u32) -> Vec<Instruction> {
-    match waiver(status, rollout, open) {
+pub fn instructions(rollout: &RolloutStatus, open: u32) -> Vec<Instruction> {
+    match waiver(rollout, open) {
         Some(waiver) => vec![Instruction::Waive(waiver), Instruction::Promote(open)],
         None => vec![Instruction::Promote(open)],
     }
@@ -106,8 +95,7 @@ pub fn promoted_devices(rollout: &RolloutStatus, open: u32) -> Option<u32> {
 /// Returns how many ranks a promotion by one wave opens. Fails if that would enter a ring that lacks an approval.
 pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Problem> {
     let open = rollout.open;
-    let lacks_only_waiver =
-        waiver(status, rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open);
+    let lacks_only_waiver = waiver(rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open);
     if lacks_only_waiver {
         return Ok(open);
     }
@@ -174,22 +162,16 @@ mod tests {
 
     #[test]
     fn a_waiver_is_signed_only_without_a_quorum_and_only_if_it_adds_something() {
-        let mut status = status(Vec::new());
-        assert_eq!(instructions(&status, &without(4), 12), [Instruction::Promote(12)]);
+        assert_eq!(instructions(&without(4), 12), [Instruction::Promote(12)]);
         let mut rollout = without(5);
         let first = Waiver { open: 12, absent: 0b1_1111 };
-        assert_eq!(
-            instructions(&status, &rollout, 12),
-            [Instruction::Waive(first), Instruction::Promote(12)]
-        );
+        assert_eq!(instructions(&rollout, 12), [Instruction::Waive(first), Instruction::Promote(12)]);
         rollout.gates.waiver = Some(first);
-        assert_eq!(waiver(&status, &rollout, 12), None);
+        assert_eq!(waiver(&rollout, 12), None);
         rollout.ballots[0].fresh = true;
         rollout.ballots[6].fresh = false;
-        assert_eq!(waiver(&status, &rollout, 12), Some(Waiver { open: 12, absent: 0b101_1111 }));
-        assert_eq!(waiver(&status, &rollout, 13), Some(Waiver { open: 13, absent: 0b101_1110 }));
-        status.members.iter_mut().for_each(|member| member.agent = Some(AgentVersion::EXTENSIBLE));
-        assert_eq!(waiver(&status, &rollout, 13), None, "the agent would refuse it");
+        assert_eq!(waiver(&rollout, 12), Some(Waiver { open: 12, absent: 0b101_1111 }));
+        assert_eq!(waiver(&rollout, 13), Some(Waiver { open: 13, absent: 0b101_1110 }));
         rollout.tally.hold_at = 0;
         assert!(absent_jurors(&rollout).is_empty(), "outside a drawn jury nobody is heard");
     }
@@ -201,7 +183,7 @@ mod tests {
         assert_eq!((next_step(&status, &without(4)), next_step(&status, &rollout)), (Ok(1), Ok(12)));
         rollout.open = 12;
         assert_eq!(next_step(&status, &rollout), Ok(12), "they are open, and lack the waiver");
-        rollout.gates.waiver = waiver(&status, &rollout, 12);
+        rollout.gates.waiver = waiver(&rollout, 12);
         assert_eq!(next_step(&status, &rollout), Ok(13));
     }
 }

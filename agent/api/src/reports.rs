@@ -2,7 +2,7 @@
 //!
 //! A machine tells its [`Trouble`] at once. The rest is asked for while somebody looks, so a fleet that is well sends nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use groundswell_protocol::facts::RolloutId;
@@ -28,13 +28,10 @@ pub struct FleetHealth {
     /// The members' reports, sorted by node. These and all that follows are sent only with `?fleet`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reports: Vec<MachineReport>,
-    /// Members that were asked for a report in vain, other than those whose agent is too old for one. In a large
-    /// fleet, also those that their watcher has lost. Sorted by node.
+    /// Members that were asked for a report in vain. In a large fleet, also those that their watcher has lost. Sorted by
+    /// node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<Unanswered>,
-    /// Members whose agent is too old for a fleet of this size, sorted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub outdated: Vec<NodeId>,
     /// How many members of a large fleet have neither answered nor failed to yet. Their figures are missing.
     #[serde(skip_serializing_if = "is_zero")]
     pub unreported: usize,
@@ -183,8 +180,6 @@ pub struct Troubles {
 pub struct Findings {
     /// The members that do not answer, each with the milliseconds for which it has not.
     pub silent: BTreeMap<NodeId, u64>,
-    /// The members whose agent is too old for a fleet of this size.
-    pub outdated: BTreeSet<NodeId>,
     /// Without this, further members may be silent.
     pub is_complete: bool,
 }
@@ -194,8 +189,6 @@ pub struct Findings {
 pub struct Collected {
     #[serde(flatten)]
     pub troubles: Troubles,
-    /// Agents before 0.4 have none.
-    #[serde(default)]
     pub findings: Findings,
 }
 
@@ -293,7 +286,7 @@ pub struct Traits {
     pub settings: Vec<ComponentName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub runs_as_root: bool,
-    /// The name or id of its program's user. `None` for root, a container or an existing unit, and before 0.5.0.
+    /// The name or id of its program's user. `None` for root, a container or an existing unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// Every user of the machine can enter the directory of its versions.

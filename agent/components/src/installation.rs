@@ -15,13 +15,11 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::{Definition, Instances, Keep};
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{Account, RunAs, Supervisor};
 use groundswell_secrets::keyring::Keyring;
-use groundswell_state::Format;
 use groundswell_state::dataset::Directories;
 use groundswell_state::snapshots::Snapshots;
 use groundswell_storage::access::reopen_version;
@@ -76,16 +74,6 @@ pub struct Host {
     /// The channel to the launcher, if one has started this agent.
     pub launcher: Option<Arc<Launched>>,
     pub started_unix_ms: u64,
-}
-
-/// Returns the format that an agent may write: the plain one for as long as an older agent may take over again.
-pub fn format_under(launcher: Option<&Launched>) -> Format {
-    let fallback = launcher.and_then(Launched::fallback_version);
-    if fallback.is_some_and(|version| version < AgentVersion::V0_5) {
-        Format::Plain
-    } else {
-        Format::Packed
-    }
 }
 
 /// What this agent has found out about the component's right to its state.
@@ -187,11 +175,7 @@ impl Installation {
     }
 
     pub(crate) fn snapshots(&self) -> Snapshots {
-        snapshots_of(&self.config, Some(&self.record), self.data()).writing(self.format())
-    }
-
-    pub(crate) fn format(&self) -> Format {
-        format_under(self.host.launcher.as_deref())
+        snapshots_of(&self.config, Some(&self.record), self.data())
     }
 
     pub(crate) fn started_unix_ms(&self) -> u64 {

@@ -136,7 +136,7 @@
 //!    `drivers/unit/` is a short example of a kind that runs something, and `drivers/packages/` of one that installs.
 //! 4. `drivers/mod.rs`: declare the module, and add the driver to the list in `Drivers::new`.
 //!
-//! A new key must also raise `Definition::min_agent` to `AgentVersion::UNRELEASED`, since released agents would refuse it.
+//! A release with a new key must need `AgentVersion::UNRELEASED`, since the previous agent would refuse it.
 //! The signed `kind` is only a label for the policy and gets no new value: `effect` names the existing ones that fit.
 //!
 //! A switch calls `check` while the old version is serving, then `prepare`. Once the switch is recorded, it calls `install`,

@@ -11,7 +11,6 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Hook, SwitchMode};
-use groundswell_state::Format;
 use groundswell_state::snapshots::{Draft, Limits, Reason, SetAside, Snapshot, SnapshotError};
 use rustix::fs::statvfs;
 use tokio_util::sync::CancellationToken;
@@ -283,9 +282,6 @@ impl<'a> State<'a> {
         let custody = self.installed.custody(folders).await?;
         self.installed.clearance.is_cleared = false;
         self.installed.outbox().set_held(None);
-        if self.installed.format() == Format::Plain && !custody.read().await?.is_in_force() {
-            return Ok(());
-        }
         let snapshots = custody.snapshots.clone();
         let snapshot = blocking(move || snapshots.get(id)).await??;
         Ok(custody.note_restore(&snapshot).await?)

@@ -4,7 +4,6 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::contents::name_some;
 use groundswell_release::definition::Source;
-use groundswell_state::Format;
 
 use crate::custody::{Circumstances, Refusal};
 use crate::error::WorkError;
@@ -108,15 +107,11 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
 
     let custody = installed.custody(version.state_folders()).await?;
     let is_in_force = custody.read().await?.is_in_force();
-    // The agent that may come back would not keep the record up to date.
-    if !is_in_force && installed.format() == Format::Plain && is_running {
-        return Ok(());
-    }
     // A purge may have come between.
     let circumstances =
         Circumstances { is_running: is_running || (is_cleared && is_in_force), ..circumstances };
     let permission = custody.permit(circumstances).await?;
-    if (is_cleared && permission.is_recorded) || (!is_in_force && installed.format() == Format::Plain) {
+    if is_cleared && permission.is_recorded {
         return Ok(());
     }
     // A failover's lease rules a successor out, whatever the witnesses know.

@@ -34,16 +34,15 @@ pub struct BackupConfig {
 #[serde(deny_unknown_fields)]
 pub(super) struct BackupFile {
     /// `"s3://BUCKET/FOLDER?region=REGION"` for Amazon S3, or `"s3://BUCKET/FOLDER?endpoint=https://HOST"` for other
-    /// storage, to which `&region=REGION` may be added. Required. Needs agent 0.4.0.
+    /// storage, to which `&region=REGION` may be added. Required.
     to: String,
-    /// The id of a key that may list, read and write there, or `"file:PATH"`. Required. Needs agent 0.4.0.
+    /// The id of a key that may list, read and write there, or `"file:PATH"`. Required.
     access_key: String,
-    /// That key's secret, or `"file:PATH"`. Required. Needs agent 0.4.0.
+    /// That key's secret, or `"file:PATH"`. Required.
     secret_key: String,
-    /// How often a backup is sent. Default: `"15m"`. Needs agent 0.4.0.
+    /// How often a backup is sent. Default: `"15m"`.
     every: Option<Time>,
-    /// For how many days the last backup of the day is kept, in addition to the newest 24. Default: 30. Needs agent
-    /// 0.4.0.
+    /// For how many days the last backup of the day is kept, in addition to the newest 24. Default: 30.
     keep_days: Option<NonZeroU16>,
 }
 

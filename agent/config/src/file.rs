@@ -74,7 +74,7 @@ pub(crate) struct ConfigFile {
     recovery_key: Option<keys::Key>,
     /// The maximum disk space for copies of other machines' state. Default: half of the disk.
     copies_bytes_max: Option<Size>,
-    /// Makes this machine send the whole fleet's backup to S3-compatible storage. Needs agent 0.4.0.
+    /// Makes this machine send the whole fleet's backup to S3-compatible storage.
     backup: Option<Spanned<backup::BackupFile>>,
     /// The Unix socket of the control API, which `swell` commands use. Default: `agent.sock` in `data`.
     socket: Option<Spanned<PathBuf>>,
@@ -87,10 +87,10 @@ pub(crate) struct ConfigFile {
     /// name server, which needs root and the program `ip`; the package writes this into a new file. An address such as
     /// `"127.0.0.1:8600"` answers only those names, and only there.
     dns: Option<Dns>,
-    /// Where the machine accepts client connections for applications with a `host`. Needs agent 0.4.0.
+    /// Where the machine accepts client connections for applications with a `host`.
     #[serde(default)]
     front: FrontConfig,
-    /// Keys for ACME certificate authorities that require external account binding. Needs agent 0.5.0.
+    /// Keys for ACME certificate authorities that require external account binding.
     #[serde(default)]
     acme_binding: Vec<Spanned<acme::AcmeBindingFile>>,
     /// Serves a web page that shows the fleet, at an address such as `"127.0.0.1:9747"`.

@@ -1,6 +1,4 @@
 //! The `[log]` section, and setting up the logs by it.
-//!
-//! Much of this file keeps old filters working: a filter names modules, and modules have moved since earlier versions.
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,120 +69,8 @@ pub fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
     if level.trim().is_empty() {
         return Err(bad("it is empty".to_owned()));
     }
-    let directives = with_current_module_names(&normalise_filter(level).map_err(bad)?);
+    let directives = normalise_filter(level).map_err(bad)?;
     EnvFilter::try_new(format!("{QUIET_LIBRARIES},{directives}")).map_err(|error| bad(error.to_string()))
-}
-
-/// Up to version 0.2 the agent was this one crate.
-const FORMER_CRATE: &str = "groundswell_agent";
-/// The modules of [`FORMER_CRATE`] that log, and where they are now.
-const MOVED: [(&str, &str); 23] = [
-    ("access", "groundswell_storage::access"),
-    ("audit", "groundswell_history::audit"),
-    ("component", "groundswell_components"),
-    ("control", "groundswell_daemon::control"),
-    ("control::server", "groundswell_http::server"),
-    ("courtesy", "groundswell_network::courtesy"),
-    ("driver", "groundswell_daemon::event_loop"),
-    ("flags", "groundswell_components::flags"),
-    ("health", "groundswell_running::health"),
-    ("history", "groundswell_history::rollouts"),
-    ("joining", "groundswell_network::joining"),
-    ("link", "groundswell_network::link"),
-    ("maintenance", "groundswell_daemon::maintenance"),
-    ("measure", "groundswell_measuring"),
-    ("notifications", "groundswell_reporting::notifications"),
-    ("notify", "groundswell_running::notify"),
-    ("secrets", "groundswell_secrets"),
-    ("self_update", "groundswell_running::self_update"),
-    ("service", "groundswell_running::service"),
-    ("slots", "groundswell_storage::slots"),
-    ("store", "groundswell_storage::store"),
-    ("telemetry", "groundswell_reporting::telemetry"),
-    ("transfer", "groundswell_network::transfer"),
-];
-/// The modules that were renamed within [`FORMER_CRATE`] after version 0.1.
-const RENAMED: [(&str, &str); 8] = [
-    ("::driver::keeping", "::driver::retention"),
-    ("::driver::bytes", "::driver::fetch"),
-    ("::driver::manager", "::notify"),
-    ("::driver::systemd", "::notify"),
-    ("::link::neighbours", "::link::peer_cache"),
-    ("::link::swarm::introductions", "::link::swarm::peer_exchange"),
-    ("::link::swarm::trouble", "::link::swarm::diagnostics"),
-    ("::slots::kept", "::slots::salvage"),
-];
-
-const EVENT_LOOP: &str = "groundswell_daemon::event_loop";
-/// The modules that log and were inside it up to version 0.3, each with its path in the daemon now.
-const LEFT_EVENT_LOOP: [(&str, &str); 18] = [
-    ("::backend", "backend"),
-    ("::calls", "calls"),
-    ("::components", "components"),
-    ("::copying", "copies"),
-    ("::device", "devices"),
-    ("::discovering", "discovery"),
-    ("::fetch", "staging::fetcher"),
-    ("::hub", "devices::hub"),
-    ("::importing", "imports"),
-    ("::ledger", "uplink"),
-    ("::linking", "links"),
-    ("::perform::staging", "staging"),
-    ("::perform::watching", "retention::slot_watcher"),
-    ("::recorder", "node::recorder"),
-    ("::retention", "retention"),
-    ("::start", "startup"),
-    ("::vitals", "vitals"),
-    // This was in the loop's own file.
-    ("", "journal"),
-];
-
-/// Translates the module names of earlier versions in a filter, one move after the other.
-fn with_current_module_names(filter: &str) -> String {
-    let mut filter = filter.to_owned();
-    for (old, new) in RENAMED {
-        filter = filter.replace(old, new);
-    }
-    let directives = filter.split(',').flat_map(with_current_crates).flat_map(with_parts_of_event_loop);
-    directives.collect::<Vec<_>>().join(",")
-}
-
-/// Turns a directive for [`FORMER_CRATE`], or for one of its modules, into directives for today's crates.
-fn with_current_crates(directive: &str) -> Vec<String> {
-    let Some(rest) = directive.strip_prefix(FORMER_CRATE) else { return vec![directive.to_owned()] };
-    let Some(path) = rest.strip_prefix("::") else {
-        return MOVED.iter().map(|(_, new)| format!("{new}{rest}")).collect();
-    };
-
-    let mut directives = Vec::new();
-    for (old, new) in MOVED {
-        if old == "component" && path.starts_with("component::") {
-            // None of this module's parts kept its name, so each stands for the whole.
-            let level = path.find(['[', '=']).map_or("", |end| &path[end..]);
-            directives.push(format!("{new}{level}"));
-        } else if let Some(tail) = path.strip_prefix(old) {
-            directives.push(format!("{new}{tail}"));
-        }
-    }
-    if directives.is_empty() { vec![directive.to_owned()] } else { directives }
-}
-
-/// Lets a directive for the event loop, or for one of its modules, cover what has moved out of there.
-fn with_parts_of_event_loop(directive: String) -> Vec<String> {
-    let Some(rest) = directive.strip_prefix(EVENT_LOOP) else { return vec![directive] };
-    let (path, level) = rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len()));
-
-    let mut directives = Vec::new();
-    if ["", "::perform", "::start"].contains(&path) {
-        // A part of these has stayed.
-        directives.push(directive.clone());
-    }
-    for (old, new) in LEFT_EVENT_LOOP {
-        if old.starts_with(path) {
-            directives.push(format!("groundswell_daemon::{new}{level}"));
-        }
-    }
-    if directives.is_empty() { vec![directive] } else { directives }
 }
 
 /// Maps level aliases to the names that `tracing` knows. It would take an unknown word for a module, and log only that
@@ -272,26 +158,5 @@ mod tests {
         assert!(filter("inof").unwrap_err().to_string().contains("did you mean \"info\""));
         assert!(filter("info,loud").unwrap_err().to_string().contains("\"loud\" is not a level"));
         assert!(filter("groundswell=loud").is_err());
-    }
-
-    #[test]
-    fn filters_may_name_the_modules_of_earlier_versions() {
-        for (old, new) in [
-            ("warn,groundswell_agent::driver::keeping=info", "warn,groundswell_daemon::retention=info"),
-            ("groundswell_daemon::event_loop::perform::staging", "groundswell_daemon::staging"),
-            ("groundswell_agent::link::swarm", "groundswell_network::link::swarm"),
-            ("groundswell_agent::driver::manager=off", "groundswell_running::notify=off"),
-            ("groundswell_agent::component::worker=debug", "groundswell_components=debug"),
-            ("groundswell=debug,libp2p_core=info", "groundswell=debug,libp2p_core=info"),
-        ] {
-            assert_eq!(with_current_module_names(old), new);
-        }
-        let event_loop = with_current_module_names("groundswell_daemon::event_loop=debug");
-        assert!(event_loop.contains("::event_loop=debug,") && event_loop.contains("::copies=debug,"));
-        let all = with_current_module_names("groundswell_agent=trace");
-        assert!(
-            all.contains("groundswell_storage::slots=trace,")
-                && all.contains("groundswell_components=trace,")
-        );
     }
 }

@@ -74,8 +74,7 @@ enum ScheduleClock {
 struct ScheduleEntry {
     /// When these caps apply, such as `"Mon-Fri 08:00-18:00"`.
     window: Option<String>,
-    /// With `from` and `to`, the older form of `window`, and the only one that older agents read: days such as
-    /// `["mon", "tue"]`. Default: every day.
+    /// With `from` and `to`, the older form of `window`: days such as `["mon", "tue"]`. Default: every day.
     #[serde(default)]
     days: Vec<String>,
     /// In the older form, when the window opens, such as `"08:00"`.

@@ -78,6 +78,8 @@ pub enum Request {
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
     pub items: Vec<Item>,
+    /// Which agents are yet to be upgraded, and how.
+    pub upgrades: Vec<String>,
     pub applications: Vec<ApplicationRow>,
     /// The machines of each application, the worst first.
     machines: Vec<Vec<Machine>>,
@@ -103,6 +105,7 @@ impl Overview {
 
         self.items = fleet.attention.clone();
         self.item_operations = self.items.iter().map(|item| item.operations(fleet.wording)).collect();
+        self.upgrades = fleet.awaiting_upgrade().iter().map(|older| older.describe(fleet.wording)).collect();
         self.rows = fleet.rows().to_vec();
         self.applications.clone_from(applications);
         self.machines = applications.iter().map(|application| machines_of(application, fleet)).collect();

@@ -33,7 +33,7 @@ use crate::blobs::Blobs;
 use crate::control::stored::Storage;
 use crate::control::{Backend, EventStream, ImportError};
 use crate::discovery::Discovery;
-use crate::health::{Exchange, correct_beacons};
+use crate::health::{Exchange, correct_beacons, correct_versions};
 use crate::imports::Imports;
 use crate::mailbox::{Mailbox, Request};
 use crate::maintenance::{self, RunResult};
@@ -71,6 +71,7 @@ impl Backend for AgentBackend {
         complete_placement(&self.peers, &mut status.node.placement).await;
         self.health.mark_silence(&mut status.node);
         correct_beacons(&mut status);
+        correct_versions(&mut status);
         status
     }
 
@@ -79,6 +80,7 @@ impl Backend for AgentBackend {
         status.health = health;
         self.health.mark_silence(&mut status.node);
         correct_beacons(&mut status);
+        correct_versions(&mut status);
         status
     }
 

@@ -14,8 +14,7 @@ pub(crate) type Inbox = mpsc::Receiver<(NodeId, Vec<u8>)>;
 pub(crate) trait Datagrams: Send + Sync {
     fn send(&self, to: NodeId, bytes: Vec<u8>);
 
-    /// Whether the member has no link with this machine, and is reached through a tunnel. That never holds for a guest,
-    /// or for an agent that is known to be older than 0.4.
+    /// Whether the member has no link with this machine, and is reached through a tunnel. That never holds for a guest.
     fn routes_to(&self, node: &NodeId) -> bool;
 }
 

@@ -170,14 +170,7 @@ impl LinkNetwork {
             let _ = self.to_self.send(Box::new(far));
             return Ok(Box::new(near));
         }
-        match self.link.open_call(node).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                let why = format!("the agent of node {} is too old for this", node.short());
-                Err(io::Error::new(io::ErrorKind::Unsupported, why))
-            }
-            Err(error) => Err(error),
-        }
+        Ok(Box::new(self.link.open_call(node).await?))
     }
 }
 

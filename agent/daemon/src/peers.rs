@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::tunnels::Tunnels;
 
-/// Up to this many members, a part may talk to all of them all the time. Released agents draw the same line.
+/// Up to this many members, a part may talk to all of them all the time. All agents of a fleet must draw the same line.
 pub(crate) const SMALL_FLEET_MAX: usize = 64;
 /// How long reading or writing one message of a call may take.
 pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);

@@ -1,6 +1,6 @@
 //! What an operator's command will do, to show before it is signed.
 
-use groundswell_api::promotion::{absent_jurors, ready, too_old};
+use groundswell_api::promotion::{absent_jurors, ready};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_units::formatting::count;
 
@@ -79,20 +79,11 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
         rollout.quorum.jurors,
         wording.machines(&absent)
     );
-    let old: Vec<_> = too_old(status).filter(|node| !absent.contains(node)).collect();
-    if old.contains(&status.node) {
-        return format!(
-            "{silent}, and machines may go on waiting for them: only an agent of 0.3.0 or later can waive that"
-        );
-    }
     let budget = if rollout.gates.unavailable.is_empty() { "" } else { " and past the budget" };
     let mut text = format!(
         "{silent}, so machines begin without their news{budget}; a failing one still rolls back, but the rest may \
          need `abort`"
     );
-    if !old.is_empty() {
-        text.push_str(&format!("; agents before 0.3.0 may go on waiting ({})", wording.machines(&old)));
-    }
     if open <= rollout.members && ready(rollout).all(|vote| vote.rank >= open) {
         text.push_str("; no machine that is heard is left to begin among them");
     }

@@ -30,7 +30,7 @@ mod measured;
 pub mod member_health;
 mod members;
 pub mod model;
-pub mod old_agents;
+pub mod older_agents;
 pub mod past;
 pub mod replicas;
 pub mod rings;

@@ -135,8 +135,7 @@ impl TaskWords<'_> {
                 "its start cannot be recorded; check the machine's disk".to_owned()
             }
             Obstacle::NoMajority => {
-                "too few machines answer; a majority of the voters must be reachable, with agent 0.4.0 or later"
-                    .to_owned()
+                "too few machines answer; a majority of the voters must be reachable".to_owned()
             }
             Obstacle::Refused => {
                 "too few machines have recorded its start; if that lasts, check their disks".to_owned()

@@ -34,11 +34,10 @@ pub mod shipped;
 pub mod snapshots;
 
 /// How the content of a snapshot or a copy is stored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Whole chunks, uncompressed. Agents before 0.5.0 know only this.
+    /// Whole chunks, uncompressed. Snapshots from before 0.5.0 have it, and copies of any without a position.
     Plain,
     /// Compressed chunks, and patches on them.
-    #[default]
     Packed,
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use groundswell_api::calls::{CallError, CallErrorKind, Incompatibility};
+use groundswell_api::calls::{CallError, CallErrorKind};
 use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_release::problem::{Problem, ProblemKind};
 use serde::{Deserialize, Serialize};
@@ -66,14 +66,13 @@ impl CliError {
     /// Makes the error for a failed call to a member, with the exit code and hint that fit its kind.
     pub fn from_call(what: impl Into<String>, error: &CallError) -> Self {
         use CallErrorKind as Kind;
-        let (code, todo) = match (error.kind(), error.incompatibility()) {
-            (Kind::Refused, _) | (_, Some(Incompatibility::Permit)) => (
+        let (code, todo) = match error.kind() {
+            Kind::Refused => (
                 Code::Refused,
                 "use a key that may; if the reason is in that machine's agent.toml, change it and run `swell reload` there",
             ),
-            (Kind::NotFound, _) => (Code::NotFound, "check the name, and that machine's agent.toml"),
-            (_, Some(Incompatibility::NoCalls)) => (Code::Unreachable, "update the agent"),
-            (Kind::Unreachable | Kind::TimedOut | Kind::ConnectionLost, _) => {
+            Kind::NotFound => (Code::NotFound, "check the name, and that machine's agent.toml"),
+            Kind::Unreachable | Kind::TimedOut | Kind::ConnectionLost => {
                 (Code::Unreachable, "`swell status --links` shows who reaches whom")
             }
             _ => (Code::Local, "remove the cause, and run the command again"),

@@ -71,7 +71,7 @@ impl Snapshot {
             });
         }
         let entries = match client.audit_lines(ENTRIES_SHOWN).await.map(|lines| line::entries(&lines)) {
-            // An older agent has none, and the status tells of a disk that fails.
+            // There may be no log, and the status tells of a disk that fails.
             Err(error) if matches!(error.kind, ClientErrorKind::NotFound | ClientErrorKind::Disk) => {
                 Vec::new()
             }
@@ -232,8 +232,7 @@ impl Feed {
         pasts
     }
 
-    /// Returns a rollout's steps, of which an old agent has none. It fetches only the new ones, and nothing from an agent
-    /// that has just failed to answer.
+    /// Returns a rollout's steps. It fetches only the new ones, and nothing from an agent that has just failed to answer.
     pub(crate) async fn timeline(&self, rollout: RolloutId, latest: &Latest) -> Arc<Vec<Step>> {
         let Some(snapshot) = &latest.snapshot else { return Arc::default() };
         let agent_started_unix_ms = snapshot.agent.started_unix_ms;

@@ -154,7 +154,7 @@ async fn propose(
         }
         Order::Promote => {
             let open = promotion::next_step(&status, rollout)?;
-            (promotion::instructions(&status, rollout, open), vec![commands::promote(&status, rollout, open)])
+            (promotion::instructions(rollout, open), vec![commands::promote(&status, rollout, open)])
         }
         Order::Approve => {
             let ring = approval::choose_ring(claimed, &parts, None)?;

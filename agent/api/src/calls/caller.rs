@@ -19,8 +19,7 @@ pub type Reply<R> = Result<<R as Request>::Answer, CallError>;
 
 /// Carries the bytes of calls: an agent over its links, a tool through an agent, and a test in memory.
 pub trait Transport: Send + Sync {
-    /// Sends `message` on a new stream. Fails with `NotConnected` if `node` is out of reach, and with `Unsupported` if
-    /// its agent has no calls.
+    /// Sends `message` on a new stream. Fails with `NotConnected` if `node` is out of reach.
     fn deliver(&self, node: NodeId, message: Vec<u8>) -> BoxFuture<'_, io::Result<Answers>>;
 }
 

@@ -23,8 +23,8 @@ pub(crate) const ROOM_WITHIN: Duration = Duration::from_secs(10);
 /// What a value of JSON takes once it is parsed, however few bytes it had.
 const VALUE_BYTES: usize = 64;
 
-/// Begins the answer to a call that cannot be parsed. It is part of the wire: agents of all versions answer so.
-pub(super) const NOT_UNDERSTOOD: &str = "one of the two programs is too old for this";
+/// Begins the answer to a call that cannot be parsed.
+const NOT_UNDERSTOOD: &str = "one of the two programs is too old for this";
 
 static ANSWERS: LazyLock<Budget> = LazyLock::new(|| Budget::new(MEMORY_MAX, SMALL));
 

@@ -18,8 +18,7 @@
 //!   to repeat may name a [`Request::RETRY_AFTER`], and is then sent once more if it fails.
 //! - **Lost relays.** Within one attempt, a tunnel repeats any request for up to [`REACH_WITHIN`], and the member
 //!   executes it once. So no caller needs a second try for that.
-//! - **Old agents.** Nobody checks a version before a call. An agent that has no calls, does not know this one, or
-//!   cannot read its permit gives [`CallErrorKind::TooOld`].
+//! - **Versions.** Nobody checks a version before a call. An agent that does not know it fails it, and says so.
 //!
 //! # Adding a call
 //! Add a variant to [`Call`], a type to [`request`], a line to the test that pins the wire, and an arm to the daemon's
@@ -42,6 +41,6 @@ mod tests;
 mod wire;
 
 pub use self::caller::{AnswerStream, Answers, Caller, Reply, Transport};
-pub use self::error::{CallError, CallErrorKind, Incompatibility};
+pub use self::error::{CallError, CallErrorKind};
 pub use self::request::{REACH_WITHIN, Request};
 pub use self::wire::{BATCH_BYTES, BATCH_ITEMS, Call, CopyStep, CopyView, Platform};

@@ -21,9 +21,8 @@ use crate::versions::CleanRequest;
 const OPEN_MAX: usize = 1_024;
 /// How long a challenge lasts. It leaves time to type a passphrase, or to touch a token.
 const VALID_FOR: Duration = Duration::from_secs(600);
-/// The refusal of a permit that cannot be decoded, or names another machine. It is part of the wire: callers know by it
-/// that an agent is too old for their order.
-pub(super) const UNREADABLE_PERMIT: &str = "the permit is not valid for this machine";
+/// The refusal of a permit that cannot be decoded, or names another machine.
+const UNREADABLE_PERMIT: &str = "the permit is not valid for this machine";
 
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub struct Permit {
@@ -36,7 +35,7 @@ impl Message for Permit {
     const KIND: &str = "permit 1";
 }
 
-/// A permit with its signer's words for the history. Agents before 0.3.0 do not read it.
+/// A permit with its signer's words for the history.
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub struct ExplainedPermit {
     pub permit: Permit,

@@ -1,4 +1,4 @@
-//! Pins the bytes of calls, and tests the rules for time, retries and old agents.
+//! Pins the bytes of calls, and tests the rules for time and retries.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::memory::MemoryNetwork;
 use super::permit::{Order, Permit};
 use super::*;
 use crate::receivers::{Item, Step};
-use crate::reports::{Collected, Findings, Period, Troubles};
+use crate::reports::{Findings, Period};
 
 const DIGEST: Digest = Digest([0xab; 32]);
 
@@ -119,7 +119,7 @@ fn requests_have_the_json_that_released_agents_read() {
     );
     assert_json(
         &request::Found { findings: Findings::default() },
-        r#"{"call":"found","findings":{"silent":{},"outdated":[],"is_complete":false}}"#,
+        r#"{"call":"found","findings":{"silent":{},"is_complete":false}}"#,
     );
     assert_json(&request::Troubles, r#"{"call":"troubles"}"#);
     assert_json(
@@ -130,11 +130,10 @@ fn requests_have_the_json_that_released_agents_read() {
 }
 
 #[test]
-fn a_released_collector_speaks_for_no_watcher_and_a_released_reader_understands_a_new_one() {
-    let collected: Collected = serde_json::from_str(r#"{"unix_ms":5,"all":[]}"#).unwrap();
-    assert!(!collected.findings.is_complete);
-    let json = serde_json::to_string(&collected).unwrap();
-    assert_eq!(serde_json::from_str::<Troubles>(&json).unwrap(), collected.troubles);
+fn findings_of_the_previous_agent_are_read() {
+    let findings: Findings =
+        serde_json::from_str(r#"{"silent":{},"outdated":[],"is_complete":true}"#).unwrap();
+    assert!(findings.is_complete);
 }
 
 #[test]
@@ -148,11 +147,9 @@ fn messages_have_the_bytes_that_released_agents_read() {
 }
 
 #[tokio::test]
-async fn failures_of_released_agents_get_a_kind_and_keep_their_text() {
+async fn failures_get_a_kind_and_keep_their_text() {
     use io::ErrorKind::{NotFound, Other, PermissionDenied};
     for (sent, text, kind) in [
-        (Other, "one of the two programs is too old for this (unknown variant)", CallErrorKind::TooOld),
-        (PermissionDenied, "the permit is not valid for this machine", CallErrorKind::TooOld),
         (PermissionDenied, "the permit is used or too old", CallErrorKind::Refused),
         (NotFound, "it does not have the files", CallErrorKind::NotFound),
         (Other, "the disk is full", CallErrorKind::Failed),
@@ -203,7 +200,7 @@ async fn only_a_request_that_allows_it_is_repeated() {
 }
 
 #[tokio::test]
-async fn a_failure_in_a_stream_says_what_was_not_understood_and_by_whom() {
+async fn a_failure_in_a_stream_names_its_member() {
     let refusal = async |text: String| {
         let network = MemoryNetwork::default();
         network.serve(node(1), move |_| std::future::ready(Err(message::refusal(text.clone()))));
@@ -212,9 +209,6 @@ async fn a_failure_in_a_stream_says_what_was_not_understood_and_by_whom() {
         answers.next().await.unwrap_err()
     };
 
-    let error = refusal("the permit is not valid for this machine".to_owned()).await;
-    assert_eq!(error.incompatibility(), Some(Incompatibility::Permit));
     let error = refusal(format!("no link to node {}", node(1).short())).await;
-    assert_eq!(error.incompatibility(), None);
     assert_eq!(error.text_with_name("web-1"), "no link to web-1");
 }

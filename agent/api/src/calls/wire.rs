@@ -120,9 +120,6 @@ pub struct CopyView {
     /// When the oldest snapshot on the machine was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_since_unix_ms: Option<u64>,
-    /// Members whose agents are older than 0.5.0. For their sake, copies have the older format.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub older_agents: Vec<NodeId>,
 }
 
 impl CopyView {
@@ -137,7 +134,6 @@ impl CopyView {
             is_stale: false,
             lacks: None,
             history_since_unix_ms: None,
-            older_agents: Vec::new(),
         }
     }
 }
@@ -154,11 +150,11 @@ pub struct Platform {
     pub glibc: Option<u32>,
     /// The version of `python3`, such as "3.11".
     pub python: Option<String>,
-    /// The third number of that version. Agents up to 0.3.0 do not report it.
+    /// The third number of that version.
     pub python_patch: Option<u32>,
     /// The version of Node.js, such as "20.11.1".
     pub node: Option<String>,
-    /// Why it cannot close ports, with the remedy. Agents up to 0.4.0 close none, and do not report that.
+    /// Why it cannot close ports, with the remedy.
     pub firewall_error: Option<String>,
 }
 

@@ -9,7 +9,7 @@ use super::{BODY_TIMEOUT, Client, ClientError, request};
 use crate::access::{UPGRADE_NAME, Wire};
 
 impl Client {
-    /// Fails with `NotFound` if an agent on the way is older than 0.4.0. Only a handshake proves where the wire leads.
+    /// Opens a wire to `node`. Only a handshake proves where the wire leads.
     pub async fn wire(&self, node: NodeId) -> Result<Wire, ClientError> {
         let mut asked = request(Method::GET, &format!("/v1/wires/{node}"), Body::empty());
         asked.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));

@@ -90,42 +90,27 @@ impl Client {
         ))
     }
 
-    /// Uploads many small blobs in one request; one by one to an agent before 0.2.0.
+    /// Uploads many small blobs in one request, compressed if that saves anything.
     ///
     /// # Errors
     /// As [`Self::put_blob`].
     pub async fn put_blobs(&self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), ClientError> {
         let plain = batch::encode(&blobs);
-        if is_compressible(&plain) && self.put_compressed(&plain).await? {
-            return Ok(());
-        }
-        let post = |body| self.send(request(Method::POST, "/v1/blobs", body), IMPORT_TIMEOUT);
-        // An empty batch goes first: an older agent would hang up on a long body before its answer could be read.
-        match post(Body::empty()).await {
-            Ok(_) => post(Body::from(plain)).await.map(drop),
-            Err(error) if error.kind == ClientErrorKind::NotFound => {
-                for (digest, content) in blobs {
-                    self.put_blob(digest, content.len() as u64, io::Cursor::new(content)).await?;
-                }
-                Ok(())
-            }
-            Err(error) => Err(error),
-        }
+        let (path, body) = match shrink(&plain) {
+            Some(compressed) => ("/v1/compressed-blobs", compressed),
+            None => ("/v1/blobs", plain),
+        };
+        self.send(request(Method::POST, path, Body::from(body)), IMPORT_TIMEOUT).await.map(drop)
     }
+}
 
-    /// Uploads a batch compressed. Returns false if that saves nothing, or the agent is older than 0.4.0.
-    async fn put_compressed(&self, plain: &[u8]) -> Result<bool, ClientError> {
-        let Ok(compressed) = compress(plain, Level::Quick) else { return Ok(false) };
-        if compressed.len() >= plain.len() {
-            return Ok(false);
-        }
-        let post = |body| self.send(request(Method::POST, "/v1/compressed-blobs", body), IMPORT_TIMEOUT);
-        match post(Body::empty()).await {
-            Ok(_) => post(Body::from(compressed)).await.map(|_| true),
-            Err(error) if error.kind == ClientErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+/// Compresses a batch, unless that saves nothing.
+fn shrink(plain: &[u8]) -> Option<Vec<u8>> {
+    if !is_compressible(plain) {
+        return None;
     }
+    let compressed = compress(plain, Level::Quick).ok()?;
+    (compressed.len() < plain.len()).then_some(compressed)
 }
 
 /// A reader that fails unless its source has exactly the expected length.

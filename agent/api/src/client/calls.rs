@@ -9,19 +9,15 @@ use http_body_util::BodyExt;
 use hyper::Method;
 use tokio_util::io::StreamReader;
 
-use super::{Client, ClientErrorKind, IMPORT_TIMEOUT, request};
+use super::{Client, IMPORT_TIMEOUT, request};
 use crate::calls::{Answers, Transport};
 
 impl Transport for Client {
     fn deliver(&self, node: NodeId, message: Vec<u8>) -> BoxFuture<'_, io::Result<Answers>> {
         Box::pin(async move {
             let request = request(Method::POST, &format!("/v1/calls/{node}"), message.into());
-            let answer = self.send(request, IMPORT_TIMEOUT).await.map_err(|error| match error.kind {
-                ClientErrorKind::NotFound => {
-                    io::Error::new(io::ErrorKind::Unsupported, "this needs agent 0.2.0 or later")
-                }
-                _ => io::Error::new(io::ErrorKind::NotConnected, error.why),
-            })?;
+            let sent = self.send(request, IMPORT_TIMEOUT).await;
+            let answer = sent.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error.why))?;
             let body = answer.into_response().into_body().into_data_stream();
             Ok(Box::new(StreamReader::new(body.map_err(io::Error::other))) as Answers)
         })

@@ -14,7 +14,7 @@ use crate::messages::ANSWER_MAX;
 use crate::timeline::Step;
 
 impl Client {
-    /// Copies the audit log as it is on the agent's disk. `NotFound` if the agent is too old to have one.
+    /// Copies the audit log as it is on the agent's disk.
     pub async fn copy_audit_log(&self, out: &mut impl Write) -> Result<(), ClientError> {
         let mut answer =
             self.send(request(Method::GET, "/v1/history", Body::empty()), ANSWER_TIMEOUT).await?;

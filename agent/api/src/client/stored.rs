@@ -16,8 +16,7 @@ use crate::snapshots::{SnapshotVerdict, SnapshotView};
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 impl Client {
-    /// Returns the archived releases of a component, unverified. Fails with `NotFound` if the agent is too old to keep
-    /// any.
+    /// Returns the archived releases of a component, unverified.
     pub async fn releases(&self, component: &ComponentName) -> Result<Vec<ArchivedRelease>, ClientError> {
         self.get(&format!("/v1/releases/{component}")).await
     }

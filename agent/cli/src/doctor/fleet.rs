@@ -7,7 +7,7 @@ use groundswell_api::reports::TroubleKind;
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
 use groundswell_explain::health::attention;
 use groundswell_explain::health::components::{coverage, installations};
-use groundswell_explain::{Wording, old_agents};
+use groundswell_explain::{Wording, older_agents};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, span, truncated_list, when};
@@ -36,7 +36,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Cont
             "coverage",
             Level::NotChecked,
             coverage,
-            "run this again soon, or ask that machine with --agent ssh://HOST; its agent must be 0.3.0 or later",
+            "run this again soon, or ask that machine with --agent ssh://HOST",
         );
     }
 
@@ -142,22 +142,9 @@ fn check_expiry(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
 }
 
 fn check_agents(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) {
-    let mut by_version = BTreeMap::<AgentVersion, Vec<NodeId>>::new();
-    for member in &agent.node.members {
-        if let Some(version) = member.agent {
-            by_version.entry(version).or_default().push(member.enrolment.node);
-        }
-    }
-    let newest = by_version.keys().copied().fold(AgentVersion::OWN, AgentVersion::max);
-
-    let remedy = if old_agents::find(agent).is_empty() {
-        "install the newer package there, or release the agent as a component"
-    } else {
-        old_agents::REMEDY
-    };
-    for (version, nodes) in by_version.range(..newest) {
-        let what = format!("agent {version} is older than {newest}, on {}", wording.machines(nodes));
-        findings.add("agents", Level::Warning, what, remedy);
+    let newest = older_agents::newest(&agent.node).max(AgentVersion::OWN);
+    for older in older_agents::older_than(newest, agent) {
+        findings.add("agents", Level::Warning, older.title(wording), older.remedy());
     }
     if newest > AgentVersion::OWN {
         findings.add(
@@ -167,17 +154,17 @@ fn check_agents(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
             "update `swell` here",
         );
     }
-    let machines: usize = by_version.values().map(Vec::len).sum();
+    let machines = agent.node.members.iter().filter(|member| member.agent.is_some()).count();
     findings.ok_unless_found("agents", format!("{newest} on {}", count(machines as u64, "machine")));
 }
 
 /// Looks for members whose names the fleet does not know. A fleet from before 0.3.0 has its names only in the fleet
-/// directory, and an old agent shows none.
+/// directory.
 fn check_names(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) {
     let members = agent.node.members.iter().map(|member| &member.enrolment);
     let unnamed =
         Vec::from_iter(members.filter(|member| member.description.name.is_none()).map(|member| member.node));
-    if unnamed.is_empty() || agent.health.reports.is_empty() {
+    if unnamed.is_empty() {
         return;
     }
     let known = unnamed.iter().filter(|node| wording.names.name(node).is_some()).take(FINDINGS_MAX);
@@ -271,7 +258,7 @@ struct MachineWarning<'a> {
 }
 
 impl<'a> MachineWarning<'a> {
-    /// Decodes `WHAT: REMEDY`. Released agents send both in one text, since their reports have no field for the remedy.
+    /// Decodes `WHAT: REMEDY`. A report has both in one text.
     fn decode(text: &'a str) -> Self {
         match text.split_once(": ") {
             Some((what, remedy)) => Self { what, remedy: Some(remedy) },

@@ -7,7 +7,6 @@ use groundswell_api::reports::Traits;
 use groundswell_explain::Wording;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::truncated_list;
 
 use super::{Findings, Level};
@@ -17,7 +16,6 @@ const COMPONENTS_SHOWN: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Exception {
-    OldAgent,
     Root,
     SharedUser,
     ExistingUnit,
@@ -31,7 +29,6 @@ impl Exception {
     /// Returns what it means, and the remedy.
     fn wording(self) -> (&'static str, &'static str) {
         match self {
-            Self::OldAgent => ("an agent before 0.5.0 does not keep applications apart", "update the agent"),
             Self::Root => (
                 "root can read all other applications' data, and they can read its release and settings",
                 "write `user = \"swell-NAME\"` in its component.toml and deploy that",
@@ -68,12 +65,9 @@ impl Exception {
 pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) {
     let mut found = BTreeMap::<Exception, (BTreeSet<&ComponentName>, BTreeSet<NodeId>)>::new();
     for report in &agent.health.reports {
-        let member = agent.node.members.iter().find(|member| member.enrolment.node == report.node);
-        let version = member.and_then(|member| member.agent);
-        let is_old = version.is_some_and(|version| version < AgentVersion::V0_5);
         let services = report.components.iter().filter(|installed| installed.traits.downtime.is_some());
         let services: Vec<_> = services.map(|installed| (&installed.component, &installed.traits)).collect();
-        for (exception, component) in exceptions(&services, is_old) {
+        for (exception, component) in exceptions(&services) {
             let (components, nodes) = found.entry(exception).or_default();
             components.insert(component);
             nodes.insert(report.node);
@@ -90,10 +84,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Word
 }
 
 /// Returns the exceptions among one machine's services. An application that has it to itself has none.
-fn exceptions<'a>(
-    services: &[(&'a ComponentName, &Traits)],
-    is_old_agent: bool,
-) -> Vec<(Exception, &'a ComponentName)> {
+fn exceptions<'a>(services: &[(&'a ComponentName, &Traits)]) -> Vec<(Exception, &'a ComponentName)> {
     let mut found = Vec::new();
     for &(name, traits) in services {
         let application = traits.application.as_ref().unwrap_or(name);
@@ -106,7 +97,6 @@ fn exceptions<'a>(
         let shares_user =
             has_user && neighbours.iter().any(|(_, other)| user_on_machine(other) == traits.user.as_deref());
         for (applies, exception) in [
-            (is_old_agent, Exception::OldAgent),
             (traits.runs_as_root, Exception::Root),
             (shares_user, Exception::SharedUser),
             (traits.is_existing_unit, Exception::ExistingUnit),
@@ -141,9 +131,9 @@ mod tests {
         let main = Traits { user: Some("www".to_owned()), ..Traits::default() };
         let worker = Traits { application: Some(web.clone()), ..main.clone() };
         let root = Traits { runs_as_root: true, has_open_files: true, ..Traits::default() };
-        assert!(exceptions(&[(&web, &main), (&other, &worker)], true).is_empty());
-        assert_eq!(exceptions(&[(&web, &main), (&other, &root)], false), [(Exception::Root, &other)]);
+        assert!(exceptions(&[(&web, &main), (&other, &worker)]).is_empty());
+        assert_eq!(exceptions(&[(&web, &main), (&other, &root)]), [(Exception::Root, &other)]);
         let shared = [(Exception::SharedUser, &web), (Exception::SharedUser, &other)];
-        assert_eq!(exceptions(&[(&web, &main), (&other, &main)], false), shared);
+        assert_eq!(exceptions(&[(&web, &main), (&other, &main)]), shared);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use groundswell_api::calls::{CallErrorKind, request};
+use groundswell_api::calls::request;
 use groundswell_api::inspection::MachineFault;
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
@@ -22,7 +22,6 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Word
     };
 
     let mut faults = BTreeMap::<MachineFault, Vec<NodeId>>::new();
-    let mut too_old = Vec::new();
     let mut silent = Vec::new();
     for (machine, reply) in daemon.survey(&machines, &request::Inspect, context.screen) {
         match reply {
@@ -31,7 +30,6 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Word
                     faults.entry(fault).or_default().push(machine);
                 }
             }
-            Err(error) if error.kind() == CallErrorKind::TooOld => too_old.push(machine),
             Err(_) => silent.push(machine),
         }
     }
@@ -41,11 +39,9 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Word
         let what = format!("{}: {}", wording.machines(&nodes), fault.what);
         findings.add(CHECK, level, what, format!("there, {}", fault.remedy));
     }
-    for (nodes, remedy) in [(too_old, "upgrade the agent there"), (silent, "run this again")] {
-        if !nodes.is_empty() {
-            let what = format!("nothing was tried on {}", wording.machines(&nodes));
-            findings.add(CHECK, Level::NotChecked, what, remedy);
-        }
+    if !silent.is_empty() {
+        let what = format!("nothing was tried on {}", wording.machines(&silent));
+        findings.add(CHECK, Level::NotChecked, what, "run this again");
     }
     let asked = count(machines.len() as u64, "machine");
     findings.ok_unless_found(

@@ -128,17 +128,9 @@ pub(super) fn errors(status: &Status, screen: Screen) -> String {
     text
 }
 
-/// Tells of services that wait, and of programs that write into their version's folder.
+/// Tells of programs that write into their version's folder.
 fn service_warnings(agent: &AgentStatus, screen: Screen) -> String {
     let mut text = String::new();
-    // Older agents send only these.
-    if agent.components.is_empty() {
-        for service in &agent.services {
-            if let Some(why) = &service.waits {
-                let _ = writeln!(text, "waits   {}", screen.warn(&format!("{}: {why}", service.component)));
-            }
-        }
-    }
     for written in &agent.written {
         let _ = writeln!(text, "writes  {}", screen.warn(&describe_written_files(written, &agent.node)));
     }

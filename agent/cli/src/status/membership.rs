@@ -6,11 +6,9 @@ use groundswell_api::network::JoinView;
 use groundswell_explain::environments;
 use groundswell_protocol::identity::NodeId;
 use groundswell_terminal::screen::Screen;
-use groundswell_units::formatting::{count, truncated_join, when};
+use groundswell_units::formatting::{count, when};
 
 use crate::members::{fingerprint, members_of};
-
-const OLDER_AGENTS_SHOWN: usize = 3;
 
 /// Returns all that there is to say of a machine without the fleet's documents.
 pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {
@@ -88,14 +86,6 @@ fn copy_line(copy: &CopyView, environment: &str, now_unix_ms: u64, screen: Scree
     }
     if let Some(lacks) = &copy.lacks {
         parts.push(screen.warn(&format!("they lack {lacks}")));
-    }
-    if !copy.older_agents.is_empty() {
-        let older: Vec<String> = copy.older_agents.iter().map(NodeId::short).collect();
-        parts.push(screen.warn(&format!(
-            "until the agents on {} are updated, copies are larger and ordered by the clock, and those machines keep \
-             a short history, do not verify it, and do not remember who owns the data",
-            truncated_join(&older, ", ", OLDER_AGENTS_SHOWN)
-        )));
     }
     if parts.is_empty() {
         parts.push("none yet".to_owned());

@@ -36,6 +36,7 @@ use groundswell_explain::hosts::Condition;
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::applications::ApplicationRow;
 use groundswell_explain::model::releases::Releases;
+use groundswell_explain::older_agents::{self, OlderAgents};
 use groundswell_explain::schedules::ScheduleRow;
 use groundswell_protocol::node::status::Status;
 use groundswell_release::bundle::FleetBundle;
@@ -127,6 +128,7 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
     let report = Report {
         status: &agent,
         attention: &fleet.attention,
+        older_agents: older_agents::find(&agent),
         rows: fleet.rows(),
         applications: &fleet.applications().rows,
     };
@@ -153,6 +155,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
     hosts::render(sheet, fleet, |host| shows_all || host.condition != Condition::Served);
     let is_notable = |task: &ScheduleRow| shows_all || task.has_trouble || task.warning.is_some();
     sheet.add_table("schedules", Rank::Detail, &schedules::render(fleet, is_notable, screen));
+    sheet.add_list("agents", &updates::older_agents(fleet));
     let notes = [
         notices::render(agent, wording, most, screen),
         components::render(fleet, last_lines, verbosity, screen),
@@ -186,6 +189,7 @@ struct Report<'a> {
     #[serde(flatten)]
     status: &'a AgentStatus,
     attention: &'a [Item],
+    older_agents: Vec<OlderAgents>,
     rows: &'a [Row],
     applications: &'a [ApplicationRow],
 }

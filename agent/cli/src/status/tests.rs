@@ -13,6 +13,7 @@ use groundswell_protocol::node::status::LocalError;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::transfer::egress::EgressReport;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::sample;
 use groundswell_terminal::screen::Screen;
 
@@ -176,5 +177,20 @@ fn lines_on_this_machine_name_its_environment_if_there_are_several() {
         let text = sheet.finish();
         assert!(text.contains(&format!("copies  db{suffix}: none yet")), "{text}");
         assert!(text.contains(&format!("blog{suffix}: it was removed")), "{text}");
+    }
+}
+
+#[test]
+fn an_older_agent_is_named_with_its_command_in_a_fleet_of_any_size() {
+    for mut agent in [fleet(), large_fleet()] {
+        agent.node.members[2].agent = Some(AgentVersion::PREVIOUS);
+        let wording = Wording::of(&agent.node);
+        let mut sheet = Sheet::new(Verbosity::Brief, Screen::new(true), Some(80));
+        render(&mut sheet, &FleetModel::new(&agent, &[], &wording), &LastLines::new());
+        let text = sheet.finish();
+        let machine = wording.machine(&agent.node.members[2].enrolment.node);
+        for words in ["nothing needs attention", "upgrade agent", &format!("on {machine}:"), "install.sh"] {
+            assert!(text.contains(words), "{words}: {text}");
+        }
     }
 }

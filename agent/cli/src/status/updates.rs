@@ -1,4 +1,4 @@
-//! The lines of `swell status` on pending updates of the operating system.
+//! The lines of `swell status` on pending updates of the operating system, and of agents.
 
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::updates::by_machines;
@@ -17,4 +17,12 @@ pub(super) fn render(fleet: &FleetModel<'_>, most: usize) -> String {
             .push(format!("updates on {}: see `swell status --all`\n", count(others as u64, "more machine")));
     }
     lines.concat()
+}
+
+pub(super) fn older_agents(fleet: &FleetModel<'_>) -> String {
+    let mut text = String::new();
+    for older in fleet.awaiting_upgrade() {
+        text += &format!("upgrade {}\n", literal(&older.describe(fleet.wording)));
+    }
+    text
 }

@@ -21,6 +21,7 @@ use crate::model::Model;
 use crate::overview::{Dialogue, Machine, Overview};
 
 const ITEMS_SHOWN: usize = 5;
+const UPGRADE_ROWS_MAX: usize = 3;
 const DETAIL_ROWS: u16 = 8;
 /// With this, ten applications fit a screen of 24 rows.
 const DETAIL_ROWS_MIN: u16 = 6;
@@ -42,17 +43,23 @@ fn scroll_to(mut lines: Vec<Line<'static>>, chosen: usize, rows: usize) -> Vec<L
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let Some(agent) = &model.status else { return };
     let overview = &model.overview;
-    let item_rows = u16::try_from(overview.items.len().clamp(1, ITEMS_SHOWN) + 2).unwrap_or(0);
+    // A panel's border and padding take four columns, and the mark of the chosen line two more.
+    let columns = usize::from(area.width) - 4;
+    let mut lines = item_lines(overview, agent, columns - 2, palette);
+    lines.truncate(ITEMS_SHOWN);
+    for text in wrap(&literal(&overview.upgrades.join("; ")), columns, UPGRADE_ROWS_MAX) {
+        lines.push(Line::styled(text, palette.dim()));
+    }
+
+    let item_rows = u16::try_from(lines.len() + 2).unwrap_or(0);
     let detail_rows = detail_rows(overview, area.height.saturating_sub(item_rows));
     let heights = [Constraint::Length(item_rows), Constraint::Min(4), Constraint::Length(detail_rows)];
     let [items_area, rows_area, detail_area] = Layout::vertical(heights).areas(area);
-    // A panel's border and padding take four columns, and the mark of the chosen line two more.
-    let columns = usize::from(area.width) - 4;
 
     let title =
         if overview.items.is_empty() { "Needs attention".to_owned() } else { verdict(&overview.items) };
     let inside = panel(frame, items_area, heading(&title, palette), palette);
-    frame.render_widget(Paragraph::new(item_lines(overview, agent, columns - 2, palette)), inside);
+    frame.render_widget(Paragraph::new(lines), inside);
 
     let title = match live(&agent.node).count() {
         0 => "Applications".to_owned(),

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use groundswell_api::calls::{CallErrorKind, Caller as _, request};
+use groundswell_api::calls::{Caller as _, request};
 use groundswell_config::backup::BackupConfig;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
@@ -53,11 +53,7 @@ impl Backups {
         while self.expects(own) {
             let replies =
                 self.peers.ask_each(&self.witnesses(), &request::SendsBackups { within_s: None }).await;
-            let all_know = replies
-                .into_iter()
-                .filter_map(|(_, reply)| reply.err())
-                .all(|error| error.kind() == CallErrorKind::TooOld);
-            if all_know {
+            if replies.iter().all(|(_, reply)| reply.is_ok()) {
                 self.hear(own, None).await;
             }
             sleep(WITHDRAW_EVERY).await;

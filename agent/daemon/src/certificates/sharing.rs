@@ -84,7 +84,7 @@ async fn round(name: &Arc<Name>, directory: &str, fronts: &[NodeId]) -> Heard {
     let mut heard = Heard::default();
     while let Ok(Some(outcome)) = timeout_at(deadline, exchanges.next()).await {
         match outcome.unwrap_or(Err(CallErrorKind::Failed)) {
-            Ok(true) | Err(CallErrorKind::TooOld) => heard.answers += 1,
+            Ok(true) => heard.answers += 1,
             Ok(false) | Err(CallErrorKind::Refused) => {
                 heard.answers += 1;
                 heard.has_unready = true;
@@ -139,7 +139,7 @@ impl Pair {
         let outcome = self.pull_and_push().await;
         if outcome.is_ok() {
             self.name.change(|state| state.outsiders.remove(&self.front));
-        } else if matches!(outcome, Err(CallErrorKind::Refused | CallErrorKind::TooOld)) {
+        } else if outcome == Err(CallErrorKind::Refused) {
             self.name.change(|state| state.outsiders.insert(self.front));
         }
         outcome

@@ -7,7 +7,7 @@ use groundswell_release::testing::{Keys, first_policy, released, small_fleet};
 use super::testing::TestServer;
 
 #[tokio::test]
-async fn agent_without_signed_documents_is_trusted_only_on_request_or_when_old() {
+async fn agent_without_signed_documents_is_trusted_only_on_request() {
     let (keys, bundle) = small_fleet();
     let (claimed, manifest) = released(&bundle, "web", &keys.release);
     let server = TestServer::new().await;
@@ -16,8 +16,6 @@ async fn agent_without_signed_documents_is_trusted_only_on_request_or_when_old()
     let refused = look_up(Some(&bundle)).await.expect_err("it shows nothing");
     assert!(refused.todo.contains("--trust-agent"), "{refused:?}");
     assert_eq!(look_up(None).await.expect("its word").vouched, None);
-    *server.fake.version.lock().expect("a version") = "0.1.0";
-    assert_eq!(look_up(Some(&bundle)).await.expect("it cannot show anything").vouched, None);
 
     let census = bundle.census_fact().expect("a census").signed.clone();
     *server.fake.release.lock().expect("a release") = vec![manifest, census];

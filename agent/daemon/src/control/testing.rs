@@ -44,8 +44,6 @@ pub struct FakeBackend {
     pub budgets: Arc<Mutex<Vec<EgressRequest>>>,
     /// Returned as the signed documents of any rollout.
     pub release: Arc<Mutex<Vec<SignedFact>>>,
-    /// The agent's version.
-    pub version: Arc<Mutex<&'static str>>,
     /// In place of [`status`], with the steps of any rollout.
     pub shown: Arc<Mutex<Option<Shown>>>,
 }
@@ -61,7 +59,6 @@ impl Default for FakeBackend {
             budgets: Arc::default(),
             release: Arc::default(),
             shown: Arc::default(),
-            version: Arc::new(Mutex::new(env!("CARGO_PKG_VERSION"))),
         }
     }
 }
@@ -204,7 +201,7 @@ impl Backend for FakeBackend {
             hosts: Vec::new(),
             health: Default::default(),
             membership: Default::default(),
-            version: (*self.version.lock().unwrap()).into(),
+            version: env!("CARGO_PKG_VERSION").into(),
             pid: 1,
             started_unix_ms: self.started_unix_ms,
             now_unix_ms: shown.as_ref().map_or(2, |(_, steps)| steps[steps.len() - 1].0),

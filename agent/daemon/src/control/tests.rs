@@ -3,7 +3,6 @@
 use std::io::Cursor;
 use std::os::unix::fs::PermissionsExt;
 
-use groundswell_api::calls::{Caller, Incompatibility, request};
 use groundswell_api::client::{Client, ClientErrorKind};
 use groundswell_api::command;
 use groundswell_api::messages::{BLOB_MAX, DIGESTS_MAX, FACT_BODY_MAX, StreamLine, SubmitOutcome};
@@ -308,13 +307,5 @@ async fn large_budget_is_split_and_out_of_range_budget_is_rejected() {
     assert_eq!(parts, [DIGESTS_MAX, 3]);
     let refused = server.client.set_egress(release, 500, &digests[..1]).await.unwrap_err();
     assert_eq!((refused.kind, refused.why.as_str()), (ClientErrorKind::BadInput, "too little"));
-    server.stop().await;
-}
-
-#[tokio::test]
-async fn a_node_that_takes_no_calls_is_not_reported_as_unreachable() {
-    let server = TestServer::new().await;
-    let error = server.client.ask(server.fake.status().await.node.node, &request::Routes).await.unwrap_err();
-    assert_eq!(error.incompatibility(), Some(Incompatibility::NoCalls));
     server.stop().await;
 }

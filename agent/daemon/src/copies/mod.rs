@@ -22,15 +22,12 @@ use std::{fs, io};
 
 use groundswell_api::calls::message::refusal;
 use groundswell_api::calls::{CopyStep, CopyView, request};
-use groundswell_components::installation::format_under;
 use groundswell_components::status::Statuses;
 use groundswell_config::Config;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
-use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::Folders;
-use groundswell_state::Format;
 use groundswell_state::copies::sending::Owner;
 use groundswell_state::copies::{Budget, CopyStore, StateCopy, fetching, member};
 use groundswell_state::snapshots::{Snapshot, Snapshots};
@@ -62,7 +59,6 @@ pub(crate) struct Copies {
     /// When a copy that this machine holds for itself was last read, as a backup does.
     pub(crate) own_read_unix_ms: AtomicU64,
     is_drill: bool,
-    launcher: Option<Arc<Launched>>,
     datasets: Arc<Datasets>,
     statuses: Statuses,
     membership: Arc<Membership>,
@@ -91,7 +87,6 @@ impl Copies {
             transfers: Transfers::default(),
             own_read_unix_ms: AtomicU64::new(0),
             is_drill: process.is_drill,
-            launcher: process.launcher.clone(),
             datasets,
             statuses,
             membership,
@@ -156,10 +151,6 @@ impl Copies {
             name: self.membership.join_record().map_or_else(host_name, JoinRecord::name),
             recovery_key: self.membership.recovery_key?,
         })
-    }
-
-    fn format(&self) -> Format {
-        format_under(self.launcher.as_deref())
     }
 
     /// Lets any member send this copy for a restore. Its objects are checked when they are decrypted.

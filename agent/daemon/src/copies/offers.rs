@@ -10,7 +10,6 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::seal;
 use groundswell_release::signed::Signed;
-use groundswell_state::Format;
 use groundswell_state::copies::sending::Outgoing;
 use groundswell_storage::blocking;
 
@@ -63,10 +62,9 @@ impl Copies {
     pub(crate) async fn offer(&self, component: ComponentName, id: u64) -> io::Result<Signed> {
         let owner = self.owner().ok_or_else(|| refusal(NO_KEY))?;
         let snapshots = self.custody(&component).await?.snapshots;
-        let format = self.format();
         let outgoing = blocking(move || {
             let snapshot = snapshots.get(id).map_err(io::Error::other)?;
-            Ok(Outgoing::prepare(owner, &component, &snapshots, &snapshot, format)?)
+            Ok(Outgoing::prepare(owner, &component, &snapshots, &snapshot)?)
         })
         .await?;
 
@@ -88,7 +86,7 @@ impl Copies {
         let reader = Some((standby, component.clone()));
         let outgoing = blocking(move || {
             let snapshot = snapshots.get(id).map_err(io::Error::other)?;
-            Ok(Outgoing::with_secret(owner, &component, &snapshots, &snapshot, Format::Packed, secret)?)
+            Ok(Outgoing::with_secret(owner, &component, &snapshots, &snapshot, secret)?)
         })
         .await?;
         Ok(SealedCopy { head: self.offers.add(outgoing, reader), secret: sealed })

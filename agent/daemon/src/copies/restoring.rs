@@ -15,7 +15,6 @@ use groundswell_components::sharers::StoppedSharers;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::unseal;
-use groundswell_state::Format;
 use groundswell_state::copies::fetching::Fetch;
 use groundswell_state::copies::{Cipher, StateCopy};
 use groundswell_state::dataset::Directories;
@@ -134,10 +133,8 @@ impl Copies {
             return self.act(name, Action::Restore { snapshot: id, replay: None }).await;
         }
         let replaced = self.restore_directly(name, id).await?;
-        if self.format() == Format::Packed {
-            let snapshot = self.with_state(name, move |snapshots| snapshots.get(id)).await?;
-            self.custody(name).await?.note_restore(&snapshot).await?;
-        }
+        let snapshot = self.with_state(name, move |snapshots| snapshots.get(id)).await?;
+        self.custody(name).await?.note_restore(&snapshot).await?;
         let what = format!("{name} will start with the state of snapshot {id}");
         Ok(ActionOutcome { what, snapshot: Some(replaced), snapshot_unix_ms: None })
     }
@@ -217,7 +214,7 @@ impl Copies {
                 Vec::new(),
                 bounds_of(&component, None, &self.data),
             ),
-            snapshots: snapshots_of(&component, record.as_ref(), &self.data).writing(self.format()),
+            snapshots: snapshots_of(&component, record.as_ref(), &self.data),
             fleet: Arc::clone(&self.datasets) as Arc<dyn Fleet>,
             has_version: false,
         })

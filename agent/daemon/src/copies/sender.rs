@@ -6,11 +6,8 @@ use std::time::Duration;
 
 use groundswell_api::calls::CopyView;
 use groundswell_components::status::ComponentStatus;
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_running::beat;
-use groundswell_state::Format;
 use groundswell_state::copies::holders_for;
 use groundswell_state::copies::sending::{Sending, Sent};
 use groundswell_state::copies::store::TransferError;
@@ -21,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Copies;
-use crate::mailbox::{Mailbox, Request};
+use crate::mailbox::Request;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const RETRY_FIRST: Duration = Duration::from_secs(5);
@@ -133,8 +130,6 @@ impl CopySender {
             upload_cap = None;
         }
 
-        self.view.older_agents = older_agents(mailbox).await;
-        let format = if self.view.older_agents.is_empty() { self.copies.format() } else { Format::Plain };
         let lacks = snapshot.left_out.clone();
         let is_copied = self.view.unix_ms == Some(snapshot.unix_ms) && !self.view.holders.is_empty();
         let component = self.view.component.clone();
@@ -146,7 +141,6 @@ impl CopySender {
             component,
             snapshots,
             snapshot,
-            format,
             candidates,
             wanted: wanted.into(),
             bytes_per_second: upload_cap,
@@ -182,15 +176,6 @@ fn is_overdue(view: &CopyView, status: &ComponentStatus) -> bool {
     let (Some(made_ms), Some(interval)) = (view.unix_ms, status.snapshot_interval) else { return false };
     let age = Duration::from_millis(unix_ms().saturating_sub(made_ms));
     status.snapshot_problem.is_some() && age > OVERDUE_MIN.max(interval.saturating_mul(2))
-}
-
-/// Returns the members that are known to be unable to restore a copy in the packed format.
-async fn older_agents(mailbox: &Mailbox) -> Vec<NodeId> {
-    let Ok(status) = mailbox.ask(Request::Status).await else { return Vec::new() };
-    let mut members = status.node.members;
-    members.retain(|member| !member.enrolment.is_device());
-    members.retain(|member| member.agent.is_some_and(|version| version < AgentVersion::V0_5));
-    members.into_iter().map(|member| member.enrolment.node).collect()
 }
 
 /// Returns the newest snapshot of the component's own state.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures::future::BoxFuture;
-use groundswell_api::calls::{CallErrorKind, Caller as _, request};
+use groundswell_api::calls::{Caller as _, request};
 use groundswell_components::custody::{Fleet, FleetView, Heard};
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
@@ -142,15 +142,11 @@ impl Datasets {
         self.peers.committee(Committee::Witnesses)
     }
 
-    /// Exchanges claims with a witness. An agent that is too old to keep any counts as having answered.
+    /// Exchanges claims with a witness, and returns whether it has answered.
     async fn exchange(&self, witness: NodeId, request: &request::Datasets) -> bool {
-        match self.peers.ask(witness, request).await {
-            Ok(answer) => {
-                self.merge(answer).await;
-                true
-            }
-            Err(error) => error.kind() == CallErrorKind::TooOld,
-        }
+        let Ok(answer) = self.peers.ask(witness, request).await else { return false };
+        self.merge(answer).await;
+        true
     }
 
     async fn ask_until_answered(&self, witness: NodeId, component: ComponentName) {

@@ -87,10 +87,7 @@ impl Agent {
                     self.uplink.update_site(&self.node);
                 }
             }
-            LinkEvent::PeerVersion { node, version } => {
-                self.health.exchange.note_agent(node, version);
-                self.feed(Input::PeerRuns { peer: node, version });
-            }
+            LinkEvent::PeerVersion { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
             LinkEvent::Down { node } => self.feed(Input::LinkDown(node)),
             LinkEvent::Frame { from, via: link::Via::Direct, bytes } => {
                 if let Some(device) = &self.device {

@@ -81,7 +81,7 @@ fn unfiltered_machines(tenant: &Tenant, known: &Known) -> Option<String> {
         let list = if member.addresses().is_empty() { &mut unknown } else { &mut unfiltered };
         list.insert(member.name.clone());
     }
-    let todo = "run agent 0.5.0 or later there, as root, and install nftables";
+    let todo = "run the agent there as root, and install nftables";
     if !unknown.is_empty() {
         return Some(format!(
             "{} cannot connect, for lack of a known address: {todo}",

@@ -32,7 +32,6 @@ pub(super) struct Member {
     pub(super) name: String,
     /// This is `None` if it is in this machine's environment.
     pub(super) other_environment: Option<String>,
-    /// An agent before 0.5.0 counts as having given an empty one.
     pub(super) introduction: Option<Introduction>,
     /// The latest call to it has failed.
     pub(super) is_silent: bool,

@@ -37,8 +37,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// A client reports only changes, so it may never report a rule that it has dropped and written again.
 const UNCONFIRMED_PAUSE: Duration = Duration::from_secs(3);
-/// An old agent does not call when it has been upgraded.
-const OLD_AGENT_PAUSE: Duration = Duration::from_secs(60);
 /// A client may have lost what it was told.
 pub(super) const REPEAT_EVERY: Duration = Duration::from_secs(600);
 /// Links change without notice.
@@ -186,7 +184,6 @@ impl Contact {
         let pause = match &call.reply {
             Ok(heard) if !confirms(heard, &call.sent) => UNCONFIRMED_PAUSE,
             Ok(_) => REPEAT_EVERY,
-            Err(error) if error.kind() == CallErrorKind::TooOld => OLD_AGENT_PAUSE,
             Err(_) => {
                 let failures = self.failures.saturating_add(1);
                 let pause = RETRY_PAUSE.saturating_mul(failures).min(RETRY_PAUSE_MAX);
@@ -235,10 +232,8 @@ impl Firewall {
             if is_overtaken {
                 return;
             }
-            match call.reply {
-                Ok(heard) => hear(member, heard),
-                Err(error) if error.kind() == CallErrorKind::TooOld => hear(member, Introduction::default()),
-                Err(_) => {}
+            if let Ok(heard) = call.reply {
+                hear(member, heard);
             }
         });
     }

@@ -26,8 +26,6 @@ pub(super) const TOO_LATE: &str = "its agent has not answered in time";
 /// What has come of asking a member for its report.
 pub(super) enum Answer {
     Report(Box<(MachineReport, Troubles)>),
-    /// Its agent is too old for reports.
-    TooOld,
     /// There was no answer, for this reason.
     None(String),
 }
@@ -205,7 +203,6 @@ impl Board {
                 }
                 member.report = Some(Arc::new((report, troubles)));
             }
-            Answer::TooOld => member.troubles.clear(),
             Answer::None(why) => {
                 let since_unix_ms = earlier.map_or(time.before, |earlier| earlier.since_unix_ms);
                 member.unanswered = Some(Unanswered { node, since_unix_ms, why });

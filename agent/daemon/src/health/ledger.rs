@@ -13,7 +13,7 @@ pub(super) const REPEAT_EVERY: Duration = Duration::from_secs(25);
 const VALID_FOR: Duration = Duration::from_secs(75);
 /// A collector that has listened for this long has heard every watcher that has something to tell.
 const SETTLES_IN: Duration = Duration::from_secs(40);
-/// How many members one watcher can find silent, and how many outdated.
+/// How many members one watcher can find silent.
 pub(super) const WATCHED_MAX: usize = 128;
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(super) struct Ledger {
 }
 
 pub(super) fn is_all_well(findings: &Findings) -> bool {
-    findings.is_complete && findings.silent.is_empty() && findings.outdated.is_empty()
+    findings.is_complete && findings.silent.is_empty()
 }
 
 pub(super) fn elapsed_ms(since: Instant) -> u64 {
@@ -38,7 +38,6 @@ pub(super) fn merge(sum: &mut Findings, findings: &Findings, age_ms: u64) {
         let longest = sum.silent.entry(*node).or_default();
         *longest = silent_ms.saturating_add(age_ms).max(*longest);
     }
-    sum.outdated.extend(&findings.outdated);
 }
 
 impl Ledger {
@@ -46,7 +45,7 @@ impl Ledger {
     pub(super) fn take(&mut self, watcher: NodeId, findings: Findings) {
         if is_all_well(&findings) {
             self.told.remove(&watcher);
-        } else if findings.silent.len().max(findings.outdated.len()) <= WATCHED_MAX {
+        } else if findings.silent.len() <= WATCHED_MAX {
             self.told.insert(watcher, (findings, Instant::now()));
         }
     }

@@ -42,7 +42,7 @@ pub(crate) use self::alerts::notify_of_troubles;
 pub(crate) use self::exchange::Exchange;
 pub(crate) use self::observation::Observation;
 use self::own::OwnHealth;
-pub(crate) use self::report::{MachineDetails, correct_beacons};
+pub(crate) use self::report::{MachineDetails, correct_beacons, correct_versions};
 pub(crate) use self::uncopied::OwnCopies;
 pub(crate) use self::watcher::Watcher;
 use crate::peers::Peers;

@@ -10,6 +10,7 @@ use groundswell_api::reports::{
     ComponentReport, Figures, MachineReport, MachineResources, Period, TroubleKind,
 };
 use groundswell_explain::rules::without_data;
+use groundswell_protocol::bounds::FULL_MESH_MAX;
 use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
@@ -174,10 +175,6 @@ pub(crate) fn correct_beacons(status: &mut AgentStatus) {
             healthy: component.is_ready(),
         };
         member.installed = report.components.iter().map(as_in_beacon).collect();
-        // The core knows only what its neighbours ran when they were last linked.
-        if !member.linked {
-            member.agent = report.agent.parse().ok().or(member.agent);
-        }
     }
 
     for trouble in health.troubles.iter().filter(|trouble| trouble.kind == TroubleKind::Unhealthy) {
@@ -194,7 +191,65 @@ pub(crate) fn correct_beacons(status: &mut AgentStatus) {
     }
 }
 
+/// Takes the versions of agents from their reports. The core knows only what a member ran when they were last linked.
+pub(crate) fn correct_versions(status: &mut AgentStatus) {
+    let AgentStatus { node, health, .. } = status;
+    let always_on = node.members.iter().filter(|member| !member.enrolment.is_device());
+    let is_full_mesh = always_on.count() <= FULL_MESH_MAX;
+    for member in &mut node.members {
+        let id = member.enrolment.node;
+        let is_first_hand = id == node.node || (member.linked && member.agent.is_some());
+        if is_first_hand {
+            continue;
+        }
+        if let Some(report) = health.report_of(&id) {
+            member.agent = report.agent.parse().ok();
+        } else if !is_full_mesh && !member.enrolment.is_device() {
+            // A former neighbour may have been upgraded or rolled back since, and need never link again.
+            member.agent = None;
+        }
+    }
+}
+
 fn find_member(members: &mut [MemberStatus], node: NodeId) -> Option<&mut MemberStatus> {
     let index = members.binary_search_by_key(&node, |member| member.enrolment.node).ok()?;
     members.get_mut(index)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::health::sample::{fleet, large_fleet};
+    use groundswell_protocol::version::AgentVersion;
+
+    use super::*;
+
+    const OLD: Option<AgentVersion> = Some(AgentVersion::PREVIOUS);
+    const NEW: Option<AgentVersion> = Some(AgentVersion::OWN);
+
+    #[test]
+    fn in_a_large_fleet_no_version_outlasts_its_link_or_report() {
+        let mut status = large_fleet();
+        // It was never linked; it was rolled back; it was upgraded; it is linked; it has sent no report.
+        let known = [(50, None), (51, NEW), (52, OLD), (53, OLD), (99, OLD)];
+        for (index, agent) in known {
+            status.node.members[index].agent = agent;
+            status.node.members[index].linked = index == 53;
+        }
+        for index in [50, 51] {
+            status.health.reports[index].agent = AgentVersion::PREVIOUS.to_string();
+        }
+
+        correct_versions(&mut status);
+        assert_eq!(known.map(|(index, _)| status.node.members[index].agent), [OLD, OLD, NEW, OLD, None]);
+    }
+
+    #[test]
+    fn in_a_full_mesh_a_machine_that_is_off_keeps_its_version() {
+        let mut status = fleet();
+        status.health.reports.pop();
+        status.node.members[4].linked = false;
+        status.node.members[4].agent = OLD;
+        correct_versions(&mut status);
+        assert_eq!(status.node.members[4].agent, OLD);
+    }
 }

@@ -10,11 +10,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use groundswell_api::calls::{CallErrorKind, Caller as _, request};
+use groundswell_api::calls::{Caller as _, request};
 use groundswell_api::reports::Findings;
-use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::version::AgentVersion;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -103,11 +101,7 @@ impl Watcher {
         let linked = self.peers.linked_members();
         let mut called = Vec::new();
         for node in &watched {
-            let is_old = self.exchange.has_old_agent(node);
-            let is_linked = linked.contains(node);
-            if is_old && is_linked {
-                self.heard.insert(*node);
-            } else if is_linked || self.datagrams.routes_to(node) {
+            if linked.contains(node) || self.datagrams.routes_to(node) {
                 self.datagrams.send(*node, vec![PING]);
             } else {
                 called.push(*node);
@@ -120,7 +114,6 @@ impl Watcher {
         let silent = self.suspects.iter().filter(|(_, suspect)| suspect.misses >= MISSES_MAX);
         Findings {
             silent: silent.map(|(node, suspect)| (*node, elapsed_ms(suspect.since))).collect(),
-            outdated: self.outdated_among(heard.into_iter().chain(linked)),
             is_complete: self.fruitless_rounds < FRUITLESS_ROUNDS_MAX,
         }
     }
@@ -153,15 +146,11 @@ impl Watcher {
             self.datagrams.send(from, vec![PONG]);
         } else if bytes == [PONG] && self.peers.is_member(&from) {
             self.heard.insert(from);
-            // Its agent may have been updated since the last link.
-            self.exchange.note_agent(from, AgentVersion::OVERLAY);
         }
     }
 
     fn count_misses(&mut self, mut watched: &[NodeId], heard: &BTreeSet<NodeId>) {
-        // An agent before 0.4 watches nobody, so those that follow it are left to this machine.
-        let is_watcher = |node: &NodeId| heard.contains(node) && !self.exchange.has_old_agent(node);
-        if let Some(next_watcher) = watched.iter().position(is_watcher) {
+        if let Some(next_watcher) = watched.iter().position(|node| heard.contains(node)) {
             watched = &watched[..=next_watcher];
             self.width = watched.len();
             self.fruitless_rounds = 0;
@@ -185,19 +174,6 @@ impl Watcher {
         self.suspects.values().any(|suspect| suspect.misses < MISSES_MAX)
     }
 
-    fn outdated_among(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
-        let Some(census) = self.peers.census() else { return BTreeSet::new() };
-        if census.always_on().nth(DIRECT_FLEET_MAX).is_none() {
-            return BTreeSet::new();
-        }
-        let is_always_on =
-            |node: &NodeId| census.member(node).is_some_and(|member| !census.is_device(member));
-        nodes
-            .filter(|node| self.exchange.has_old_agent(node) && is_always_on(node))
-            .take(WATCHED_MAX)
-            .collect()
-    }
-
     fn tell(&mut self, findings: Findings, collectors: Vec<NodeId>) {
         let is_news = self.told.as_ref().is_some_and(|told| !are_same(&told.findings, &findings));
         let is_due = self.told.as_ref().is_none_or(|told| told.at.elapsed() >= REPEAT_EVERY);
@@ -212,17 +188,13 @@ impl Watcher {
     }
 }
 
-/// Returns the member if it answers a cheap call, even if only to say that it does not know it.
+/// Returns the member if it answers a cheap call.
 async fn call(peers: Peers, node: NodeId) -> Option<NodeId> {
-    match peers.ask(node, &request::Receivers).await {
-        Err(error) if error.kind() != CallErrorKind::TooOld => None,
-        _ => Some(node),
-    }
+    peers.ask(node, &request::Receivers).await.ok()?;
+    Some(node)
 }
 
 /// Returns whether both name the same members, however long those have been silent.
 fn are_same(left: &Findings, right: &Findings) -> bool {
-    left.silent.keys().eq(right.silent.keys())
-        && left.outdated == right.outdated
-        && left.is_complete == right.is_complete
+    left.silent.keys().eq(right.silent.keys()) && left.is_complete == right.is_complete
 }

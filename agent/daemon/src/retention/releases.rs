@@ -15,7 +15,6 @@ use groundswell_protocol::node::record::{Ending, Installed};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::node::{Recipe, Record, Work};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_storage::LARGE_BYTES;
 
@@ -170,10 +169,6 @@ impl Releases {
 
 /// Whether every machine of its audience runs it, so that none will come for its deltas.
 fn has_reached_everybody(rollout: &RolloutStatus, status: &Status) -> bool {
-    // An older agent that enters the audience later would wait for a removed delta for ever.
-    if status.members.iter().filter_map(|member| member.agent).any(|agent| agent < AgentVersion::V0_5) {
-        return false;
-    }
     let healthy = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));
     let running: BTreeSet<_> = healthy.map(|vote| vote.node).collect();
     rollout.ending == Some(Ending::Done)

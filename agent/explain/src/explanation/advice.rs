@@ -81,7 +81,7 @@ impl Gates<'_> {
         let rollout = self.rollout;
         let promote = self.command("promote");
         let is_shipped = rollout.gates.waiver.is_some()
-            && promotion::waiver(self.status, rollout, rollout.open).is_none()
+            && promotion::waiver(rollout, rollout.open).is_none()
             && promotion::ready(rollout).all(|vote| vote.rank < rollout.open);
         if is_shipped {
             return format!(
@@ -89,10 +89,8 @@ impl Gates<'_> {
                  that are left, finish it with `{promote} --to done`"
             );
         }
-        let is_too_old = promotion::too_old(self.status).any(|node| node == self.status.node);
         format!(
-            "bring silent machines back; or remove those that are gone with `swell fleet retire` and release again; or promote it to the machines that are left with `{promote} --to all`{}",
-            if is_too_old { ", on agents of 0.3.0 or later" } else { "" }
+            "bring silent machines back; or remove those that are gone with `swell fleet retire` and release again; or promote it to the machines that are left with `{promote} --to all`"
         )
     }
 

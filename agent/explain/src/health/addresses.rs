@@ -26,7 +26,7 @@ impl ServiceAddress {
     }
 }
 
-/// Returns an address for each port. Agents before 0.4 report none.
+/// Returns an address for each port.
 pub fn of(agent: &AgentStatus, installation: &Installation<'_>) -> Vec<ServiceAddress> {
     let Some(report) = installation.report else { return Vec::new() };
     of_ports(agent, &installation.member.enrolment, &report.traits.ports)

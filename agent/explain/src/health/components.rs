@@ -9,7 +9,6 @@ use groundswell_api::reports::{ComponentReport, Figures, Trouble, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::silence::{SILENT_AFTER_MS, is_silent, lacks_beacons};
 use groundswell_application::Fleet;
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{BeaconInstalled, BehindReason, RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -20,7 +19,6 @@ use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
@@ -654,24 +652,10 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
     if health.reports.len() + health.unanswered.len() >= machines {
         return undecided(agent);
     }
-    if health.reports.is_empty() {
-        return Some(
-            "this agent is too old to ask the others, and knows only whether they are healthy".to_owned(),
-        );
-    }
-    let asks_a_sample =
-        agent.version.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::OVERLAY);
-    if asks_a_sample && machines > JURY_MAX {
-        return Some(format!(
-            "figures are from {} of {machines} machines; the others report only problems, and a dead one reports nothing",
-            health.reports.len()
-        ));
-    }
 
-    let mut too_old: Vec<NodeId> = always_on.map(|member| member.enrolment.node).collect();
-    too_old.retain(|node| health.report_of(node).is_none() && !health.is_unanswered(node));
-    let names = Wording::of(status).machines(&too_old);
-    Some(format!("the agent on {names} is too old to report more than whether it is healthy"))
+    let mut unreported: Vec<NodeId> = always_on.map(|member| member.enrolment.node).collect();
+    unreported.retain(|node| health.report_of(node).is_none() && !health.is_unanswered(node));
+    Some(format!("no report has come from {}", Wording::of(status).machines(&unreported)))
 }
 
 /// Names a service that is neither well nor in trouble: it is being installed or has just started, or its probe has

@@ -10,6 +10,7 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Replicas;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::sample;
 use serde_json::json;
 
@@ -32,11 +33,11 @@ pub fn fleet() -> AgentStatus {
         "figures": { "requests": 10_000_000 }, "recent": [{ "requests": 1 }, { "requests": 8, "errors": 20_000 }, { "requests": 8 }],
     });
     let reports = node.members.iter().map(|member| {
-        json!({ "node": member.enrolment.node, "agent": "0.3.0", "started_unix_ms": 0, "components": [web],
+        json!({ "node": member.enrolment.node, "agent": AgentVersion::OWN, "started_unix_ms": 0, "components": [web],
                 "resources": {}, "routes": [], "warnings": [], "receivers": [] })
     });
     let health = json!({ "reports": reports.collect::<Vec<_>>() });
-    let agent = json!({ "version": "0.3.0", "pid": 1, "started_unix_ms": NOW_MS, "now_unix_ms": NOW_MS, "node": node,
+    let agent = json!({ "version": AgentVersion::OWN, "pid": 1, "started_unix_ms": NOW_MS, "now_unix_ms": NOW_MS, "node": node,
                         "services": [], "transfers": [], "counters": {}, "health": health });
     AgentStatus::from_json(agent.to_string().as_bytes()).unwrap()
 }

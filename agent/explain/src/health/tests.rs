@@ -87,26 +87,12 @@ fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
     let node = agent.health.reports.remove(2).node;
     agent.node.members[2].installed = vec![BeaconInstalled { rollout: release.rollout, healthy: true }];
     agent.node.rollouts.push(release);
-    assert!(coverage(&agent).unwrap().starts_with("the agent on m2 is too old"));
+    assert_eq!(coverage(&agent).unwrap(), "no report has come from m2");
     agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
     assert_eq!(rows(&agent)[0].describe_ready(), "4 of 5");
     assert_eq!(attention(&agent)[0].title, "m2 does not answer");
     agent.node.members[2].silent_ms = None;
     assert!(attention(&agent)[0].why.ends_with("it has not been heard since this agent started"));
-}
-
-#[test]
-fn an_old_agent_that_is_asked_itself_says_that_its_service_is_unhealthy() {
-    let mut agent = fleet();
-    let release = sample::rollout("web", 1);
-    let mut web = sample::component("web", "1");
-    web.installed.active.as_mut().unwrap().rollout = release.rollout;
-    web.health.as_mut().unwrap().health = Health::Unhealthy;
-    agent.node.members[0].installed = vec![BeaconInstalled { rollout: release.rollout, healthy: true }];
-    agent.health = Default::default();
-    agent.node.components = vec![web];
-    agent.node.rollouts = vec![release];
-    assert_eq!(attention(&agent)[0].title, "web is unhealthy on m0");
 }
 
 #[test]
@@ -170,20 +156,6 @@ fn a_machine_of_a_large_fleet_counts_without_a_report_or_a_beacon() {
     assert_eq!(coverage(&agent).unwrap(), "the figures of 1 of 100 machines have not come yet");
     agent.health.is_uncertain = true;
     assert_eq!(coverage(&agent).unwrap(), "it is not known whether 1 of 100 machines are healthy");
-}
-
-#[test]
-fn released_agents_need_attention_only_in_a_large_fleet() {
-    let mut agent = large_fleet();
-    assert!(attention(&agent).is_empty());
-    agent.node.members[1].agent = "0.3.0".parse().ok();
-    agent.health.outdated = vec![sample::node(2)];
-    let [item] = &attention(&agent)[..] else { panic!("one item") };
-    assert_eq!(item.machines, [1, 2].map(sample::node));
-    assert!(item.suggestions()[0].contains("package"));
-
-    agent.node.members.truncate(72);
-    assert!(crate::old_agents::find(&agent).is_empty());
 }
 
 #[test]

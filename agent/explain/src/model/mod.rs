@@ -37,6 +37,7 @@ use crate::health::attention::{self, Item};
 use crate::health::components::{self, Installation, Row, Standing};
 use crate::health::last_lines::{Source, Writer};
 use crate::health::member;
+use crate::older_agents::{self, OlderAgents};
 use crate::past::release_names;
 use crate::{Wording, behind, environments};
 
@@ -246,6 +247,13 @@ impl<'a> FleetModel<'a> {
         let mut machines = behind::by_urgency(&self.agent.node);
         machines.retain(|lacking| !needs_attention(lacking));
         machines
+    }
+
+    /// Returns the machines whose agent is older and needs no attention, as while the fleet is being upgraded.
+    pub fn awaiting_upgrade(&self) -> Vec<OlderAgents> {
+        let mut groups = older_agents::find(self.agent);
+        groups.retain(OlderAgents::is_supported);
+        groups
     }
 
     fn worst_first(&self, is_wanted: impl Fn(&Installation<'a>) -> bool) -> Vec<Installation<'a>> {

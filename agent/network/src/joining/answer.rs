@@ -15,14 +15,14 @@ pub(super) enum Answer {
     Waiting {
         /// Whether the answering agent is a member itself.
         is_member: bool,
-        /// How long to wait before asking again, in whole seconds. Agents before 0.4 neither send nor read it.
-        pause: Option<Duration>,
+        /// How long to wait before asking again, in whole seconds.
+        pause: Duration,
     },
     /// The machine may take part.
     Admitted {
         /// The fleet bundle, or nothing on a guest's link.
         bundle: Vec<u8>,
-        /// Other members to dial. Agents before 0.4 cannot read an answer that has any.
+        /// Other members to dial.
         contacts: Vec<Contact>,
     },
     Refused(String),
@@ -38,8 +38,7 @@ impl Answer {
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             Self::Busy => Vec::new(),
-            Self::Waiting { is_member, pause: None } => vec![0, u8::from(*is_member)],
-            Self::Waiting { is_member, pause: Some(pause) } => {
+            Self::Waiting { is_member, pause } => {
                 vec![0, u8::from(*is_member), u8::try_from(pause.as_secs()).unwrap_or(u8::MAX)]
             }
             Self::Admitted { bundle, contacts } if contacts.is_empty() => [&[1], &bundle[..]].concat(),
@@ -55,9 +54,8 @@ impl Answer {
 
     pub(super) fn decode(bytes: &[u8]) -> Self {
         match bytes {
-            [0, member, rest @ ..] => {
-                let pause = rest.first().map(|seconds| Duration::from_secs(u64::from(*seconds)));
-                Self::Waiting { is_member: *member == 1, pause }
+            [0, member, seconds, ..] => {
+                Self::Waiting { is_member: *member == 1, pause: Duration::from_secs(u64::from(*seconds)) }
             }
             [1, bundle @ ..] => Self::admitted(bundle.to_vec()),
             [2, why @ ..] => Self::Refused(to_note(&String::from_utf8_lossy(why))),

@@ -14,11 +14,10 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::network::{JoinView, Notice};
 use groundswell_config::addresses::{Multiaddr, StreamAddress, address_of_peer, peer_addresses};
 use groundswell_protocol::facts::SignedFact;
-use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
-use groundswell_release::signed::Signed;
 use groundswell_storage::join_record::JoinRecord;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -135,7 +134,7 @@ impl Asking {
                         in_flight.insert(address.clone());
                         let hearing = Arc::clone(&self.hearing);
                         let dialer = self.link.dialer().clone();
-                        let own_addresses = self.addresses_to_tell(&address);
+                        let own_addresses = self.addresses_to_tell();
                         asked.push(tokio::spawn(ask(hearing, dialer, self.record.clone(), address, own_addresses)));
                     }
                     let has_links = !self.link.connected().is_empty();
@@ -211,11 +210,9 @@ impl Asking {
         Some(address.clone())
     }
 
-    /// Returns this machine's addresses, unless nobody is to dial it or the candidate is known not to read them.
-    fn addresses_to_tell(&self, candidate: &Multiaddr) -> Option<Vec<String>> {
-        let last_outcome = &self.candidates.get(candidate)?.outcome;
-        let is_released_agent = matches!(last_outcome, Some(Ok((_, Answer::Waiting { pause: None, .. }))));
-        if is_released_agent || self.is_device || self.record.token.invitation.guest {
+    /// Returns this machine's addresses, unless nobody is to dial it.
+    fn addresses_to_tell(&self) -> Option<Vec<String>> {
+        if self.is_device || self.record.token.invitation.guest {
             return None;
         }
         Some(self.link.own_addresses())
@@ -299,7 +296,7 @@ impl Asking {
             Ok((_, Answer::Waiting { .. })) | Err(_) => self.pause(),
         };
         let advised_pause = match &outcome {
-            Ok((_, Answer::Waiting { pause, .. })) => pause.unwrap_or_default().min(ADVISED_PAUSE_MAX),
+            Ok((_, Answer::Waiting { pause, .. })) => (*pause).min(ADVISED_PAUSE_MAX),
             Ok((_, Answer::Busy)) | Err(_) => {
                 self.candidates.get(&address).map_or(Duration::ZERO, |before| before.advised_pause)
             }
@@ -371,7 +368,11 @@ async fn ask(
     let asked = async {
         let sender = keys::generate().map_err(io::Error::other)?;
         let request = hearing.request(&record, sender.public());
-        let send = |to| send_in_either_form(&dialer, to, &sender, &request, own_addresses.as_deref());
+        let bytes = match own_addresses {
+            Some(addresses) => codec::encode(&AddressedRequest { request, addresses }),
+            None => codec::encode(&request),
+        };
+        let send = |to| send_join_request(&dialer, to, sender.seed(), &bytes);
         let tcp = std::pin::pin!(send(address.clone()));
         let quic = std::pin::pin!(async {
             let address = other_transport(&address).ok_or(io::ErrorKind::Unsupported)?;
@@ -379,36 +380,17 @@ async fn ask(
             send(address).await
         });
         // TCP's error says more.
-        let answered = match future::select(tcp, quic).await {
+        let (node, answer) = match future::select(tcp, quic).await {
             Either::Left((Ok(answered), _)) | Either::Right((Ok(answered), _)) => answered,
             Either::Left((Err(error), quic)) => {
                 timeout(QUIC_WAIT_AFTER_TCP, quic).await.ok().and_then(Result::ok).ok_or(error)?
             }
             Either::Right((Err(_), tcp)) => tcp.await?,
         };
-        Ok(answered)
+        Ok((node, Answer::decode(&answer)))
     };
     let outcome = asked.await;
     (address, outcome)
-}
-
-/// Sends the request with this machine's addresses, and again without them if the agent cannot read that.
-pub(super) async fn send_in_either_form(
-    dialer: &Dialer,
-    to: Multiaddr,
-    sender: &KeyPair,
-    request: &Signed,
-    own_addresses: Option<&[String]>,
-) -> Outcome {
-    let decode = |(node, answer): (NodeId, Vec<u8>)| (node, Answer::decode(&answer));
-    if let Some(addresses) = own_addresses {
-        let addressed = AddressedRequest { request: request.clone(), addresses: addresses.to_vec() };
-        match send_join_request(dialer, to.clone(), sender.seed(), &codec::encode(&addressed)).await {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
-            answered => return answered.map(decode),
-        }
-    }
-    send_join_request(dialer, to, sender.seed(), &codec::encode(request)).await.map(decode)
 }
 
 /// Shortens a pause by up to a quarter, so that machines that started together do not keep asking together.

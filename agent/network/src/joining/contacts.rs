@@ -17,7 +17,7 @@ const REMEMBERED_MAX: usize = 4_096;
 const FORGET_AFTER: Duration = Duration::from_secs(3_600);
 const ADDRESS_BYTES_MAX: usize = 320;
 
-/// A join request, followed by its machine's addresses. Agents before 0.4 end the connection without an answer.
+/// A join request, followed by its machine's addresses.
 ///
 /// The addresses need no signature, since the request names the key of the connection.
 #[derive(SchemaRead, SchemaWrite)]
@@ -29,7 +29,7 @@ pub(super) struct AddressedRequest {
 /// A join request in either of its forms.
 pub(super) struct ReceivedRequest {
     pub(super) signed: Signed,
-    /// Only a machine that has sent these can read an answer with contacts.
+    /// Devices and guests send none, and get no contacts.
     pub(super) addresses: Option<Vec<String>>,
 }
 

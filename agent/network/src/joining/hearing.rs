@@ -226,7 +226,7 @@ impl Hearing {
         }
         lists.waiting.insert(machine.node, entry);
         let pause = Duration::from_secs((lists.waiting.len() / REQUESTS_PER_SECOND) as u64);
-        Answer::Waiting { is_member: self.is_enrolled(), pause: Some(pause) }
+        Answer::Waiting { is_member: self.is_enrolled(), pause }
     }
 
     /// Returns the answer for one more machine, if its token or the list has no room.

@@ -1,7 +1,7 @@
 //! The question by which a machine finds out that it was retired, and its answer.
 //!
 //! It signs the rank of its census. A member that remembers it as a former one answers with the fleet's documents. Any
-//! other member, such as one before 0.5.0, is shown the census itself as proof, if that fits into a request.
+//! other member, such as one that has joined since, is shown the census itself as proof, if that fits into a request.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -140,8 +140,7 @@ impl Questions {
                 _ => return None,
             }
         }
-        // An agent before 0.5.0 says nothing to a machine that is still a member.
-        Some(NO_NEWS.to_vec())
+        None
     }
 }
 
@@ -267,12 +266,12 @@ mod tests {
         assert_eq!(answers(1, &during, &after, &former_members(&during, &after)), [Some(after.encode())]);
     }
 
-    /// Answers as agents before 0.5.0 do.
-    struct ReleasedAgent(FleetBundle);
+    /// A member that does not remember the asker.
+    struct Newcomer(FleetBundle);
 
-    impl JoinHandler for ReleasedAgent {
+    impl JoinHandler for Newcomer {
         fn answer(&self, sender: NodeId, _: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>> {
-            answer_shown_census(&codec::decode(request).ok()?, sender, &self.0)
+            answer(&codec::decode(request).ok()?, sender, &self.0, &FormerMembers::default())
         }
 
         fn is_guest(&self, _: &NodeId) -> bool {
@@ -287,11 +286,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_released_agent_is_shown_the_census_and_counts_only_if_it_is_the_member_that_was_meant() {
+    async fn a_newcomer_is_shown_the_census_and_counts_only_if_it_is_the_member_that_was_meant() {
         let [_, during, after] = history(255, 0);
         let mut settings = LinkSettings::new(key(0).seed(), "0123456789abcdef");
         settings.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
-        settings.join_handler = Some(Arc::new(ReleasedAgent(after.clone())));
+        settings.join_handler = Some(Arc::new(Newcomer(after.clone())));
         let started = Link::start(settings).await.unwrap();
         let address: Multiaddr = started.0.own_addresses()[0].parse().unwrap();
 

@@ -1,11 +1,9 @@
-//! Tests of requests and their answers, with new and released agents on either side.
+//! Tests of requests and their answers.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
@@ -17,10 +15,9 @@ use groundswell_release::signed::Signed;
 use tokio::sync::watch;
 
 use super::answer::Answer;
-use super::asking::send_in_either_form;
 use super::contacts::{AddressedRequest, Contact};
 use super::hearing::Hearing;
-use crate::link::{Dialer, JoinHandler, Link, LinkSettings};
+use crate::link::JoinHandler;
 
 pub(super) fn key(seed: u8) -> KeyPair {
     KeyPair::from_seed(&[seed; 32])
@@ -88,16 +85,16 @@ fn only_admitted_machines_are_introduced_to_each_other() {
     let Answer::Admitted { contacts, bundle } = peer.ask(2) else { panic!("not admitted") };
     assert_eq!(contacts, [contact(1)]);
 
-    let to_released_agent = peer.hearing.answer(key(3).public(), None, &codec::encode(&peer.request(3)));
-    assert_eq!(to_released_agent.unwrap(), [&[1], &bundle[..]].concat());
+    let without_addresses = peer.hearing.answer(key(3).public(), None, &codec::encode(&peer.request(3)));
+    assert_eq!(without_addresses.unwrap(), [&[1], &bundle[..]].concat());
 }
 
 #[test]
 fn a_crowd_is_asked_to_pause_and_cannot_exceed_its_token() {
     let peer = Peer::new();
     let answers = Vec::from_iter((10..140).map(|seed| peer.ask(seed)));
-    assert_eq!(answers[0], Answer::Waiting { is_member: true, pause: Some(Duration::ZERO) });
-    assert_eq!(answers[100], Answer::Waiting { is_member: true, pause: Some(Duration::from_secs(1)) });
+    assert_eq!(answers[0], Answer::Waiting { is_member: true, pause: Duration::ZERO });
+    assert_eq!(answers[100], Answer::Waiting { is_member: true, pause: Duration::from_secs(1) });
     assert!(matches!(answers[116], Answer::Refused(_)));
     assert_eq!(peer.hearing.waiting_count(), 116);
 }
@@ -108,38 +105,4 @@ fn a_truncated_list_of_contacts_admits_nobody() {
     for length in 0..bytes.len() {
         assert_eq!(Answer::decode(&bytes[..length]), Answer::Busy);
     }
-}
-
-/// Reads and answers requests as agents before 0.4 do.
-struct ReleasedAgent;
-
-impl JoinHandler for ReleasedAgent {
-    fn answer(&self, _: NodeId, _: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>> {
-        codec::decode::<Signed>(request).ok()?;
-        Some(vec![0, 1])
-    }
-
-    fn is_guest(&self, _: &NodeId) -> bool {
-        false
-    }
-
-    fn set_linked_guests(&self, _: &BTreeSet<NodeId>) {}
-
-    fn guest_request(&self) -> Option<Vec<u8>> {
-        None
-    }
-}
-
-#[tokio::test]
-async fn a_released_agent_is_asked_again_without_the_addresses() {
-    let mut settings = LinkSettings::new([0; 32], "0123456789abcdef");
-    settings.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
-    settings.join_handler = Some(Arc::new(ReleasedAgent));
-    let started = Link::start(settings).await.unwrap();
-    let address = started.0.own_addresses()[0].parse().unwrap();
-
-    let request = Peer::new().request(9);
-    let addresses = contact(9).addresses;
-    let outcome = send_in_either_form(&Dialer::default(), address, &key(9), &request, Some(&addresses)).await;
-    assert_eq!(outcome.unwrap().1, Answer::Waiting { is_member: true, pause: None });
 }

@@ -113,7 +113,7 @@ pub trait Witnesses: Caller + Clone + Send + 'static {
     /// Returns the witnesses in their order, with this machine among them.
     fn witnesses(&self) -> Vec<NodeId>;
 
-    /// Tells all witnesses of a step, and returns their answers in order. Those that fail or are too old are left out.
+    /// Tells all witnesses of a step, and returns their answers in order. Those that fail are left out.
     fn tell(&self, step: Step, items: Vec<(Item, u64)>) -> impl Future<Output = Vec<Vec<Answer>>> + Send {
         async move { self.gather(&self.witnesses(), &request::Witness { step, items }).await }
     }

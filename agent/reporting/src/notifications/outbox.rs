@@ -214,16 +214,6 @@ impl Matter {
 }
 
 impl Outbox {
-    /// Returns the part that agent 0.2.0 can read.
-    pub(super) fn without_troubles(&self) -> Self {
-        let mut rest = self.clone();
-        rest.open.retain(|_, matter| !matter.notice.event.is_trouble());
-        for queue in rest.queues.values_mut() {
-            queue.waiting.retain(|waiting| !waiting.message.notice.event.is_trouble());
-        }
-        rest
-    }
-
     /// Takes the notice of something that has happened, unless it was taken before.
     pub(super) fn add(&mut self, notice: Notice, receivers: &[Receiver], now: u64) {
         if self.seen.contains(&notice.key) {

@@ -38,9 +38,8 @@ pub(super) struct Stored {
     /// When the status was last taken in; 0 without receivers.
     pub(super) observed_unix_ms: u64,
     pub(super) outbox: Outbox,
-    /// This is set only on the disk, where `outbox` then lacks the troubles: a rollback to agent 0.2.0 must not lose
-    /// all messages.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Up to 0.5.0, agents stored the outbox here if it had troubles, and in `outbox` only the rest.
+    #[serde(skip_serializing)]
     whole_outbox: Option<Outbox>,
     pub(super) board: Board,
 }
@@ -54,14 +53,10 @@ impl Stored {
                 Self::default()
             }
         };
-        stored.restore_whole_outbox();
-        stored
-    }
-
-    fn restore_whole_outbox(&mut self) {
-        if let Some(whole) = self.whole_outbox.take() {
-            self.outbox = whole;
+        if let Some(whole) = stored.whole_outbox.take() {
+            stored.outbox = whole;
         }
+        stored
     }
 }
 
@@ -124,13 +119,7 @@ impl State {
     /// Returns the bytes for [`Stored::read`].
     pub(super) fn encode(&mut self) -> serde_json::Result<Vec<u8>> {
         self.stored.clock_s = self.now();
-        let for_old_agents = self.stored.outbox.without_troubles();
-        if for_old_agents != self.stored.outbox {
-            self.stored.whole_outbox = Some(std::mem::replace(&mut self.stored.outbox, for_old_agents));
-        }
-        let bytes = serde_json::to_vec(&self.stored);
-        self.stored.restore_whole_outbox();
-        bytes
+        serde_json::to_vec(&self.stored)
     }
 
     pub(super) fn note_rollback(&mut self, rollout: RolloutId) {

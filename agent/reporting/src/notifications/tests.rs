@@ -292,9 +292,12 @@ fn a_trouble_that_was_queued_before_a_restart_is_sent_only_if_it_is_seen_again()
     assert_eq!(due(&first), ["m1 is behind with web"]);
     first.save().unwrap();
     assert_eq!(due(&first).len(), 1);
-    let saved: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(data.path().join("notifications.json")).unwrap()).unwrap();
-    assert!(!saved["outbox"].to_string().contains("machine_behind"), "agent 0.2.0 could read none of them");
+
+    // Agent 0.5.0 has stored it under another key.
+    let path = data.path().join("notifications.json");
+    let saved = std::fs::read_to_string(&path).unwrap();
+    assert!(saved.contains(r#""outbox":"#) && !saved.contains("whole_outbox"));
+    std::fs::write(&path, saved.replace(r#""outbox":"#, r#""whole_outbox":"#)).unwrap();
     for (status, knows_all, messages) in [(&well, false, 0), (&well, true, 0), (&ill, false, 1)] {
         let restarted = start();
         assert_eq!(due(&restarted).len(), 0);

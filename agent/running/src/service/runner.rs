@@ -51,8 +51,8 @@ pub struct Program {
     pub grace: Duration,
     /// Restarts in a row before the runner gives up; `None` for no limit.
     pub restarts_max: Option<u32>,
-    /// Turns `restarts_max` off. That is still recorded, since an agent before 0.4 restarts a service whose record
-    /// lacks it.
+    /// Turns `restarts_max` off. That is still recorded, since the records of running services have it, and one whose
+    /// record differs is restarted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restarts_for_ever: bool,
     /// Whether its sockets are non-blocking, as they are where two versions overlap. Processes that share a socket need

@@ -3,20 +3,17 @@
 use std::time::Duration;
 
 use groundswell_api::calls::CopyView;
-use groundswell_protocol::version::AgentVersion;
 
 use crate::copies::Head;
 
 /// The most writes that a backup may lack.
 pub const LOSS_MAX: Duration = Duration::from_secs(30 * 60);
-/// From this version on, an owner says itself when its copies are stale.
-const REPORTS_STALENESS: AgentVersion = AgentVersion::new(0, 5, 0);
 
 /// What is known of the machine whose state a copy is.
 #[derive(Clone, Copy, Debug)]
 pub enum Owner<'a> {
     /// `view` is `None` if it lists no copies of this component, as while its agent starts.
-    Answers { view: Option<&'a CopyView>, agent: Option<AgentVersion> },
+    Answers { view: Option<&'a CopyView> },
     /// A device is expected to be off.
     Silent { is_device: bool },
 }
@@ -38,12 +35,11 @@ pub enum Shortfall {
 pub fn shortfall(head: &Head, owner: Owner<'_>, now_unix_ms: u64) -> Option<Shortfall> {
     let is_old_at = |unix_ms: u64| Duration::from_millis(unix_ms.saturating_sub(head.unix_ms)) > LOSS_MAX;
     match owner {
-        Owner::Answers { view: Some(view), agent } => {
+        Owner::Answers { view: Some(view) } => {
             if view.lacks.is_some() {
                 return Some(Shortfall::Incomplete(view.lacks.clone()));
             }
-            let reports_staleness = agent.is_some_and(|agent| agent >= REPORTS_STALENESS);
-            if view.is_stale || (!reports_staleness && view.is_failing && is_old_at(now_unix_ms)) {
+            if view.is_stale {
                 return Some(Shortfall::Stale(view.problem.clone()));
             }
             if view.unix_ms.is_some_and(is_old_at) {
@@ -51,7 +47,7 @@ pub fn shortfall(head: &Head, owner: Owner<'_>, now_unix_ms: u64) -> Option<Shor
             }
         }
         Owner::Silent { is_device: false } if is_old_at(now_unix_ms) => return Some(Shortfall::Unconfirmed),
-        Owner::Answers { view: None, .. } | Owner::Silent { .. } => {}
+        Owner::Answers { view: None } | Owner::Silent { .. } => {}
     }
     head.is_incomplete.then_some(Shortfall::Incomplete(None))
 }
@@ -63,8 +59,8 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn judge(view: &CopyView, minor: u16, now_unix_ms: u64) -> Option<Shortfall> {
-        let owner = Owner::Answers { view: Some(view), agent: Some(AgentVersion::new(0, minor, 0)) };
+    fn judge(view: &CopyView, now_unix_ms: u64) -> Option<Shortfall> {
+        let owner = Owner::Answers { view: Some(view) };
         shortfall(&copy(1, 0, None).head, owner, now_unix_ms)
     }
 
@@ -74,23 +70,12 @@ mod tests {
 
     #[test]
     fn the_owner_is_believed_that_its_copy_is_stale_or_incomplete() {
-        assert_eq!(judge(&view(), 5, HOUR_MS), None);
-        assert_eq!(judge(&CopyView { is_stale: true, ..view() }, 5, 0), Some(Shortfall::Stale(None)));
+        assert_eq!(judge(&view(), HOUR_MS), None);
+        assert_eq!(judge(&CopyView { is_stale: true, ..view() }, 0), Some(Shortfall::Stale(None)));
         let lacks = Some("pg_wal".to_owned());
         let lacking = CopyView { lacks: lacks.clone(), ..view() };
-        assert_eq!(judge(&lacking, 5, 0), Some(Shortfall::Incomplete(lacks)));
-        assert_eq!(
-            judge(&CopyView { unix_ms: Some(HOUR_MS), ..view() }, 5, HOUR_MS),
-            Some(Shortfall::Behind)
-        );
-    }
-
-    #[test]
-    fn an_older_agent_whose_copies_fail_has_half_an_hour() {
-        let failing = CopyView { is_failing: true, ..view() };
-        assert_eq!(judge(&failing, 4, HOUR_MS / 2), None);
-        assert_eq!(judge(&failing, 4, HOUR_MS), Some(Shortfall::Stale(None)));
-        assert_eq!(judge(&failing, 5, HOUR_MS), None);
+        assert_eq!(judge(&lacking, 0), Some(Shortfall::Incomplete(lacks)));
+        assert_eq!(judge(&CopyView { unix_ms: Some(HOUR_MS), ..view() }, HOUR_MS), Some(Shortfall::Behind));
     }
 
     #[test]

@@ -98,7 +98,6 @@ fn import(
         owner: head.owner,
         version: &head.version,
         made: head.into(),
-        format: head.format(),
         is_incomplete: head.is_incomplete,
         is_standby_copy: false,
     };

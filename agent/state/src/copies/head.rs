@@ -1,7 +1,6 @@
 //! The signed description of a copy.
 //!
-//! Agents before 0.5.0 keep and pass on only heads that they can decode. So what was added since follows the sealed
-//! secret, which has a fixed length and which they never look at.
+//! Its signed form is fixed, so what the packed format adds follows the sealed secret, which has a fixed length.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};

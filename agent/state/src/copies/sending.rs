@@ -35,8 +35,6 @@ pub struct Sending {
     pub component: ComponentName,
     pub snapshots: Snapshots,
     pub snapshot: Snapshot,
-    /// The newest format that every member can restore. A snapshot without a position goes in the plain one anyway.
-    pub format: Format,
     /// The first `wanted` of them that take it get it.
     pub candidates: Vec<NodeId>,
     pub wanted: usize,
@@ -58,13 +56,8 @@ impl Sending {
     }
 
     fn run_on(&self, line: &TaskLine) -> Result<Sent, CopyError> {
-        let outgoing = Outgoing::prepare(
-            self.owner.clone(),
-            &self.component,
-            &self.snapshots,
-            &self.snapshot,
-            self.format,
-        )?;
+        let outgoing =
+            Outgoing::prepare(self.owner.clone(), &self.component, &self.snapshots, &self.snapshot)?;
         let mut throttle = |bytes: usize| {
             if let Some(rate) = self.bytes_per_second {
                 line.pause(Duration::from_millis(bytes as u64 * 1_000 / rate.max(1)));
@@ -108,13 +101,12 @@ impl Outgoing {
         component: &ComponentName,
         snapshots: &Snapshots,
         snapshot: &Snapshot,
-        format: Format,
     ) -> Result<Self, CopyError> {
         // The secret is the same for each snapshot of the component, so unchanged pieces keep their names.
         let parts: [&[u8]; 3] =
             [&owner.identity.seed(), &owner.recovery_key.0, component.as_str().as_bytes()];
         let secret = Digest::of_parts("groundswell 2026 copy secret", &parts).0;
-        Self::with_secret(owner, component, snapshots, snapshot, format, secret)
+        Self::with_secret(owner, component, snapshots, snapshot, secret)
     }
 
     pub fn with_secret(
@@ -122,14 +114,11 @@ impl Outgoing {
         component: &ComponentName,
         snapshots: &Snapshots,
         snapshot: &Snapshot,
-        format: Format,
         secret: [u8; 32],
     ) -> Result<Self, CopyError> {
         let Owner { identity, name, recovery_key } = owner;
-        let stamp = match format {
-            Format::Packed => snapshot.dataset.zip(snapshot.position),
-            Format::Plain => None,
-        };
+        let stamp = snapshot.dataset.zip(snapshot.position);
+        // Only its position marks a head as packed.
         let format = if stamp.is_some() { Format::Packed } else { Format::Plain };
         // A snapshot that cannot be packed is sent as it is, which only costs more.
         let _ = snapshots.pack(snapshot.id, &Limits { spares_disk: true, ..Limits::default() });

@@ -52,7 +52,6 @@ impl Refresh {
             owner: head.owner,
             version: &head.version,
             made: head.into(),
-            format: head.format(),
             is_incomplete: head.is_incomplete,
             is_standby_copy: true,
         };
@@ -103,7 +102,6 @@ mod tests {
 
     use super::super::sending::{Outgoing, Owner};
     use super::*;
-    use crate::Format;
     use crate::snapshots::Reason;
 
     /// An owner that is lost once it has sent so many bytes.
@@ -134,9 +132,7 @@ mod tests {
         let identity = KeyPair::from_seed(&[1; 32]);
         let owner = Owner { recovery_key: identity.public(), identity, name: "m1".to_owned() };
         let name = ComponentName::new("db").unwrap();
-        let outgoing =
-            Outgoing::with_secret(owner, &name, &snapshots, &snapshot, Format::Packed, [counter; 32])
-                .unwrap();
+        let outgoing = Outgoing::with_secret(owner, &name, &snapshots, &snapshot, [counter; 32]).unwrap();
         let refresh = Refresh {
             snapshots: Snapshots::new(root, "db"),
             copy: outgoing.copy.clone(),

@@ -24,7 +24,8 @@ struct Fleet {
     folder: tempfile::TempDir,
     stores: [CopyStore; 2],
     sent: AtomicUsize,
-    format: Format,
+    /// Whether its snapshots have a place in their dataset's history.
+    has_positions: bool,
 }
 
 impl Transport for Fleet {
@@ -59,7 +60,7 @@ impl Fleet {
                 .map(|name| CopyStore::new(folder.path().join(name), bytes_max.map(Budget::Bytes))),
             folder,
             sent: 0.into(),
-            format: Format::Packed,
+            has_positions: true,
         }
     }
 
@@ -75,7 +76,7 @@ impl Fleet {
         fs::write(self.path("old/state/db/customers"), content).unwrap();
         let snapshots = Snapshots::new(&self.path("old"), "db");
         let made = snapshots.create(&[self.path("old/state/db")], "1", Reason::Manual).unwrap();
-        let position = Some(Position { tenure: 1, generation: 1, counter: made.id });
+        let position = self.has_positions.then_some(Position { tenure: 1, generation: 1, counter: made.id });
         let snapshot = Snapshot { unix_ms, dataset: Some(DatasetId(machine.into())), position, ..made };
         let owner = Owner {
             identity: KeyPair::from_seed(&[machine; 32]),
@@ -87,7 +88,6 @@ impl Fleet {
             component: ComponentName::new("db").unwrap(),
             snapshots,
             snapshot,
-            format: self.format,
             candidates: HOLDERS.to_vec(),
             wanted: 2,
             bytes_per_second: None,
@@ -159,9 +159,9 @@ async fn only_changes_travel_and_two_damaged_holders_make_one_whole() {
 }
 
 #[tokio::test]
-async fn the_plain_format_of_a_patched_snapshot_restores_and_sends_only_changed_chunks() {
+async fn a_patched_snapshot_without_a_position_goes_plain_and_sends_only_changed_chunks() {
     let mut fleet = Fleet::new(None);
-    fleet.format = Format::Plain;
+    fleet.has_positions = false;
     let mut content = noise(0, 6 << 20);
     fleet.copy(&content, 1).await;
     let whole = fleet.sent.swap(0, Relaxed);
@@ -171,7 +171,7 @@ async fn the_plain_format_of_a_patched_snapshot_restores_and_sends_only_changed_
     assert!(fleet.restore(&plain).await == content);
 
     // No object of one format may stand in for one of the other.
-    fleet.format = Format::Packed;
+    fleet.has_positions = true;
     let (packed, _) = fleet.copy(&content, 3).await;
     let plain_names = fleet.stores[0].names(&plain).unwrap();
     assert!(fleet.stores[0].names(&packed).unwrap().iter().all(|name| !plain_names.contains(name)));

@@ -37,7 +37,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// Opens that of a snapshot whose index exists, or will be in the plain format.
+    /// Opens that of a snapshot whose index exists.
     pub(super) fn of(snapshots: &Snapshots, id: u64) -> Self {
         Self::in_format(snapshots, id, snapshots.format_of(id))
     }
@@ -79,19 +79,16 @@ impl Content {
         matches!(part, Part::Reflink { .. }) && !self.digest_path(part).exists()
     }
 
-    /// Stores a piece, and returns how many bytes it takes.
+    /// Stores a piece in the packed format, and returns how many bytes it takes.
     pub(super) fn add_chunk(
         &self,
         part: &Part,
         bytes: &[u8],
         flush: &mut Flush,
     ) -> Result<u64, SnapshotError> {
-        let stored = match self.format {
-            Format::Plain => bytes,
-            Format::Packed => &compress(bytes).at(&self.store)?,
-        };
+        let stored = compress(bytes).at(&self.store)?;
         let file = File::create(self.path(part)).at(&self.store)?;
-        if let Err(error) = file.write_all_at(stored, 0) {
+        if let Err(error) = file.write_all_at(&stored, 0) {
             // The draft may go on, and would take the half for the whole.
             let _ = self.remove(part);
             return Err(error).at(&self.store);

@@ -18,6 +18,7 @@ use super::files::Files;
 use super::limits::Limits;
 use super::tree::{self, Tree};
 use super::{Reason, SetAside, Snapshot, Snapshots};
+use crate::Format;
 
 /// The first round copies, the second catches up, and the third shows how long a capture takes.
 const ROUNDS_MAX: usize = 3;
@@ -47,7 +48,7 @@ impl Snapshots {
     pub fn draft(&self, folders: &[PathBuf], version: &str, reason: Reason) -> Result<Draft, SnapshotError> {
         let lock = self.lock_to_add()?;
         let ids = self.ids()?;
-        let previous = ids.iter().copied().rfind(|id| self.format_of(*id) == self.format);
+        let previous = ids.iter().copied().rfind(|id| self.format_of(*id) == Format::Packed);
         let id = self.begin(ids.last().copied()).at(&self.root)?;
         let set_aside = (reason == Reason::BeforeRestore).then_some(SetAside::Replaced);
         Ok(Draft {

@@ -46,7 +46,7 @@ enum Source {
 }
 
 impl Snapshots {
-    /// Divides a snapshot into pieces that an agent which knows `format` can use.
+    /// Divides a snapshot into the pieces of a copy in `format`.
     pub(crate) fn export(&self, id: u64, format: Format) -> Result<Export, SnapshotError> {
         let mut export = Export {
             _in_use: self.hold(id)?,

@@ -100,7 +100,7 @@ pub(super) struct Files {
 impl Files {
     pub(super) fn new(snapshots: &Snapshots, id: u64, previous: Option<u64>) -> Result<Self, SnapshotError> {
         Ok(Self {
-            packer: Packer::new(snapshots, id, snapshots.format)?,
+            packer: Packer::new(snapshots, id)?,
             folder: snapshots.folder(id),
             previous: Previous::read(snapshots, previous),
             stored: HashMap::new(),

@@ -14,7 +14,6 @@ use super::error::{At, SnapshotError};
 use super::index::{self, Kind, Record, to_path};
 use super::packer::Packer;
 use super::{Reason, Snapshot, Snapshots};
-use crate::Format;
 use crate::order::Made;
 
 /// What a copy says of the snapshot that it was made from.
@@ -22,7 +21,6 @@ pub(crate) struct Foreign<'a> {
     pub(crate) owner: NodeId,
     pub(crate) version: &'a str,
     pub(crate) made: Made,
-    pub(crate) format: Format,
     pub(crate) is_incomplete: bool,
     pub(crate) is_standby_copy: bool,
 }
@@ -43,8 +41,7 @@ impl Snapshots {
             snapshot.unix_ms = foreign.made.unix_ms;
             (snapshot.dataset, snapshot.position) = foreign.made.stamp.unzip();
             snapshot.left_out = foreign.is_incomplete.then(|| "what its machine could not save".to_owned());
-            let format = if foreign.format == Format::Packed { Format::Packed } else { self.format };
-            let mut packer = Packer::new(self, snapshot.id, format)?;
+            let mut packer = Packer::new(self, snapshot.id)?;
             let mut folders = HashSet::new();
 
             for piece in index {

@@ -20,7 +20,7 @@ use super::error::{At, SnapshotError, optional};
 use crate::Format;
 
 const FILE: &str = "index";
-/// It has another name, so that an earlier agent takes the snapshot for damaged and goes on with its own.
+/// Which of the two files a snapshot has tells its format.
 pub(super) const PACKED_FILE: &str = "pieces";
 /// The size at which a piece of the index is cut at the latest.
 const PIECE_MAX: usize = 1 << 20;
@@ -180,11 +180,6 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Begins an index in the plain format.
-    pub(super) fn create(snapshots: &Snapshots, id: u64) -> Result<Self, SnapshotError> {
-        Self::at(snapshots.folder(id).join(FILE))
-    }
-
     pub(super) fn at(path: PathBuf) -> Result<Self, SnapshotError> {
         Ok(Self { file: BufWriter::new(File::create(&path).at(&path)?), path, hasher: blake3::Hasher::new() })
     }

@@ -5,9 +5,9 @@
 //! | `ID/summary.json` | written last and removed first: a folder without it is garbage |
 //! | `ID/pieces` | the pieces of its index, which names every entry and where its content is |
 //! | `ID/N`, `ID/N.sum` | a reflink of a large file, and its digest |
-//! | `ID/kept` | marks what was set aside, for agents that do not read that in the summary |
+//! | `ID/kept` | marks what was set aside, where an old summary does not say so |
 //! | `objects/DIGEST` | chunks, patches and pieces of indexes, compressed and shared between snapshots |
-//! | `ID/index`, `chunks/DIGEST` | the index and the chunks of a snapshot in the plain format |
+//! | `ID/index`, `chunks/DIGEST` | the index and the chunks of a snapshot in the plain format, which is only read |
 //! | `restoring` | the id of a snapshot that is only half restored |
 //! | `verified` | the id of the newest snapshot that was found intact |
 //! | `last-id` | keeps ids from repeating |
@@ -88,7 +88,6 @@ pub struct Snapshots {
     settle_time: Duration,
     excluded: Vec<PathBuf>,
     bounds: Bounds,
-    format: Format,
     spared: Vec<u64>,
 }
 
@@ -111,7 +110,6 @@ impl Snapshots {
             data,
             settle_time: SETTLE_TIME,
             excluded: Vec::new(),
-            format: Format::default(),
             spared: Vec::new(),
         }
     }
@@ -119,12 +117,6 @@ impl Snapshots {
     /// Whether the component has never had a snapshot here.
     pub fn are_absent(data: &Path, component: &str) -> bool {
         root_of(data, component).try_exists().is_ok_and(|exists| !exists)
-    }
-
-    /// Makes new snapshots in this format.
-    #[must_use]
-    pub fn writing(self, format: Format) -> Self {
-        Self { format, ..self }
     }
 
     /// Keeps these snapshots whatever their age, and however short the disk is.
@@ -308,13 +300,11 @@ impl Snapshots {
     }
 
     fn create_root(&self) -> io::Result<()> {
-        let stores = [Format::Plain, Format::Packed].map(|format| self.store(format));
-        if stores.iter().all(|store| store.exists()) {
+        let store = self.store(Format::Packed);
+        if store.exists() {
             return Ok(());
         }
-        for store in stores {
-            DirBuilder::new().recursive(true).mode(0o700).create(store)?;
-        }
+        DirBuilder::new().recursive(true).mode(0o700).create(store)?;
         sync_directory(&self.root)?;
         sync_directory(parent(&self.root))?;
         sync_directory(&self.data)
@@ -359,10 +349,6 @@ impl Snapshots {
 
     /// Writes the summary of a snapshot whose index and content are durable.
     fn commit(&self, snapshot: &Snapshot) -> Result<(), SnapshotError> {
-        if snapshot.set_aside.is_some() {
-            let path = self.folder(snapshot.id).join(KEPT);
-            write_durably(&path, &[]).at(&path)?;
-        }
         let path = self.folder(snapshot.id).join(SUMMARY);
         write_durably(&path, &serde_json::to_vec(snapshot).at(&path)?).at(&path)?;
         if snapshot.reflinked_bytes > 0 {

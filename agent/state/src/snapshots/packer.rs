@@ -40,19 +40,15 @@ pub(super) enum Changes {
     Unexpected,
 }
 
-enum Index {
-    Plain(Box<index::Writer>),
-    Packed { cutter: Cutter, pieces: Vec<Piece> },
-}
-
 /// Adds the content and the index of one snapshot. The caller holds the lock.
 pub(super) struct Packer {
     pub(super) content: Content,
     pub(super) flush: Flush,
     pub(super) limits: Limits,
-    format: Format,
     folder: PathBuf,
-    index: Index,
+    cutter: Cutter,
+    /// The pieces of the index so far.
+    index: Vec<Piece>,
     /// The pieces that were added and that the index does not name yet, with the bytes that they take.
     unclaimed: HashMap<Digest, (Piece, u64)>,
     added_bytes: u64,
@@ -61,18 +57,14 @@ pub(super) struct Packer {
 }
 
 impl Packer {
-    pub(super) fn new(snapshots: &Snapshots, id: u64, format: Format) -> Result<Self, SnapshotError> {
-        let index = match format {
-            Format::Plain => Index::Plain(Box::new(index::Writer::create(snapshots, id)?)),
-            Format::Packed => Index::Packed { cutter: Cutter::default(), pieces: Vec::new() },
-        };
+    pub(super) fn new(snapshots: &Snapshots, id: u64) -> Result<Self, SnapshotError> {
         let mut packer = Self {
-            content: Content::in_format(snapshots, id, format),
+            content: Content::in_format(snapshots, id, Format::Packed),
             flush: Flush::default(),
             limits: Limits::default(),
-            format,
             folder: snapshots.folder(id),
-            index,
+            cutter: Cutter::default(),
+            index: Vec::new(),
             unclaimed: HashMap::new(),
             added_bytes: 0,
             has_failed_sync: false,
@@ -97,9 +89,6 @@ impl Packer {
         changes: Changes,
         shown: &Path,
     ) -> Result<Vec<Span>, SnapshotError> {
-        if self.format == Format::Plain {
-            return Ok(Vec::new());
-        }
         let length = file.metadata().at(shown)?.len();
         let mut earlier = earlier;
         // Otherwise a file that grows would end in ever more small segments.
@@ -136,9 +125,6 @@ impl Packer {
         let digest = Digest::of(bytes);
         if digest == earlier.digest {
             return Ok(self.content.has_all(earlier).then(|| earlier.clone()));
-        }
-        if self.format == Format::Plain {
-            return Ok(None);
         }
         // Reading it verifies it, so no new snapshot builds on damage.
         let old = match self.content.read_segment(earlier) {
@@ -177,8 +163,8 @@ impl Packer {
             return Ok(vec![segment]);
         }
         let lengths: Vec<usize> = cut(bytes).collect();
-        let spans = self.add_chunks(earlier.offset, bytes, &lengths, Changes::Unexpected)?;
-        Ok(spans.into_iter().map(|span| span.segment).collect())
+        let added = self.add_chunks(earlier.offset, bytes, &lengths, Changes::Unexpected)?;
+        Ok(added.into_iter().map(|span| span.segment).collect())
     }
 
     /// Stores what no span covers of a file's first `length` bytes, and sorts the spans.
@@ -233,33 +219,27 @@ impl Packer {
         }
     }
 
-    /// Stores `bytes` as chunks of these lengths. They make one segment, or in the plain format one each.
+    /// Stores `bytes` as chunks of these lengths, which make one segment. Returns `None` if there are none.
     fn add_chunks(
         &mut self,
         offset: u64,
         bytes: &[u8],
         lengths: &[usize],
         changes: Changes,
-    ) -> Result<Vec<Span>, SnapshotError> {
-        let is_one_segment = self.format == Format::Packed && lengths.len() > 1;
+    ) -> Result<Option<Span>, SnapshotError> {
         let mut chunks = Vec::new();
-        let mut spans = Vec::new();
         let mut start = 0;
         for length in lengths {
-            let own = &bytes[start..start + length];
-            let chunk = self.add_piece(own)?;
-            if is_one_segment {
-                chunks.push(chunk);
-            } else {
-                spans.push(span(Segment::of_chunk(offset + start as u64, chunk), own, changes));
-            }
+            chunks.push(self.add_piece(&bytes[start..start + length])?);
             start += length;
         }
-        if is_one_segment {
-            let segment = Segment { offset, digest: Digest::of(bytes), chunks, patches: Vec::new() };
-            spans.push(span(segment, bytes, changes));
-        }
-        Ok(spans)
+        let segment = match chunks[..] {
+            [] => return Ok(None),
+            // This spares hashing the same bytes again.
+            [chunk] => Segment::of_chunk(offset, chunk),
+            _ => Segment { offset, digest: Digest::of(bytes), chunks, patches: Vec::new() },
+        };
+        Ok(Some(span(segment, bytes, changes)))
     }
 
     pub(super) fn add_piece(&mut self, bytes: &[u8]) -> Result<Piece, SnapshotError> {
@@ -280,11 +260,7 @@ impl Packer {
                 self.claim(piece);
             }
         }
-        let completed = match &mut self.index {
-            Index::Plain(writer) => return writer.push(record),
-            Index::Packed { cutter, .. } => cutter.push(record).at(&self.folder)?,
-        };
-        match completed {
+        match self.cutter.push(record).at(&self.folder)? {
             Some(bytes) => self.add_to_index(&bytes),
             None => Ok(()),
         }
@@ -293,9 +269,7 @@ impl Packer {
     fn add_to_index(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let piece = self.add_piece(bytes)?;
         self.claim(piece);
-        if let Index::Packed { pieces, .. } = &mut self.index {
-            pieces.push(piece);
-        }
+        self.index.push(piece);
         Ok(())
     }
 
@@ -319,24 +293,16 @@ impl Packer {
 
     /// Removes what was stored in vain, and makes the rest durable with its index. Returns how many bytes that has added.
     pub(super) fn finish(&mut self) -> Result<u64, SnapshotError> {
-        if let Index::Packed { cutter, .. } = &mut self.index {
-            let rest = cutter.rest();
-            if !rest.is_empty() {
-                self.add_to_index(&rest)?;
-            }
+        let rest = self.cutter.rest();
+        if !rest.is_empty() {
+            self.add_to_index(&rest)?;
         }
         for (piece, _) in self.unclaimed.values() {
             self.content.remove(&piece.at(0)).at(self.content.store())?;
         }
 
-        let done = Index::Packed { cutter: Cutter::default(), pieces: Vec::new() };
-        match std::mem::replace(&mut self.index, done) {
-            Index::Plain(writer) => {
-                self.flush.add(writer.finish()?);
-                self.sync()?;
-            }
-            Index::Packed { pieces, .. } => self.write_list(&pieces)?,
-        }
+        let pieces = std::mem::take(&mut self.index);
+        self.write_list(&pieces)?;
         Ok(self.added_bytes)
     }
 

@@ -41,7 +41,7 @@ impl Snapshots {
             |other: &Snapshot| other.reflinked_bytes == 0 && self.format_of(other.id) == Format::Packed;
         let previous = Previous::read(self, self.list()?.into_iter().rfind(is_packed).map(|other| other.id));
         let content = Content::of(self, id);
-        let mut packer = Packer::new(self, id, Format::Packed)?;
+        let mut packer = Packer::new(self, id)?;
         packer.limits.clone_from(limits);
 
         let mut reflinks = Vec::new();

@@ -43,10 +43,7 @@ impl Machine {
     }
 
     fn chunks(&self) -> usize {
-        [Format::Plain, Format::Packed]
-            .map(|format| picture(&self.snapshots.store(format)).len())
-            .iter()
-            .sum()
+        picture(&self.snapshots.store(Format::Packed)).len()
     }
 }
 
@@ -589,30 +586,47 @@ fn no_patch_builds_on_a_damaged_chunk() {
     machine.snapshots.verify(machine.snapshot().id).unwrap();
 }
 
-#[test]
-fn the_plain_format_has_nothing_that_an_earlier_agent_lacks() {
-    let mut machine = Machine::new();
-    let mut content = noise(3 << 20);
-    machine.write("db", &content);
-    let packed = machine.snapshot();
-    machine.snapshots.format = Format::Plain;
-    for round in 1..=2 {
-        scatter(&mut content, round);
-        machine.write("db", &content);
-        let id = machine.snapshot().id;
-        assert!(machine.snapshots.folder(id).join("index").exists());
-        for record in index::read(&machine.snapshots, id).unwrap() {
-            match record.unwrap() {
-                Record::Part(Part::Chunk { digest, .. }) => {
-                    let chunk = machine.snapshots.root.join("chunks").join(digest.to_string());
-                    assert_eq!(Digest::of(&fs::read(chunk).unwrap()), digest);
-                }
-                record => assert!(!matches!(record, Record::Segment(_))),
-            }
+/// Rewrites a snapshot without patches in the plain format.
+fn make_plain(snapshots: &Snapshots, id: u64) {
+    let chunks = snapshots.root.join("chunks");
+    fs::create_dir(&chunks).unwrap();
+    let content = Content::of(snapshots, id);
+    let mut writer = index::Writer::at(snapshots.folder(id).join("index")).unwrap();
+    for record in index::read(snapshots, id).unwrap().map(Result::unwrap) {
+        let Some(segment) = record.segment() else {
+            writer.push(&record).unwrap();
+            continue;
+        };
+        let mut offset = segment.offset;
+        for chunk in segment.chunks {
+            fs::write(chunks.join(chunk.digest.to_string()), content.read(chunk).unwrap()).unwrap();
+            writer.push(&Record::Part(chunk.at(offset))).unwrap();
+            offset += chunk.length;
         }
     }
-    machine.snapshots.prune(1, &[packed.id]).unwrap();
-    machine.snapshots.verify(packed.id).unwrap();
+    writer.finish().unwrap();
+    fs::remove_file(snapshots.folder(id).join(index::PACKED_FILE)).unwrap();
+    fs::remove_dir_all(snapshots.store(Format::Packed)).unwrap();
+}
+
+#[test]
+fn a_plain_snapshot_restores_and_the_next_is_packed() {
+    let machine = Machine::new();
+    let snapshots = &machine.snapshots;
+    let content = noise(3 << 20);
+    let path = machine.write("db", &content);
+    let plain = machine.snapshot().id;
+    make_plain(snapshots, plain);
+
+    let packed = machine.snapshot().id;
+    assert_eq!([plain, packed].map(|id| snapshots.format_of(id)), [Format::Plain, Format::Packed]);
+    machine.write("db", "later");
+    snapshots.restore(plain).unwrap();
+    assert!(fs::read(path).unwrap() == content);
+
+    snapshots.remove(plain).unwrap();
+    assert!(picture(&snapshots.store(Format::Plain)).is_empty());
+    snapshots.verify(packed).unwrap();
 }
 
 #[test]
@@ -628,7 +642,7 @@ fn packing_turns_a_reflink_into_a_patch() {
     let linked = snapshots.add("1.0", Reason::Scheduled, |_, snapshot| {
         fs::write(snapshots.folder(snapshot.id).join("1"), &content).unwrap();
         snapshot.reflinked_bytes = content.len() as u64;
-        let mut packer = packer::Packer::new(snapshots, snapshot.id, Format::Packed)?;
+        let mut packer = packer::Packer::new(snapshots, snapshot.id)?;
         for record in
             index::read(snapshots, first.id)?.map(Result::unwrap).filter(|record| record.segment().is_none())
         {

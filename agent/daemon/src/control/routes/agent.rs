@@ -1,7 +1,5 @@
 //! The handlers for the agent as a whole: its status, events, metrics and configuration, and calls to other nodes.
 
-use std::io;
-
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, Request, State};
@@ -63,10 +61,12 @@ pub(super) async fn call(
     let (message, _share) = read_into_share(request, 2 * PART_MAX, "call").await?;
 
     let answers = shared.backend.forward(node, message).await.map_err(|error| {
-        // An agent that is too old for calls must not be taken for a dead one.
-        let is_too_old = error.kind() == io::ErrorKind::Unsupported;
-        let status = if is_too_old { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY };
-        ApiError::new(status, "the node cannot be reached", error.to_string(), "see `swell status`")
+        ApiError::new(
+            StatusCode::BAD_GATEWAY,
+            "the node cannot be reached",
+            error.to_string(),
+            "see `swell status`",
+        )
     })?;
     let answers = ReaderStream::with_capacity(answers, 64 * 1024);
     Ok(Body::from_stream(answers.take_until(shared.stop.cancelled_owned())))

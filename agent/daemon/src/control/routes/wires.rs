@@ -5,7 +5,6 @@ use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use groundswell_api::access::{UPGRADE_NAME, Wire};
-use groundswell_api::calls::{CallError, CallErrorKind};
 use groundswell_http::upgrade;
 
 use super::{ApiError, RouterState};
@@ -21,10 +20,12 @@ pub(super) async fn open(
     })?;
     let upgraded = upgrade::of_request(request);
     let mut far = shared.backend.wire(node).await.map_err(|error| {
-        let error = CallError::from(error);
-        let is_too_old = error.kind() == CallErrorKind::TooOld;
-        let status = if is_too_old { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY };
-        ApiError::new(status, "the node cannot be reached", error.to_string(), "see `swell status`")
+        ApiError::new(
+            StatusCode::BAD_GATEWAY,
+            "the node cannot be reached",
+            error.to_string(),
+            "see `swell status`",
+        )
     })?;
 
     tokio::spawn(async move {

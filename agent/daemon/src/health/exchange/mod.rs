@@ -7,7 +7,6 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,6 @@ use groundswell_api::calls::{CallErrorKind, Caller as _, request};
 use groundswell_api::reports::{Collected, Findings, FleetHealth, Trouble, Troubles};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_units::clock::unix_ms;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -52,8 +50,6 @@ pub(crate) struct Exchange {
     own: watch::Sender<Vec<Trouble>>,
     ledger: watch::Sender<Ledger>,
     reading: watch::Sender<Reading>,
-    /// The peers whose agent was older than 0.4 when they were last met.
-    old_agents: watch::Sender<BTreeSet<NodeId>>,
     turns: Arc<Semaphore>,
 }
 
@@ -65,7 +61,6 @@ impl Exchange {
             own: watch::Sender::default(),
             ledger: watch::Sender::default(),
             reading: watch::Sender::default(),
-            old_agents: watch::Sender::default(),
             turns: Arc::new(Semaphore::new(ASKED_AT_ONCE)),
         }
     }
@@ -95,16 +90,6 @@ impl Exchange {
         self.board.send_modify(Board::expect_changes);
     }
 
-    pub(crate) fn note_agent(&self, node: NodeId, version: AgentVersion) {
-        self.old_agents.send_if_modified(|old| {
-            if version < AgentVersion::OVERLAY { old.insert(node) } else { old.remove(&node) }
-        });
-    }
-
-    pub(super) fn has_old_agent(&self, node: &NodeId) -> bool {
-        self.old_agents.borrow().contains(node)
-    }
-
     /// Records what a watcher has told.
     pub(crate) fn take_findings(&self, watcher: NodeId, findings: Findings) {
         self.ledger.send_modify(|ledger| ledger.take(watcher, findings));
@@ -124,7 +109,6 @@ impl Exchange {
         findings.silent.retain(|node, silent_ms| {
             self.peers.is_member(node) && !board.has_reported_within(node, Duration::from_millis(*silent_ms))
         });
-        findings.outdated.retain(|node| self.peers.is_member(node));
         Some(findings)
     }
 
@@ -202,7 +186,6 @@ impl Exchange {
             let answer = match reply {
                 Ok(report) => Answer::Report(Box::new(report)),
                 Err(error) => match error.kind() {
-                    CallErrorKind::TooOld => Answer::TooOld,
                     CallErrorKind::Unreachable => Answer::None("there is no link to its agent".to_owned()),
                     CallErrorKind::TimedOut => Answer::None(TOO_LATE.to_owned()),
                     _ => Answer::None(error.to_string()),
@@ -301,7 +284,6 @@ impl Exchange {
     async fn keep_tidy(&self) {
         loop {
             sleep(REPEAT_EVERY / 4).await;
-            self.old_agents.send_modify(|old| old.retain(|node| self.peers.is_member(node)));
             let silence = REPEAT_EVERY * 3 / 2;
             let mut overdue = Vec::new();
             self.board.send_if_modified(|board| {

@@ -72,16 +72,12 @@ fn add_findings(health: &mut FleetHealth, findings: Findings, members: &[NodeId]
         let why = "its agent does not answer other members".to_owned();
         health.unanswered.push(Unanswered { node, since_unix_ms: unix_ms().saturating_sub(silent_ms), why });
     }
-    // An old agent takes no tunnels, and its neighbours know that it runs.
-    health.unanswered.retain(|member| !findings.outdated.contains(&member.node));
     health.unanswered.sort_by_key(|member| member.node);
 
     let is_known = |node: &NodeId| {
         health.report_of(node).is_some()
             || health.unanswered.binary_search_by_key(node, |member| member.node).is_ok()
-            || findings.outdated.contains(node)
     };
     health.unreported = members.iter().filter(|node| !is_known(node)).count();
     health.is_uncertain = health.unreported > 0 && !findings.is_complete;
-    health.outdated = Vec::from_iter(findings.outdated);
 }

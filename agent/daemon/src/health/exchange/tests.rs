@@ -249,20 +249,6 @@ async fn without_collectors_a_reader_says_that_it_does_not_know() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_agent_is_reported_and_those_that_follow_it_are_still_watched() {
-    let mut fleet = Fleet::of(80);
-    let old = fleet.members.node(51);
-    fleet.kill(51);
-    fleet.kill(52);
-    fleet.members.linked = vec![old];
-    fleet.restart(50);
-    fleet.at(50).note_agent(old, AgentVersion::DEVICES);
-    fleet.assert_silent(&fleet.found_after(25).await, &[52]);
-    let health = fleet.read_at(30).await;
-    assert!(health.outdated == [old] && !health.is_unanswered(&old));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_reader_who_stays_reuses_reports_until_a_rollout_ends() {
     let mut fleet = Fleet::of(200);
     assert_eq!(fleet.read_at(30).await.reports.len(), 200);

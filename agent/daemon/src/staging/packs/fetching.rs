@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use groundswell_api::calls::Caller;
 use groundswell_api::calls::packs::{Pack, PackList, PackRequest};
-use groundswell_api::calls::{CallErrorKind, Caller};
 use groundswell_network::transfer::{Transfer, Want};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -128,7 +128,7 @@ impl Task {
         let Some(writer) = self.packs.listings.begin(&request, None) else {
             return Err(io::Error::other("other packs are under way"));
         };
-        let Ok(Some(source)) = timeout(SEARCH_TIMEOUT, self.find_source(&request)).await else {
+        let Ok(source) = timeout(SEARCH_TIMEOUT, self.find_source(&request)).await else {
             return Err(io::Error::other("no holder offers to compress them"));
         };
 
@@ -144,8 +144,8 @@ impl Task {
         lock(&self.shared).holders.clone()
     }
 
-    /// Returns the first holder to say that it can help, which is likely to be near. `None` if all are too old.
-    async fn find_source(&self, request: &PackRequest) -> Option<NodeId> {
+    /// Returns the first holder to say that it can help, which is likely to be near.
+    async fn find_source(&self, request: &PackRequest) -> NodeId {
         let mut asked = BTreeSet::new();
         let mut offers = FuturesUnordered::new();
         loop {
@@ -154,23 +154,18 @@ impl Task {
                     offers.push(self.until_offered(holder, request));
                 }
             }
-            if offers.is_empty() && !asked.is_empty() {
-                return None;
-            }
             tokio::select! {
-                Some(Some(source)) = offers.next() => return Some(source),
+                Some(source) = offers.next() => return source,
                 () = sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
     /// Keeps asking, since a neighbour can help as soon as it has found a source itself.
-    async fn until_offered(&self, holder: NodeId, request: &PackRequest) -> Option<NodeId> {
+    async fn until_offered(&self, holder: NodeId, request: &PackRequest) -> NodeId {
         loop {
-            match self.packs.peers.ask(holder, request).await {
-                Ok(Some(_)) => return Some(holder),
-                Err(error) if error.kind() == CallErrorKind::TooOld => return None,
-                _ => {}
+            if let Ok(Some(_)) = self.packs.peers.ask(holder, request).await {
+                return holder;
             }
             sleep(PAUSE_MAX).await;
         }

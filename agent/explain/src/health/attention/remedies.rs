@@ -180,7 +180,7 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
         }
         Some(Obstacle::AgentTooOld) => {
             item.remedies.clear();
-            "update the agent there"
+            "upgrade the agent there, and it catches up; `swell doctor` gives the command"
         }
         Some(Obstacle::Other) => {
             item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::causes::Obstacle;
 use groundswell_api::messages::AgentStatus;
-use groundswell_api::output::without_output;
 use groundswell_api::reports::{Trouble, TroubleKind};
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, silent_for_ms};
 use groundswell_application::homes::has_moved_away;
@@ -15,6 +14,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::placement::message::ReplicaState;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_units::formatting::{count, span, truncated_list};
 
@@ -25,7 +25,7 @@ use crate::health::components::{Installation, Standing};
 use crate::health::operation::{Operation, Verb};
 use crate::health::silences::{self, Silence};
 use crate::health::{environment_of, member};
-use crate::old_agents;
+use crate::older_agents;
 use crate::{Wording, behind, conflicts, environments, replicas};
 
 const REJECTING_MACHINES_SHOWN: usize = 6;
@@ -75,7 +75,7 @@ impl<'a> Survey<'a> {
         let mut items = self.trouble_items();
         items.extend(self.beacon_items());
         items.extend(self.unanswered_items());
-        items.extend(self.outdated_agents());
+        items.extend(self.unsupported_agents());
         for group in &replicas::current_placement(status).groups {
             items.extend(self.missing_replicas(group));
         }
@@ -92,14 +92,15 @@ impl<'a> Survey<'a> {
         items
     }
 
-    fn outdated_agents(&self) -> Option<Item> {
-        let machines = old_agents::find(self.agent);
-        if machines.is_empty() {
-            return None;
+    fn unsupported_agents(&self) -> Vec<Item> {
+        let why =
+            format!("only {} and later can share a fleet with {}", AgentVersion::PREVIOUS, AgentVersion::OWN);
+        let mut items = Vec::new();
+        for older in older_agents::find(self.agent).into_iter().filter(|older| !older.is_supported()) {
+            let item = Item::new(TroubleKind::Warning, older.title(self.wording), why.clone());
+            items.push(Item { advice: Some(older.remedy()), machines: older.machines, ..item });
         }
-        let item =
-            Item::new(TroubleKind::Warning, old_agents::title(&machines, self.wording), old_agents::reason());
-        Some(Item { machines, advice: Some(old_agents::REMEDY.to_owned()), ..item })
+        items
     }
 
     fn trouble_items(&self) -> Vec<Item> {
@@ -130,14 +131,7 @@ impl<'a> Survey<'a> {
         if trouble.kind != TroubleKind::Behind || self.agent.health.is_stopped(component, &trouble.node) {
             return None;
         }
-        if trouble.obstacle.is_some() {
-            return trouble.obstacle;
-        }
-        // An agent before 0.4 says it only in its beacons.
-        let mut behind = self.agent.node.behind.iter();
-        let lacking =
-            behind.find(|lacking| lacking.node == trouble.node && lacking.component == *component)?;
-        Obstacle::of_lag(lacking.reason)
+        trouble.obstacle
     }
 
     fn trouble_item(&self, key: &TroubleKey<'_>, mut troubles: Vec<&Trouble>) -> Item {
@@ -176,7 +170,7 @@ impl<'a> Survey<'a> {
         item
     }
 
-    /// Finds the troubles of devices, and of agents that are too old for reports. Neither says since when.
+    /// Finds the troubles of devices, and of machines whose report has not come. Neither says since when.
     fn beacon_items(&self) -> Vec<Item> {
         let health = &self.agent.health;
         let told: BTreeSet<_> =
@@ -214,7 +208,14 @@ impl<'a> Survey<'a> {
         let mut troubles = Vec::new();
         for installation in self.installations {
             if matches!(installation.standing, Standing::Unhealthy | Standing::NotReady) {
-                troubles.push(self.unwell_installation(installation));
+                let why =
+                    "it was not healthy when that machine was last heard; `swell status` there says why";
+                troubles.push(BeaconTrouble {
+                    kind: TroubleKind::Warning,
+                    component: installation.component,
+                    node: installation.node(),
+                    why: why.to_owned(),
+                });
             }
         }
         for lacking in &self.agent.node.behind {
@@ -231,24 +232,6 @@ impl<'a> Survey<'a> {
             }
         }
         troubles
-    }
-
-    fn unwell_installation(&self, installation: &Installation<'a>) -> BeaconTrouble<'a> {
-        let status = &self.agent.node;
-        let node = installation.node();
-        let component = installation.component;
-
-        // An old agent that is asked itself knows better than its beacon.
-        if node == status.node
-            && installation.standing == Standing::Unhealthy
-            && let Some(local) = status.components.iter().find(|local| local.component == *component)
-            && let Some(report) = &local.health
-        {
-            let why = without_output(&report.note);
-            return BeaconTrouble { kind: TroubleKind::Unhealthy, component, node, why };
-        }
-        let why = "it was not healthy when that machine was last heard; `swell status` there says why";
-        BeaconTrouble { kind: TroubleKind::Warning, component, node, why: why.to_owned() }
     }
 
     /// Returns when a machine was last heard, if it does not answer now.

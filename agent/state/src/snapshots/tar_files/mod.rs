@@ -14,7 +14,6 @@ mod tests;
 mod writing;
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
@@ -23,11 +22,10 @@ use groundswell_api::calls::tar::{ImportRules, Scope};
 use self::chunk_list::ChunkList;
 use self::footprint::Footprint;
 use self::reading::{Body, Tree};
-use super::content::Content;
 use super::error::{At, SnapshotError, optional};
-use super::flush::Flush;
 use super::folder::state_names;
-use super::index::{self, Kind, Record, to_bytes};
+use super::index::{Kind, Record, to_bytes};
+use super::packer::Packer;
 use super::{Reason, Snapshot, Snapshots};
 use groundswell_storage::access::VOLUMES;
 use groundswell_storage::beneath::Bounds;
@@ -165,11 +163,17 @@ impl Snapshots {
     ) -> Result<Snapshot, SnapshotError> {
         self.check_is_state(place)?;
         self.add("imported", Reason::Fetched, |_, snapshot| {
-            let content = Content::of(self, snapshot.id);
-            let mut flush = Flush::default();
+            let mut packer = Packer::new(self, snapshot.id)?;
             let mut chunks = ChunkList::create(&self.root)?;
             let footprint = Footprint::new(groundswell_release::memory::available);
-            let mut tree = reading::read(stream, &place.top, footprint, &content, &mut chunks, &mut flush)?;
+            let mut tree = reading::read(
+                stream,
+                &place.top,
+                footprint,
+                &packer.content,
+                &mut chunks,
+                &mut packer.flush,
+            )?;
             if !rules.allows_outside_links {
                 let is_expected = |path: &Path, target: &Path| place.expects_link(path, target, &self.bounds);
                 tree.check_links(is_expected).map_err(SnapshotError::Import)?;
@@ -177,13 +181,10 @@ impl Snapshots {
             place.check_fit(&tree).map_err(SnapshotError::Import)?;
             owners::settle(&mut tree, place, rules.owners, &self.bounds).at(&place.top)?;
 
-            let mut writer = index::Writer::create(self, snapshot.id)?;
             for root in &place.roots {
-                self.write_root(&tree, &chunks, root, &mut writer, snapshot)?;
+                self.write_root(&tree, &chunks, root, &mut packer, snapshot)?;
             }
-            flush.add(writer.finish()?);
-            flush.add(File::open(content.store()).at(&self.root)?);
-            flush.finish().at(&self.root)
+            packer.finish().map(drop)
         })
     }
 
@@ -193,7 +194,7 @@ impl Snapshots {
         tree: &Tree,
         chunks: &ChunkList,
         root: &Path,
-        writer: &mut index::Writer,
+        packer: &mut Packer,
         snapshot: &mut Snapshot,
     ) -> Result<(), SnapshotError> {
         let mut first_names: HashMap<usize, PathBuf> = HashMap::new();
@@ -203,7 +204,7 @@ impl Snapshots {
             let attributes = node.attributes();
             if path == root {
                 let path = to_bytes(root.strip_prefix(&self.data).unwrap_or(root));
-                writer.push(&Record::Root { path, attributes: Some(attributes) })?;
+                packer.push(&Record::Root { path, attributes: Some(attributes) })?;
                 continue;
             }
 
@@ -219,14 +220,14 @@ impl Snapshots {
                 Body::Symlink(target) => Kind::Symlink { target: to_bytes(target) },
                 Body::Pipe => Kind::Pipe,
             };
-            writer.push(&Record::Entry { path: to_bytes(below), attributes, kind })?;
+            packer.push(&Record::Entry { path: to_bytes(below), attributes, kind })?;
             if first == below
                 && let Body::File { length, chunks: numbers } = &node.body
             {
                 snapshot.files += 1;
                 snapshot.bytes += length;
                 for part in chunks.parts(numbers.clone()) {
-                    writer.push(&Record::Part(part?))?;
+                    packer.push(&Record::Part(part?))?;
                 }
             }
         }

@@ -1,12 +1,15 @@
 //! Imports tar streams into a data folder, and exports them from it.
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt, chown, symlink};
 
 use groundswell_api::calls::tar::Owners;
 use tar::EntryType::{self, Char, Directory, Link, Regular, Symlink};
 
 use super::*;
+use crate::Format;
+use crate::snapshots::content::Content;
+use crate::snapshots::flush::Flush;
 
 /// Makes a stream of entries with their content or target. It writes names that a builder would refuse.
 fn stream(user: u64, entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
@@ -150,7 +153,7 @@ fn read_tree(names: &[String], available: fn() -> u64) -> Result<Tree, SnapshotE
         &mut stream(0, &entries).as_slice(),
         &machine.state,
         Footprint::new(available),
-        &Content::of(&machine.snapshots, 1),
+        &Content::in_format(&machine.snapshots, 1, Format::Packed),
         &mut ChunkList::create(scratch.path()).unwrap(),
         &mut Flush::default(),
     )
