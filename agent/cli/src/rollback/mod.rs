@@ -38,7 +38,7 @@ use serde::Serialize;
 use self::processes::{Processes, draft_ending};
 use self::step::Step;
 use crate::catalog::predecessors::Predecessors;
-use crate::catalog::{Agent, check_agent_knows_all_releases, model};
+use crate::catalog::{Agent, model};
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
 use crate::deploy::variables::deployment::try_sending_ahead;
@@ -63,6 +63,7 @@ EXAMPLES:
   swell rollback web --ring staging                # only there
   swell rollback web 1.4.0 --waves                 # in waves, with trials
   swell rollback web --whole                       # with its bundle
+  swell rollback swell installed                   # the agent of the package
   swell rollback web 1.4.0 --key alice.key --out back.release"
 )]
 pub struct RollbackArgs {
@@ -83,7 +84,8 @@ pub struct RollbackArgs {
     /// Save it as a release directory instead of publishing it
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Release it even if it is the current version, or no machine seems to have its files
+    /// Release it even if it is the current version, no machine seems to have its files, or the installed agent seems
+    /// too old
     #[arg(long)]
     force: bool,
     /// For settings: also roll back the secrets to that version, instead of keeping the newest
@@ -514,7 +516,8 @@ fn read_archive(name: &ComponentName, daemon: &Daemon, bundle: &FleetBundle) -> 
         };
         Ok(Past::verify(name, &archived, bundle))
     };
-    let own = read(name)?;
+    let mut own = read(name)?;
+    own.add_installed_agent();
     let mut archive = Archive::new();
     for other in rollback::related(&own).iter().filter(|other| *other != name) {
         archive.insert(other.clone(), read(other)?);
@@ -526,7 +529,6 @@ fn read_archive(name: &ComponentName, daemon: &Daemon, bundle: &FleetBundle) -> 
 impl Fleet {
     fn read(args: &RollbackArgs, daemon: &Daemon, context: &Context) -> Result<Self, CliError> {
         let status = daemon.settled_status()?;
-        check_agent_knows_all_releases(&status, UNSIGNED)?;
         // An agent can hide newer policies but not invent any: a signature names the digest of the first.
         let mut bundle = daemon.bundle()?;
         let own = args.own.read(&[], bundle.fleet(), context)?;

@@ -16,7 +16,7 @@ use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::review::{Review, review};
-use groundswell_release::rollback::{PastRelease, Rollback};
+use groundswell_release::rollback::{PastRelease, Rollback, installed};
 use groundswell_terminal::clock;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt::print_note;
@@ -24,12 +24,10 @@ use groundswell_units::clock::unix_seconds;
 
 use super::component::Component;
 use super::{Fleet, RollbackArgs, UNSIGNED};
-use crate::agents::{OutdatedAgents, check_declared};
 use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
 use crate::daemon::Daemon;
 use crate::datasets::Traces;
 use crate::publishing::obstacles;
-use crate::release::build::participants::check_jury;
 use crate::replicas;
 use crate::replicas::homes::{Home, holders, is_drained, leader_of, only};
 use crate::replicas::location::Search;
@@ -77,7 +75,7 @@ impl<'a> Step<'a> {
             .find(|release| release.restores_state() && !release.is_same_as(&self.target.manifest))
     }
 
-    /// Refuses a target that may be forged, or whose files seem to be gone.
+    /// Refuses a target that may be forged, whose files seem to be gone, or that seems too old to run.
     pub(super) fn check_target(&self) -> Result<(), Problem> {
         let Self { component, target, .. } = self;
         let what = format!("cannot roll back to {self}");
@@ -93,7 +91,30 @@ impl<'a> Step<'a> {
                 "use --force if another machine keeps more versions; otherwise build and publish it again";
             return Err(Problem::not_found(what, why, todo));
         }
+        if target.is_installed_agent() && self.is_installed_agent_too_old() && !component.args.force {
+            let oldest = AgentVersion::PREVIOUS;
+            let why = format!(
+                "agent {oldest} came as a release, so the installed program is probably too old to read its data"
+            );
+            let todo = format!(
+                "release the agent that you want, {oldest} or later; or install such a package on every machine, and \
+                 add --force"
+            );
+            return Err(Problem::refused(what, why, todo));
+        }
         Ok(())
+    }
+
+    /// Whether the previous agent runs from a release. A current agent asks the installed program for its version before
+    /// it hands over, and the previous one does not.
+    fn is_installed_agent_too_old(&self) -> bool {
+        let Component { name, node, .. } = &self.component;
+        if !node.too_old_for(AgentVersion::OWN).contains(&node.node) {
+            return false;
+        }
+        let own = node.components.iter().find(|status| status.component == *name);
+        let active = own.and_then(|status| status.installed.active.as_ref());
+        active.is_some_and(|slot| slot.tree != installed::tree())
     }
 
     /// Writes the unsigned release into `out`. The whole rollback has `step_count` steps.
@@ -101,12 +122,9 @@ impl<'a> Step<'a> {
         let Component { name, args, fleet, node, history } = &self.component;
         let mut known_orders = orders_to_exceed(node, name, &self.audience);
         known_orders.extend(fleet.context.directory.exported(name)?);
-        let required = fleet.bundle.newest_policy().needs_agent;
-        let old = OutdatedAgents::for_release(node, AgentVersion::EXTENSIBLE, required);
         let mut rollback = Rollback {
             placement: None,
             reason: &args.reason,
-            has_old_agents: !old.older.is_empty() || !old.unknown.is_empty(),
             bundle: &fleet.bundle,
             past: history.past,
             target: &self.target,
@@ -118,16 +136,9 @@ impl<'a> Step<'a> {
             expires: clock::in_days(EXPIRES_DAYS),
         };
 
-        let needs = rollback.needs_agent();
-        check_declared(UNSIGNED, node, needs, required)?;
-        let agents = OutdatedAgents::for_release(node, needs, required);
-        if !needs.is_first() {
-            let todo = "wait until `swell status` shows the members' agents, or ask another agent";
-            check_jury(&fleet.bundle, &agents, &[], needs, &fleet.context.names())
-                .map_err(|error| Problem::refused(UNSIGNED, error.why, todo))?;
-        }
-        rollback.placement = self.place_replicas(&agents.older)?;
-        Ok(rollback.write(&agents.older, out)?)
+        let left_out = node.too_old_for(rollback.needs_agent());
+        rollback.placement = self.place_replicas(&left_out)?;
+        Ok(rollback.write(&left_out, out)?)
     }
 
     fn place_replicas(&self, left_out: &[NodeId]) -> Result<Option<Placement>, CliError> {
@@ -264,6 +275,12 @@ impl<'a> Step<'a> {
         let machines = audiences::describe(&audiences::as_named(self.component.node, &self.audience));
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
         effects.lines.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
+        if self.target.is_installed_agent() {
+            let line =
+                "each machine runs its installed program again, unless that cannot read the agent's data";
+            effects.lines.push(line.to_owned());
+            return;
+        }
         add_downtime(&self.target.manifest, effects);
         if self.component.history.present(&self.audience).iter().any(|release| release.manifest.migrates) {
             effects.lines.push("no migration is undone".to_owned());

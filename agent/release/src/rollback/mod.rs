@@ -1,8 +1,10 @@
 //! Releases an earlier version again, from its signed manifest alone.
 //!
 //! The result is a release directory without blobs, which is reviewed, signed and published like any other. It holds
-//! the earlier manifest instead, so that every signer can check that the tree was released before.
+//! the earlier manifest instead, so that every signer can check that the tree was released before. The one exception is the
+//! way back to the [`installed`] agent.
 
+pub mod installed;
 mod note;
 mod past;
 mod reissue;
@@ -12,7 +14,7 @@ mod tests;
 use std::path::Path;
 use std::sync::Arc;
 
-use groundswell_protocol::bounds::{MANIFEST_MAX, PLAN_SECONDS_MAX};
+use groundswell_protocol::bounds::MANIFEST_MAX;
 use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Metric;
@@ -37,17 +39,15 @@ use crate::definition::Definition;
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
 use crate::lanes::short_trial_s;
-use crate::limits;
 use crate::plan_file::allow_for_grace;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
+use crate::{limits, min_agent};
 use note::RollbackNote;
 pub use note::{is_rollback_note, without_sequence};
 pub use past::{ArchivedRelease, Past, PastRelease};
 pub use reissue::{Reissue, ReissueNote, Renaming};
 
-/// Jurors before 0.5.0 stop a rollback that stalls for this long, which brings the bad version back.
-pub(crate) const HOLD_S: u32 = PLAN_SECONDS_MAX;
 const SHORT_TRIAL_S: u32 = 10;
 /// How far an agent's sequence may be ahead of the signed ones. Signing the highest would leave none for later.
 const SEQUENCE_GAP_MAX: u64 = 1_000_000;
@@ -67,8 +67,6 @@ pub struct Rollback<'a> {
     pub known_orders: &'a [ReleaseOrder],
     /// Use the target's own plan even if it completed.
     pub waves: bool,
-    /// A member may run an agent that cannot read the mark of a rollback.
-    pub has_old_agents: bool,
     /// It will be a part of a bundle, whose parts must agree on rings and lane.
     pub for_bundle: bool,
     pub expires: UnixSeconds,
@@ -81,25 +79,7 @@ pub struct Rollback<'a> {
 impl Rollback<'_> {
     /// Returns the oldest agent version that can take part.
     pub fn needs_agent(&self) -> AgentVersion {
-        let mut old = Manifest { rolls_back: self.rolls_back(), ..self.target.manifest.as_ref().clone() };
-        // The version may be from before the component was bound to its machine.
-        if let Some(placement) = &self.placement {
-            old.placement = Some(Arc::new(placement.clone()));
-        }
-        let census = self.bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-        Statement::Manifest(Arc::new(old))
-            .needs()
-            .max(self.bundle.newest_policy().needs_agent)
-            .max(census)
-            .max(audiences::min_agent(self.audience))
-    }
-
-    /// Whether the manifest is marked as a rollback. Without a definition there are no hooks and no state, so the mark
-    /// is not worth excluding old agents.
-    fn rolls_back(&self) -> bool {
-        !self.has_old_agents
-            || self.for_bundle
-            || self.leaving.iter().chain([&self.target]).any(|release| release.manifest.definition.is_some())
+        min_agent::for_release([self.target.manifest.needs_agent, self.bundle.needs_agent()])
     }
 
     /// Writes the unsigned release into the empty folder `out`.
@@ -115,7 +95,11 @@ impl Rollback<'_> {
         if let Some(census) = self.bundle.census_fact() {
             write(&paths.census(), &census.signed)?;
         }
-        write(&paths.original(), &self.target.signed)?;
+        if self.target.is_installed_agent() {
+            installed::write_blobs(&paths)?;
+        } else {
+            write(&paths.original(), &self.target.signed)?;
+        }
         write(&paths.manifest(), &unsigned)?;
         ReleaseDirectory::open(out)
     }
@@ -153,7 +137,7 @@ impl Rollback<'_> {
             note: RollbackNote::encode(old.order.sequence, self.reason),
             needs_agent: self.needs_agent(),
             left_out,
-            rolls_back: self.rolls_back(),
+            rolls_back: true,
             bundle: None,
             migrates: false,
             confines_to: Vec::new(),
@@ -175,7 +159,7 @@ impl Rollback<'_> {
         let plan = if goes_at_once { at_once(&old.plan) } else { old.plan.clone() };
 
         let mut plan = without_waits(without_comparisons(plan));
-        plan.lane = if self.needs_agent().is_first() { Lane::Normal } else { Lane::High };
+        plan.lane = Lane::High;
         if self.for_bundle {
             plan.rings.clear();
         }
@@ -258,7 +242,7 @@ fn measures_no_more(new: &Plan, old: &Plan) -> bool {
 fn slowed_to_limits(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
     plan.lengthen_trial(limits.trial_s);
     plan.bake_s = plan.bake_s.max(limits.bake_s);
-    plan.hold_s = HOLD_S;
+    plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
     if limits.check(old.kind, &plan, members).is_err() {
         plan.ladder.clone_from(&limits.ladder);
     }

@@ -1,7 +1,7 @@
 //! Writes and reads the note of a rollback's manifest: `rollback to sequence 7: the reason`.
 //!
-//! This text is a stored format. Signed manifests have no field for the sequence that they go back to, and those made
-//! for old agents lack `rolls_back` too. So both are decoded from the note, here.
+//! This text is a stored format. Signed manifests have no field for the sequence that they go back to, and some that
+//! 0.5.0 or earlier made lack `rolls_back` too. So both are decoded from the note, here.
 
 use groundswell_protocol::trust::names::to_note;
 

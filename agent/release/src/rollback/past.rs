@@ -10,6 +10,7 @@ use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
+use super::installed;
 use super::note::RollbackNote;
 use super::reissue::{ReissueNote, audience_after};
 use crate::audiences;
@@ -130,6 +131,11 @@ impl PastRelease {
         self.manifest.definition.as_deref().and_then(read).unwrap_or(false)
     }
 
+    /// Whether it has machines run their installed program, in place of a released agent.
+    pub fn is_installed_agent(&self) -> bool {
+        self.manifest.tree == installed::tree()
+    }
+
     pub fn is_rollback(&self) -> bool {
         self.manifest.rolls_back || RollbackNote::decode(&self.manifest.note).is_some()
     }
@@ -179,6 +185,15 @@ impl Past {
         releases.sort_by_key(|release| std::cmp::Reverse(release.manifest.order));
         update_audiences(&mut releases);
         Self { component: component.clone(), rejected: archived.len() - releases.len(), releases }
+    }
+
+    /// For the agent's own component, adds the installed program as the oldest release, so that it can be gone back to.
+    pub fn add_installed_agent(&mut self) {
+        if self.component.as_str() != installed::COMPONENT {
+            return;
+        }
+        let model = self.releases.iter().min_by_key(|release| (release.withdrawn, release.is_rollback()));
+        self.releases.extend(model.map(installed::as_release));
     }
 
     /// Finds the release for machines of `scope` whose version is `name`, or else whose rollout's id begins so.
@@ -236,7 +251,12 @@ impl Past {
     /// further back.
     pub fn before(&self, current: &PastRelease, audience: &Select) -> Result<PastRelease, Problem> {
         let current = &self.original(current).manifest;
+        // An agent that has joined late may not know what came between the installed program and its oldest release.
+        let knows_first = self.releases.iter().any(|release| release.manifest.order.sequence == 1);
         for release in &self.releases {
+            if release.is_installed_agent() && !release.is_rollback() && !knows_first {
+                continue;
+            }
             let completed_before = release.completed && release.manifest.order < current.order;
             if completed_before && !release.stands_for(current) && release.manifest.select.overlaps(audience)
             {

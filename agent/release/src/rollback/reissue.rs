@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::placement::Placement;
@@ -13,6 +14,7 @@ use super::note::RollbackNote;
 use super::{Past, PastRelease, Rollback};
 use crate::bundle::FleetBundle;
 use crate::directory::ReleaseDirectory;
+use crate::min_agent;
 use crate::problem::Problem;
 
 const PREFIX: &str = "the same as sequence ";
@@ -27,8 +29,7 @@ pub struct Renaming {
     pub to: String,
 }
 
-/// The note of a reissue. Its text is a stored format, as that of a rollback is: agents of any version take part in a
-/// renaming, so the manifest has no field for it.
+/// The note of a reissue. Its text is a stored format, as that of a rollback is: the manifest has no field for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReissueNote {
     /// The release that first had these files.
@@ -82,8 +83,13 @@ pub struct Reissue<'a> {
 }
 
 impl Reissue<'_> {
+    /// Returns the oldest agent version that can take part.
+    pub fn needs_agent(&self) -> AgentVersion {
+        min_agent::for_release([self.release.manifest.needs_agent, self.bundle.needs_agent()])
+    }
+
     /// Writes the unsigned release into the empty folder `out`.
-    pub fn write(self, out: &Path) -> Result<ReleaseDirectory, Problem> {
+    pub fn write(self, left_out: &[NodeId], out: &Path) -> Result<ReleaseDirectory, Problem> {
         let repetition = Rollback {
             bundle: self.bundle,
             past: self.past,
@@ -92,7 +98,6 @@ impl Reissue<'_> {
             leaving: &[],
             known_orders: self.known_orders,
             waves: false,
-            has_old_agents: true,
             for_bundle: false,
             expires: self.expires,
             placement: self.placement,
@@ -102,15 +107,12 @@ impl Reissue<'_> {
             sequence: first_sequence(&self.release.manifest),
             renaming: self.renaming.cloned(),
         };
-        let mut manifest = Manifest {
+        let manifest = Manifest {
             note: note.encode(),
             rolls_back: false,
             confines_to: self.confines_to.to_vec(),
-            ..repetition.manifest(&[])?
+            ..repetition.manifest(left_out)?
         };
-        if manifest.confines() {
-            manifest.needs_agent = manifest.needs_agent.max(AgentVersion::V0_5);
-        }
         repetition.write_manifest(manifest, out)
     }
 }

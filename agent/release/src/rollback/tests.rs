@@ -13,6 +13,7 @@ use super::*;
 use crate::testing::{Keys, next_policy, released, small_fleet};
 
 struct Fleet {
+    component: ComponentName,
     keys: Keys,
     bundle: FleetBundle,
     archive: Vec<ArchivedRelease>,
@@ -20,8 +21,13 @@ struct Fleet {
 
 impl Fleet {
     fn with(versions: &[&str]) -> Self {
+        Self::of("web", versions)
+    }
+
+    fn of(component: &str, versions: &[&str]) -> Self {
+        let component = ComponentName::new(component).unwrap();
         let (keys, bundle) = small_fleet();
-        let mut fleet = Self { keys, bundle, archive: Vec::new() };
+        let mut fleet = Self { component, keys, bundle, archive: Vec::new() };
         for version in versions {
             fleet.add(fleet.draft(version));
         }
@@ -29,7 +35,7 @@ impl Fleet {
     }
 
     fn draft(&self, version: &str) -> Manifest {
-        let body = released(&self.bundle, "web", &self.keys.release).1.body;
+        let body = released(&self.bundle, self.component.as_str(), &self.keys.release).1.body;
         let Ok((_, Statement::Manifest(base))) = Fact::read_body(&body, None) else { panic!("a manifest") };
         let order = ReleaseOrder { epoch: 0, sequence: self.archive.len() as u64 + 1 };
         Manifest {
@@ -51,7 +57,14 @@ impl Fleet {
     }
 
     fn past(&self) -> Past {
-        Past::verify(&ComponentName::new("web").unwrap(), &self.archive, &self.bundle)
+        let mut past = Past::verify(&self.component, &self.archive, &self.bundle);
+        past.add_installed_agent();
+        past
+    }
+
+    fn version_before(&self) -> Result<String, Problem> {
+        let past = self.past();
+        Ok(past.before(&past.releases[0], &Select::default())?.manifest.version.clone())
     }
 
     fn rollback<T>(&self, version: &str, act: impl FnOnce(Rollback<'_>) -> T) -> T {
@@ -67,7 +80,6 @@ impl Fleet {
             leaving,
             known_orders: &[],
             waves: false,
-            has_old_agents: true,
             for_bundle: false,
             placement: None,
             expires: 1,
@@ -86,7 +98,7 @@ fn only_a_completed_release_goes_back_at_once() {
     assert_eq!((quick.tree, quick.order.sequence), (Digest::of(b"1"), 3));
     assert_eq!((quick.plan.targets(3), quick.plan.trial_s, quick.plan.bake_s), (vec![3], 10, 0));
     fleet.archive[0].completed = false;
-    let in_waves = Plan { hold_s: HOLD_S, ..Plan::default() };
+    let in_waves = Plan { lane: Lane::High, ..Plan::default() };
     assert_eq!(fleet.back_to("1", false).plan, in_waves);
     fleet.add(quick);
     assert_eq!(fleet.back_to("1", true).plan, in_waves, "not the plan of the earlier rollback");
@@ -97,9 +109,9 @@ fn a_kernel_never_goes_back_on_all_machines_at_once() {
     let mut fleet = Fleet::with(&[]);
     let kind = ComponentKind::Kernel;
     let definition = Some("boot.kernel = 'vmlinuz'".to_owned());
-    fleet.add(Manifest { kind, definition, needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
+    fleet.add(Manifest { kind, definition, needs_agent: AgentVersion::PREVIOUS, ..fleet.draft("1") });
     fleet.add(fleet.draft("2"));
-    assert_eq!(fleet.back_to("1", false).plan, Plan { lane: Lane::High, hold_s: HOLD_S, ..Plan::default() });
+    assert_eq!(fleet.back_to("1", false).plan, Plan { lane: Lane::High, ..Plan::default() });
 }
 
 #[test]
@@ -110,7 +122,7 @@ fn measurements_are_kept_on_show_and_hold_no_rollback() {
     )
     .unwrap();
     let mut fleet = Fleet::with(&[]);
-    fleet.add(Manifest { plan: plan.clone(), needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
+    fleet.add(Manifest { plan: plan.clone(), needs_agent: AgentVersion::PREVIOUS, ..fleet.draft("1") });
     fleet.add(fleet.draft("2"));
 
     let quick = fleet.back_to("1", false).plan;
@@ -150,7 +162,7 @@ fn a_rollback_inherits_no_wait_and_no_critical_lane() {
         ..Plan::default()
     };
     let mut fleet = Fleet::with(&[]);
-    fleet.add(Manifest { plan: plan.clone(), needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
+    fleet.add(Manifest { plan: plan.clone(), needs_agent: AgentVersion::PREVIOUS, ..fleet.draft("1") });
     fleet.add(fleet.draft("2"));
     let [quick, careful] = [false, true].map(|waves| fleet.back_to("1", waves).plan);
     for back in [&quick, &careful] {
@@ -163,14 +175,51 @@ fn a_rollback_inherits_no_wait_and_no_critical_lane() {
 }
 
 #[test]
-fn old_agents_can_read_it_unless_a_definition_is_involved() {
+fn a_rollback_is_marked_and_the_previous_agent_can_read_it() {
     let mut fleet = Fleet::with(&["1", "2"]);
-    assert!(Statement::Manifest(Arc::new(fleet.back_to("1", false))).needs().is_first());
     let definition = Some("[state]\nrestore_on_rollback = true".to_owned());
-    fleet.add(Manifest { definition, needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("3") });
+    fleet.add(Manifest { definition, needs_agent: AgentVersion::PREVIOUS, ..fleet.draft("3") });
     let back = fleet.back_to("1", false);
     assert!(fleet.past().releases[0].restores_state() && !fleet.past().releases[1].restores_state());
-    assert!(back.rolls_back && back.definition.is_none() && !back.needs_agent.is_first());
+    assert!(back.rolls_back && back.definition.is_none());
+    assert_eq!(back.needs_agent, AgentVersion::PREVIOUS);
+}
+
+#[test]
+fn the_installed_agent_comes_before_the_first_release_and_nothing_before_it() {
+    let mut fleet = Fleet::of("swell", &["1", "2"]);
+    for expected in ["1", "installed"] {
+        assert_eq!(fleet.version_before().unwrap(), expected);
+        fleet.add(fleet.back_to(expected, false));
+    }
+    assert!(fleet.version_before().is_err());
+    fleet.add(fleet.draft("3"));
+    assert_eq!(fleet.version_before().unwrap(), "installed");
+
+    assert!(Fleet::with(&["1"]).version_before().is_err(), "only the agent is installed");
+}
+
+#[test]
+fn an_agent_that_missed_the_first_release_offers_the_installed_one_only_by_name() {
+    let mut fleet = Fleet::of("swell", &["1", "2"]);
+    fleet.archive.remove(0);
+    assert!(fleet.version_before().unwrap_err().why.contains("2, installed"));
+    assert_eq!(fleet.back_to("installed", false).order.sequence, 3);
+}
+
+#[test]
+fn the_way_back_to_the_installed_agent_brings_its_own_file_and_no_probe() {
+    let mut fleet = Fleet::of("swell", &[]);
+    let plan = Plan { probes: vec![Probe::new(ProbeAction::Process)], ..Plan::default() };
+    fleet.add(Manifest { plan, ..fleet.draft("1") });
+    let out = tempfile::tempdir().unwrap();
+    let release = fleet.rollback("installed", |rollback| rollback.write(&[], out.path())).unwrap();
+
+    let program = release.read_file(&release.read_tree().unwrap(), "swell").unwrap();
+    assert_eq!(program.unwrap(), b"#!/proc/self/exe --passphrase-file\n");
+    assert_eq!(release.blobs().unwrap().len(), 2);
+    assert!(release.manifest().plan.probes.is_empty());
+    assert!(crate::review::review(&release, &fleet.bundle, 0).is_ok());
 }
 
 #[test]

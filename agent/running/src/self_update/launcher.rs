@@ -67,7 +67,7 @@ impl Launcher {
     /// for a newer agent.
     pub fn for_config(path: &Path) -> Option<Self> {
         let bytes = groundswell_release::disk::read_bounded(path, CONFIG_BYTES_MAX).ok()?;
-        let text = groundswell_release::text::decode(bytes).ok()?;
+        let text = groundswell_units::text::decode(&bytes).ok()?;
         let file: toml::Table = text.parse().ok()?;
         let path = std::path::absolute(path).ok()?;
         let components = file.get("component")?.as_array()?;

@@ -6,6 +6,8 @@
 //!
 //! A launcher may be years older than its agent. The record, the `channel`, [`Description`], the two flags and the exit
 //! code are all that they share: these may gain fields, and must not change.
+//!
+//! A rollback to the installed program is a release like any other: see [`groundswell_release::rollback::installed`].
 
 pub mod channel;
 pub mod launcher;
@@ -32,6 +34,6 @@ pub struct Description {
 
 impl Description {
     /// Describes this program. A new stored format must not be written while `Launched::fallback_version` names an
-    /// agent that lacks it. When the old format can no longer be written, raise `readable_by`.
-    pub const OWN: Self = Self { version: AgentVersion::OWN, readable_by: AgentVersion::EXTENSIBLE };
+    /// agent that lacks it.
+    pub const OWN: Self = Self { version: AgentVersion::OWN, readable_by: AgentVersion::PREVIOUS };
 }

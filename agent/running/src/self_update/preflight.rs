@@ -2,11 +2,14 @@
 
 use std::env::consts::ARCH;
 use std::io::Read;
+use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::disk::read_bounded;
+use groundswell_release::rollback::installed::STAND_IN;
 
 use super::{DESCRIBE_FLAG, Description};
 
@@ -27,8 +30,13 @@ pub fn find_program(slot: &Path) -> Result<PathBuf, String> {
 }
 
 /// Checks that `program` runs here and reads `config`, that it can take over from this agent, and that `fallback` can
-/// take over from it.
-pub async fn check(program: &Path, config: &Path, fallback: AgentVersion) -> Result<(), String> {
+/// take over from it. `needs` is the oldest agent that can read its release, whose rollout it has to continue.
+pub async fn check(
+    program: &Path,
+    config: &Path,
+    fallback: AgentVersion,
+    needs: AgentVersion,
+) -> Result<(), String> {
     if let (Some(theirs), Some(ours)) =
         (elf_machine(program), elf_machine(Path::new(crate::service::OWN_BINARY)))
         && theirs != ours
@@ -38,16 +46,27 @@ pub async fn check(program: &Path, config: &Path, fallback: AgentVersion) -> Res
         ));
     }
 
+    // Started from here, the stand-in would run this program instead of the launcher's.
+    let launcher = PathBuf::from(format!("/proc/{}/exe", parent_id()));
+    let (program, name) =
+        if is_stand_in(program) { (launcher.as_path(), "the installed agent") } else { (program, "agent") };
+
     let Description { version, readable_by } = describe(program, config).await?;
     if readable_by > fallback {
         return Err(format!(
-            "agent {fallback} could not read what agent {version} writes: release {readable_by} first"
+            "agent {fallback} could not read what agent {version} writes: install the package, or release \
+             {readable_by} first"
         ));
     }
-    if version < Description::OWN.readable_by {
-        return Err(format!("agent {version} cannot read what agent {} has written", AgentVersion::OWN));
+    let oldest = Description::OWN.readable_by.max(needs);
+    if version < oldest {
+        return Err(format!("{name} {version} cannot read this machine's data: release {oldest} or later"));
     }
     Ok(())
+}
+
+fn is_stand_in(program: &Path) -> bool {
+    read_bounded(program, STAND_IN.len()).is_ok_and(|bytes| bytes == STAND_IN.as_bytes())
 }
 
 /// Runs `program agent --describe`, and returns what it prints.
@@ -67,7 +86,9 @@ async fn describe(program: &Path, config: &Path) -> Result<Description, String> 
         String::from_utf8_lossy(&output.stderr).chars().take(LOGGED_CHARACTERS_MAX).collect();
     tracing::warn!("The new agent printed: {}", printed.trim());
     Err(match output.status.code() {
-        Some(0 | EXIT_USAGE) => "the released program is not an agent of 0.2.0 or later".to_owned(),
+        Some(0 | EXIT_USAGE) => {
+            format!("the released program is not an agent of {} or later", Description::OWN.readable_by)
+        }
         Some(EXIT_BAD_INPUT) => {
             "the new agent cannot read this machine's agent.toml: see this machine's log".to_owned()
         }

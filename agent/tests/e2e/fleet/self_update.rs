@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::version::AgentVersion;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::release_web;
@@ -138,6 +139,33 @@ fn after_its_trial_an_abort_or_a_crash_still_brings_the_installed_agent_back() {
 }
 
 #[test]
+fn the_first_release_is_rolled_back_to_the_installed_agent() {
+    let mut fleet = Fleet::joined(&["a"]);
+    publish_agent(&fleet, "1", ":");
+    fleet.until_confirmed("swell", "1");
+    fleet.says("component remove swell --yes @a", 6, &["swell rollback swell installed"]);
+
+    fleet.says("rollback swell --yes @a", 0, &["the rollback to swell installed is published"]);
+    fleet.until_confirmed("swell", "installed");
+    assert_eq!(running(&fleet, "a"), None);
+    fleet.stop("a", Signal::TERM);
+    fleet.start("a");
+    assert_eq!(running(&fleet, "a"), None);
+    fleet.says("rollback swell --yes @a", 4, &["completed before installed"]);
+    fleet.says("rollback swell installed @a", 0, &["is the fleet's version already"]);
+
+    fleet.join("late", "");
+    fleet.admit(&["late"]);
+    fleet.until_confirmed("swell", "installed");
+
+    publish_agent(&fleet, "crashes", "exit 9");
+    until_stopped(&fleet, "crashes", "exit status: 9");
+    fleet.ok("rollback swell 1 --yes @a");
+    fleet.until_confirmed("swell", "1");
+    assert_eq!(running(&fleet, "a").unwrap(), "1");
+}
+
+#[test]
 fn an_unfit_agent_is_refused_while_the_present_one_runs() {
     let fleet = Fleet::joined(&["a"]);
     let pid = fleet.status("a").pid;
@@ -148,7 +176,13 @@ fn an_unfit_agent_is_refused_while_the_present_one_runs() {
             "3",
             "swell",
             "#!/bin/sh\necho '{\"version\": \"9.0.0\", \"readable_by\": \"8.0.0\"}'",
-            "release 8.0.0 first",
+            "install the package, or release 8.0.0 first",
+        ),
+        (
+            "4",
+            "swell",
+            "#!/bin/sh\necho '{\"version\": \"0.4.0\", \"readable_by\": \"0.2.0\"}'",
+            &format!("0.4.0 cannot read this machine's data: release {} or later", AgentVersion::PREVIOUS),
         ),
     ] {
         fleet.add_files("swell", version, &[(file, text)]);

@@ -70,7 +70,8 @@ impl Driver for Agent {
     ) -> Result<Flow, WorkError> {
         let Some(launched) = &self.launched else { return Ok(Flow::Continue) };
         if launched.tree() != Some(release.tree) {
-            let step = begin_trial(launched, site.installed(), version).await.map(|()| Step::HandOver);
+            let step =
+                begin_trial(launched, site.installed(), version, &release).await.map(|()| Step::HandOver);
             return Ok(carry_out(site, Some(&release), step).await);
         }
 
@@ -161,6 +162,7 @@ async fn begin_trial(
     launched: &Launched,
     installed: &Installation,
     version: &Version,
+    release: &Release,
 ) -> Result<(), WorkError> {
     if let Some(why) = launched.failure_of(version.tree) {
         return Err(WorkError::Failed(why));
@@ -168,7 +170,8 @@ async fn begin_trial(
 
     let program = program_of(installed, version)?;
     let fallback_version = launched.fallback_version().unwrap_or(AgentVersion::OWN).min(AgentVersion::OWN);
-    preflight::check(&installed.data().join(&program.path), &launched.config, fallback_version)
+    let needs = release.manifest.as_ref().map(|manifest| manifest.needs_agent).unwrap_or_default();
+    preflight::check(&installed.data().join(&program.path), &launched.config, fallback_version, needs)
         .await
         .map_err(WorkError::Failed)?;
 
