@@ -1,8 +1,9 @@
-//! A released program in one fleet with today's. `.ci/nightly released` builds it, and names it in `$SWELL_RELEASED`.
+//! The previous release in one fleet with today's program. `.ci/nightly released` builds it, and names it in `$SWELL_RELEASED`.
 
 use std::path::PathBuf;
 use std::process::Command;
 
+use groundswell_protocol::failover::Record;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::version::AgentVersion;
 use rustix::process::Signal;
@@ -10,10 +11,10 @@ use rustix::process::Signal;
 use super::get;
 use crate::support::https::{fetch, front_section};
 use crate::support::s3;
-use crate::support::{Fleet, SWELL, component, until};
+use crate::support::{Fleet, SWELL, component, signal, until};
 
 const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
-const RELEASED_AGENTS: [&str; 3] = ["b", "d", "device"];
+const MACHINES: [&str; 5] = ["a", "b", "c", "d", "device"];
 const DEPLOY: &str = "deploy web --yes --plan plan.toml";
 const DEFINITION: &str = "name = 'web'
 run = ['sh', '-c', 'echo $SWELL_VERSION >> $STATE_DIRECTORY/starts; echo up; test ! -e bad && exec python3 -m http.server $PORT --bind 127.0.0.1']
@@ -36,22 +37,19 @@ fn released_ok(fleet: &Fleet, line: &str) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+/// Half of the voters run the released agent, so nothing is decided without one of them.
 fn mixed_fleet() -> Fleet {
+    fleet_with_released(&["b", "d", "device"])
+}
+
+fn fleet_with_released(released_agents: &[&str]) -> Fleet {
     let mut fleet = Fleet::founded();
-    for name in MEMBERS.into_iter().chain(["device"]) {
-        fleet.prepare(name, if name == "device" { "--device --labels class=kiosk" } else { "" });
-        let machine = fleet.machine_mut(name);
-        machine.edit("name = 'web'\n", &format!("name = 'web'\nports.http = '{}'\n", machine.service()));
-        if RELEASED_AGENTS.contains(&name) {
-            machine.program = released();
-        }
-        fleet.start(name);
+    for name in MACHINES {
+        join(&mut fleet, name, if released_agents.contains(&name) { released() } else { SWELL.into() });
     }
-    fleet.admit(&["a", "b", "c", "d", "device"]);
-    fleet.until_status("a", "agents of two versions", |status| {
-        let versions = status.node.members.iter().filter_map(|member| member.agent);
-        let (own, older): (Vec<_>, Vec<_>) = versions.partition(|version| *version == AgentVersion::OWN);
-        own.len() == 2 && older.len() >= 2
+    fleet.admit(&MACHINES);
+    fleet.until_status("a", "the agents' versions", |status| {
+        status.node.members.iter().all(|member| member.agent.is_some() || member.enrolment.is_device())
     });
     fleet.plan = "whole_waves = true\nstage_s = 20".to_owned();
     fleet.write_plan();
@@ -60,6 +58,35 @@ fn mixed_fleet() -> Fleet {
     let numbers: Vec<String> = (0..300_000).map(|number| number.to_string()).collect();
     fleet.write("web/numbers", numbers.join("\n"));
     fleet
+}
+
+fn join(fleet: &mut Fleet, name: &str, program: PathBuf) {
+    fleet.prepare(name, if name.starts_with("device") { "--device --labels class=kiosk" } else { "" });
+    let machine = fleet.machine_mut(name);
+    machine.edit("name = 'web'\n", &format!("name = 'web'\nports.http = '{}'\n", machine.service()));
+    machine.program = program;
+    fleet.start(name);
+}
+
+fn one_released_agent() -> Fleet {
+    let mut fleet = Fleet::founded();
+    join(&mut fleet, "a", released());
+    fleet.admit(&["a"]);
+    fleet
+}
+
+/// Publishes today's program as a release of the agent.
+#[track_caller]
+fn publish_agent(fleet: &Fleet, version: &str) {
+    let script = format!("#!/bin/sh\n# {version}\nexec {SWELL} \"$@\"\n");
+    fleet.publish_files("swell", version, &[("swell", &script)]);
+}
+
+#[track_caller]
+fn assert_runs(fleet: &Fleet, names: &[&str], version: AgentVersion) {
+    for name in names {
+        assert_eq!(fleet.status(name).version, version.to_string(), "the agent of {name}");
+    }
 }
 
 #[track_caller]
@@ -129,14 +156,119 @@ fn machines_change_their_agent_in_both_directions_and_one_that_was_off_catches_u
 
 #[test]
 #[ignore = "needs a released program"]
-fn upgrades_and_failover_name_the_agents_that_are_too_old() {
-    let fleet = mixed_fleet();
-    for agent in ["a", "b"] {
-        fleet.says(&format!("fleet upgrade --yes @{agent}"), 6, &["too old for upgrades"]);
+fn status_names_the_old_agents_until_they_are_upgraded() {
+    let mut fleet = fleet_with_released(&["d"]);
+    let line = format!("agent {} is older than {}, on d", AgentVersion::PREVIOUS, AgentVersion::OWN);
+    fleet.until_prints("status @a", &line);
+    fleet.says("status @a", 0, &["install.sh"]);
+
+    fleet.stop("d", Signal::HUP);
+    fleet.machine_mut("d").program = SWELL.into();
+    fleet.start("d");
+    fleet.until_output("status @a", |text| !text.contains(&line));
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn a_release_upgrades_the_fleet_and_a_device_that_was_off_catches_up() {
+    let mut fleet = fleet_with_released(&MACHINES);
+    // A rollout is done only once some device has passed.
+    join(&mut fleet, "device-2", released());
+    fleet.admit(&["device-2"]);
+    fleet.write("web/version", "1");
+    released_ok(&fleet, &format!("{DEPLOY} --release-version 1 @a"));
+    until_all_serve(&fleet, "1");
+    let services = MEMBERS.map(|name| fleet.status(name).services);
+    fleet.stop("device", Signal::TERM);
+
+    publish_agent(&fleet, "new");
+    fleet.until_confirmed("swell", "new");
+    assert_runs(&fleet, &MEMBERS, AgentVersion::OWN);
+    for (name, services) in MEMBERS.into_iter().zip(services) {
+        fleet.until_status(name, "the same process", |status| status.services == services);
     }
-    let failover = "state.failover = { after = '1m', lose_at_most = '2m' }";
-    fleet.write("web/component.toml", format!("name = 'web'\nrun = ['sleep', '600']\n{failover}"));
-    fleet.says(&format!("{DEPLOY} --class default @a"), 6, &["too old"]);
+
+    fleet.write("web/version", "2");
+    fleet.ok(&format!("{DEPLOY} --release-version 2 @a"));
+    fleet.start("device");
+    fleet.until_confirmed("swell", "new");
+    assert_runs(&fleet, &["device"], AgentVersion::OWN);
+    until_all_serve(&fleet, "2");
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn the_first_upgrade_is_rolled_back_to_the_installed_program() {
+    let mut fleet = fleet_with_released(&MACHINES);
+    fleet.stop("d", Signal::TERM);
+    publish_agent(&fleet, "new");
+    fleet.until_confirmed("swell", "new");
+
+    fleet.ok("rollback swell --yes @a");
+    fleet.until_confirmed("swell", "installed");
+    // One machine reboots, and another has missed both releases.
+    fleet.stop("b", Signal::TERM);
+    for name in ["b", "d"] {
+        fleet.start(name);
+    }
+    fleet.until_confirmed("swell", "installed");
+    assert_runs(&fleet, &MACHINES, AgentVersion::PREVIOUS);
+
+    // A package takes effect.
+    fleet.stop("c", Signal::HUP);
+    fleet.machine_mut("c").program = SWELL.into();
+    fleet.start("c");
+    assert_runs(&fleet, &["c"], AgentVersion::OWN);
+
+    publish_agent(&fleet, "newer");
+    fleet.until_confirmed("swell", "newer");
+    assert_runs(&fleet, &MACHINES, AgentVersion::OWN);
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn an_installed_program_that_may_not_read_the_data_is_not_returned_to() {
+    let fleet = one_released_agent();
+    let script = format!("#!/bin/sh\nexec {} \"$@\"\n", released().display());
+    fleet.publish_files("swell", "previous", &[("swell", &script)]);
+    fleet.until_confirmed("swell", "previous");
+    fleet.says("rollback swell --yes @a", 6, &["probably too old", "release the agent that you want"]);
+
+    // Today's agent asks the installed program, which is older than this release needs.
+    publish_agent(&fleet, "new");
+    fleet.until_confirmed("swell", "new");
+    fleet.ok(&format!("fleet rotate --needs-agent {} @a", AgentVersion::OWN));
+    fleet.ok("rollback swell installed @a");
+    let why = format!("the installed agent {} cannot read this machine's data", AgentVersion::PREVIOUS);
+    fleet.until_rollout("installed", |rollout| rollout.votes.iter().any(|vote| vote.note.contains(&why)));
+    assert_runs(&fleet, &["a"], AgentVersion::OWN);
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn a_service_with_failover_moves_between_agents_of_both_versions() {
+    let fleet = mixed_fleet();
+    for name in ["a", "b", "c"] {
+        fleet.ok(&format!("fleet enrol {name} --labels class=db @a"));
+    }
+    let state = "[state]\nevery = '3s'\nfailover = { after = '30s', lose_at_most = '2m' }";
+    let run = "run = ['sh', '-c', 'echo >> $STATE_DIRECTORY/starts; exec sleep 600']";
+    fleet.write("web/component.toml", format!("name = 'web'\n{run}\n{state}"));
+    fleet.ok(&format!("{DEPLOY} --class db @a"));
+
+    let starts = |name: &str| fleet.read(&format!("{name}/data/state/web/starts")).len();
+    let first = until("the first start", || ["a", "b", "c"].into_iter().find(|name| starts(name) == 1));
+    let other = if first == "b" { "a" } else { "b" };
+    for (from, to) in [(first, other), (other, first)] {
+        let owner = fleet.machine(from).node();
+        let is_ready = |record: &Record| record.owner.node == owner && record.ready.len() == 2;
+        fleet.until_status("a", "two ready standbys", |status| {
+            status.node.placement.groups.iter().flat_map(|group| &group.failover).any(is_ready)
+        });
+        let before = starts(from);
+        fleet.ok(&format!("component move web --to {to} --yes @a"));
+        until("a start with the state", || starts(to) > before);
+    }
 }
 
 #[test]
@@ -201,7 +333,7 @@ fn an_application_that_uses_nothing_new_is_served_by_agents_of_both_versions() {
 #[test]
 #[ignore = "needs a released program"]
 fn state_moves_between_agents_of_both_versions_and_either_program_backs_it_up() {
-    let mut fleet = mixed_fleet();
+    let fleet = mixed_fleet();
     fleet.ok("fleet enrol a --labels class=db @a");
     fleet.ok("fleet enrol b --labels class=db @a");
     let run = "run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo -n $(cat orders) >found; exec sleep 600']";
@@ -226,38 +358,6 @@ fn state_moves_between_agents_of_both_versions_and_either_program_backs_it_up() 
         fleet.ok(&format!("component move web --to {to} --yes @a"));
         until("its state", || fleet.read(&state(to, "found")) == orders);
     }
-
-    // The upgrade gives the data its record, and the service goes on.
-    let services = fleet.status("b").services;
-    fleet.stop("b", Signal::HUP);
-    fleet.machine_mut("b").program = SWELL.into();
-    fleet.start("b");
-    until("the record", || fleet.path("b/data/datasets/web.json").exists());
-    fleet.until_status("b", "the same process", |status| status.services == services);
-    fleet.until_prints("status @b", "until the agents on");
-}
-
-#[test]
-#[ignore = "needs a released program"]
-fn a_snapshot_of_the_former_machine_is_restored_beside_released_agents() {
-    let fleet = mixed_fleet();
-    fleet.ok("fleet enrol a --labels class=db @a");
-    fleet.write("web/component.toml", "name = 'web'\nreplicas = 1\nrun = ['sleep', '600']\n[state]");
-    fleet.ok(&format!("{DEPLOY} --class db @a"));
-    fleet.ok("fleet enrol c --labels class=db @a");
-    fleet.write("a/data/state/web/orders", "one");
-    fleet.ok("snapshot create web @a");
-    let earlier = jiff::Timestamp::now();
-    fleet.write("a/data/state/web/orders", "two");
-    fleet.ok("component move web --to c --yes @a");
-    for name in MEMBERS {
-        // Not every member holds a copy.
-        let _ =
-            std::fs::rename(fleet.path(&format!("{name}/data/copies")), fleet.path(&format!("{name}/lost")));
-    }
-
-    fleet.ok(&format!("snapshot restore web --at {earlier} --yes @d"));
-    assert_eq!(fleet.read("c/data/state/web/orders"), "one");
 }
 
 #[test]
@@ -281,37 +381,54 @@ fn the_released_agent_sends_the_state_of_a_new_one_to_s3() {
 
 #[test]
 #[ignore = "needs a released program"]
-fn snapshots_from_an_update_that_fails_restore_under_the_released_agent() {
-    let mut fleet = Fleet::founded();
-    fleet.prepare("a", "");
-    fleet.machine_mut("a").program = released();
-    fleet.start("a");
-    fleet.admit(&["a"]);
+fn the_released_agent_takes_over_from_a_broken_one_and_reads_what_that_wrote() {
+    let mut fleet = one_released_agent();
     fleet.release("web", "1", "exec sleep 600", "[state]");
-    let until_update = |fleet: &Fleet, version: &str, stage: Stage| {
-        fleet.until_status("a", version, |status| {
-            status.node.rollouts.iter().any(|one| one.version == version && one.my_stage == stage)
-        });
-    };
-    let agent = |version: &str| format!("#!/bin/sh\n# {version}\nexec {SWELL} \"$@\"\n");
-
+    let services = fleet.status("a").services;
     fleet.plan = "bake_s = 600".to_owned();
-    fleet.publish_files("swell", "failing", &[("swell", &agent("failing"))]);
-    until_update(&fleet, "failing", Stage::Healthy);
+    publish_agent(&fleet, "broken");
+    fleet.until_rollout("broken", |rollout| rollout.my_stage == Stage::Healthy);
+    assert_runs(&fleet, &["a"], AgentVersion::OWN);
+
     fleet.write("a/data/state/web/orders", "during the update");
     fleet.ok("snapshot create web @a");
     let listed = fleet.json("snapshot list web @a");
     let id = &listed["snapshots"].as_array().unwrap().last().unwrap()["id"];
-    fleet.ok("rollout abort swell --yes @a");
-    until_update(&fleet, "failing", Stage::Reverted);
 
+    // It leaves its journal open, as any crash does.
+    signal(fleet.status("a").pid, Signal::KILL);
+    fleet.until_rollout("broken", |rollout| rollout.stopped_why.is_some());
+    assert_runs(&fleet, &["a"], AgentVersion::PREVIOUS);
+    fleet.until_status("a", "the same process", |status| status.services == services);
+    released_ok(&fleet, "history verify @a");
     fleet.write("a/data/state/web/orders", "later");
     released_ok(&fleet, &format!("snapshot restore web {id} --yes @a"));
     assert_eq!(fleet.read("a/data/state/web/orders"), "during the update");
-    assert!(!fleet.path("a/data/datasets/web.json").exists());
 
-    fleet.plan = String::new();
-    fleet.publish_files("swell", "good", &[("swell", &agent("good"))]);
-    until("the record", || fleet.path("a/data/datasets/web.json").exists());
+    // An agent that is stopped ends in order.
+    publish_agent(&fleet, "aborted");
+    fleet.until_rollout("aborted", |rollout| rollout.my_stage == Stage::Healthy);
+    fleet.ok("rollout abort swell --yes @a");
+    fleet.until_rollout("aborted", |rollout| rollout.my_stage == Stage::Reverted);
+    assert_runs(&fleet, &["a"], AgentVersion::PREVIOUS);
     fleet.ok("snapshot verify web @a");
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn either_program_applies_the_deltas_of_the_other() {
+    let fleet = Fleet::empty(0);
+    let samples = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../delta/tests/released");
+    for format in ["bitcode", "containers", "executables", "tensors", "wasm"] {
+        for side in ["old", "new"] {
+            let bytes = std::fs::read(samples.join(format!("{format}.{side}"))).expect("a sample");
+            fleet.write(&format!("{side}/{format}"), bytes);
+        }
+    }
+
+    // Applying verifies every file's digest.
+    fleet.ok("delta diff old new -o today.delta");
+    released_ok(&fleet, "delta apply old today.delta -o by-released");
+    released_ok(&fleet, "delta diff old new -o released.delta");
+    fleet.ok("delta apply old released.delta -o by-today");
 }

@@ -3,6 +3,7 @@
 mod mixed;
 mod stored;
 mod stored_applications;
+mod stored_environments;
 
 use std::fs::File;
 use std::io::{Read, Write};

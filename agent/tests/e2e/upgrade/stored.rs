@@ -8,6 +8,7 @@
 //! | f5ae978 | a service with state and snapshots, its settings with a secret, a killed flag, the history |
 //! | 4af88e73 | three members and a device that have joined, names and an own label, `web` behind the proxy with a migration, a task and state, `pool` with two replicas, a drain, a silence, an export |
 //! | b2c77f6d | see `stored_applications.rs` |
+//! | 5bcf8e8b | see `stored_environments.rs` |
 
 use groundswell_lab::demo::publisher::{Draft, build_and_sign, publish_to_agent};
 use groundswell_protocol::node::record::Ending;
