@@ -70,10 +70,10 @@ pub(crate) struct AgentArgs {
   swell demo --old ./tool-1.0 --new ./tool-1.1 --trial './bin/tool --version'")]
 pub(crate) struct DemoArgs {
     /// How many agents
-    #[arg(long, alias = "nodes", value_name = "N", default_value_t = 12)]
+    #[arg(long, visible_alias = "nodes", value_name = "N", default_value_t = 12)]
     machines: usize,
     /// Keep the demo's files in this directory, which must not exist
-    #[arg(long, alias = "keep", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Your own first version
     #[arg(long, value_name = "DIR", requires_all = ["new", "trial"])]

@@ -53,14 +53,12 @@ fn every_released_command_and_option_still_parses() {
 }
 
 #[test]
-fn old_spellings_mean_what_the_new_ones_do() {
+fn other_spellings_mean_the_same() {
     let parse =
         |line: &str| format!("{:?}", Cli::try_parse_from(format!("swell {line}").split(' ')).unwrap());
     for (old, new) in [
-        ("fleet rotate --expires-days 90", "fleet rotate --expires 90d"),
-        ("fleet rotate", "fleet rotate --expires-days 365"),
         ("logs web --on db-1", "logs web --machine db-1"),
-        ("config set a 1 --environment test", "config set a 1 --ring test"),
+        ("deploy --environment test", "deploy --ring test"),
         ("status --socket s --dir d", "--socket s --dir d status"),
     ] {
         assert_eq!(parse(old), parse(new));

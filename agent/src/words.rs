@@ -137,7 +137,6 @@ mod tests {
         let complaint = |line| parse_line(line).expect_err("mistyped").to_string();
         assert!(!complaint("swell exec").contains("exec-service"));
         assert!(!complaint("swell control").contains("control-bridge"));
-        assert!(!complaint("swell component neww").contains("'new'"));
         assert!(complaint("swell stauts").contains("'status'"));
         assert!(complaint("swell fleet retir").contains("'retire'"));
     }

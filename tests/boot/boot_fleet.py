@@ -58,7 +58,7 @@ class BootFleet(Fleet):
         self.found()
         self.enrol(self.agents)
         self.guest = self.json("identity", "--data", "data/agent")["node"]
-        self.swell("fleet", "enrol", self.guest, "--class", "guest")
+        self.swell("fleet", "enrol", self.guest, "--labels", "class=guest")
 
         ports = {a: free_udp_port(), b: free_udp_port()}
         for agent, other in [(a, b), (b, a)]:

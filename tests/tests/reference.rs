@@ -54,7 +54,7 @@ fn every_released_key_is_still_read() {
     }
 }
 
-/// These files travel in signed documents, and a released agent refuses a key that it does not know.
+/// These files travel in signed documents, and the previous agent refuses a key that it does not know.
 #[test]
 fn every_new_key_of_a_signed_file_names_the_agent_that_it_needs() {
     let needs = format!("Needs agent {}.", env!("CARGO_PKG_VERSION"));
@@ -70,7 +70,27 @@ fn every_new_key_of_a_signed_file_names_the_agent_that_it_needs() {
                 assert!(
                     key.meaning.contains(&needs),
                     "{}, {heading}: `{}` is new. Make a release that uses it require `AgentVersion::UNRELEASED`, in \
-                     `Definition::min_agent` or by an extension, and end its doc comment with \"{needs}\"",
+                     `min_agent::for_release` or by an extension, and end its doc comment with \"{needs}\"",
+                    page.name,
+                    key.name
+                );
+            }
+        }
+    }
+}
+
+/// Every agent of a fleet reads these keys.
+#[test]
+fn no_released_key_names_an_agent() {
+    for page in PAGES {
+        let tables = page.tables(workspace()).expect("its keys");
+        for (_, heading, released) in released_tables().into_iter().filter(|table| table.0 == page.name) {
+            let keys = tables.get(heading).into_iter().flatten();
+            for key in keys.filter(|key| released.contains(&key.name.as_str())) {
+                let older = key.meaning.replace(&format!("agent {}", env!("CARGO_PKG_VERSION")), "");
+                assert!(
+                    !older.to_lowercase().contains("needs agent"),
+                    "{}, {heading}: `{}` is released, so take \"Needs agent\" out of its doc comment",
                     page.name,
                     key.name
                 );

@@ -36,7 +36,7 @@ pub(crate) fn run(args: &ConsoleArgs, context: &Context) -> Result<ExitCode, Cli
     };
     let shown = runtime("show the console")?.block_on(groundswell_console::run(options));
     if has_trusted.get() {
-        args.own.warn_unverified(false);
+        args.own.warn_unverified();
     }
     shown.map_err(|error| {
         CliError::new(Code::Local, "cannot show the console", error.to_string(), "run it in a terminal")

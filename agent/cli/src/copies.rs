@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_api::calls::permit::Order;
-use groundswell_api::calls::{Incompatibility, request};
+use groundswell_api::calls::request;
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::joining::admitted::Admitted;
@@ -46,14 +46,9 @@ impl Survey {
         let mut found = Vec::new();
         let mut silent = Vec::new();
         for (member, answer) in daemon.ask_each(members, &request::Copies) {
-            let heads = match answer {
-                Ok(heads) => heads,
-                // An agent that is too old keeps none, but is there.
-                Err(error) if error.incompatibility() == Some(Incompatibility::NoCalls) => continue,
-                Err(_) => {
-                    silent.push(member);
-                    continue;
-                }
+            let Ok(heads) = answer else {
+                silent.push(member);
+                continue;
             };
             let copies = heads.into_iter().filter_map(StateCopy::open);
             found.extend(copies.map(|copy| FoundCopy { copy, holders: vec![member] }));

@@ -17,7 +17,6 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
@@ -162,8 +161,8 @@ impl Daemon {
         if lacks_beacons(&status.node) { self.fleet_status(screen) } else { Ok(status) }
     }
 
-    /// Returns the status for building a release. An agent that has just started gets time to learn which agent
-    /// versions a jury runs.
+    /// Returns the status for building a release. An agent that has just started gets a moment to meet the members,
+    /// and then the command goes on with what it knows.
     pub(crate) fn settled_status(&self) -> Result<AgentStatus, CliError> {
         let began = Instant::now();
         loop {
@@ -245,20 +244,13 @@ impl Daemon {
         for fact in bundle.facts().into_iter().filter(is_new) {
             self.submit_fact(&fact)?;
         }
-        // An old agent cannot take the inventory. It then goes to the fleet with the next change that a later agent takes.
         if let Some((_, inventory)) = bundle.inventory()
             && is_new(&inventory.signed)
-            && !self.status().is_ok_and(|agent| is_older_than(&agent, AgentVersion::DEPLOY))
         {
             self.submit_fact(&inventory.signed)?;
         }
         Ok(())
     }
-}
-
-/// Returns whether the agent is older than `version`. An agent whose version cannot be parsed is not.
-pub(crate) fn is_older_than(agent: &AgentStatus, version: AgentVersion) -> bool {
-    agent.version.parse::<AgentVersion>().is_ok_and(|running| running < version)
 }
 
 /// Returns whether the agent has just started, and knows the versions of fewer members than make a quorum.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_api::calls::{CallErrorKind, request};
+use groundswell_api::calls::request;
 use groundswell_application::homes::location::Owners;
 use groundswell_explain::Wording;
 use groundswell_explain::health::member;
@@ -12,7 +12,6 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::state::{Claim, Ledger};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::signed::open_claim;
 use groundswell_terminal::failure::{CliError, Code};
@@ -20,7 +19,6 @@ use groundswell_terminal::failure::{CliError, Code};
 use crate::catalog::Agent;
 use crate::members::may_answer;
 
-const FIRST_WITH_CLAIMS: AgentVersion = AgentVersion::new(0, 5, 0);
 /// In a larger audience, the others count as silent.
 const ASKED_FOR_STATE_MAX: usize = 256;
 
@@ -29,8 +27,6 @@ const ASKED_FOR_STATE_MAX: usize = 256;
 pub(crate) struct Datasets {
     /// The newest claim of each dataset.
     claims: Vec<Claim>,
-    /// The machines whose agents are too old to claim the data that they have.
-    without_claims: BTreeSet<NodeId>,
 }
 
 impl Datasets {
@@ -54,32 +50,18 @@ impl Datasets {
 
         let request = request::Datasets { component: Some(component.clone()), claims: Vec::new() };
         let mut ledger = Ledger::default();
-        let mut without_claims = BTreeSet::new();
         let mut silent = witnesses.clone();
-        without_claims.extend(unlikely.iter().filter(|node| has_old_agent(status, node)));
         // A call to a dead machine takes long, so those are tried only if they are needed.
         for machines in [likely, unlikely] {
             for (node, answer) in daemon.ask_each(&machines, &request) {
-                match answer {
-                    Ok(claims) => {
-                        for claim in claims.iter().filter_map(open_claim) {
-                            ledger.merge(claim, ());
-                        }
-                    }
-                    Err(error) if error.kind() == CallErrorKind::TooOld => {
-                        without_claims.insert(node);
-                    }
-                    Err(_) => {
-                        if has_old_agent(status, &node) {
-                            without_claims.insert(node);
-                        }
-                        continue;
-                    }
+                let Ok(claims) = answer else { continue };
+                for claim in claims.iter().filter_map(open_claim) {
+                    ledger.merge(claim, ());
                 }
                 silent.retain(|witness| *witness != node);
             }
             if silent.len() <= witnesses.len() / 2 {
-                return Ok(Self::new(ledger.claims_of(component), without_claims));
+                return Ok(Self::new(ledger.claims_of(component)));
             }
         }
 
@@ -94,9 +76,9 @@ impl Datasets {
         Err(CliError::new(Code::Unreachable, what, why, todo))
     }
 
-    pub(crate) fn new(mut claims: Vec<Claim>, without_claims: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(mut claims: Vec<Claim>) -> Self {
         claims.retain(|claim| claim.is_bound);
-        Self { claims, without_claims }
+        Self { claims }
     }
 
     pub(crate) fn is_owner(&self, node: &NodeId) -> bool {
@@ -112,11 +94,6 @@ impl Datasets {
     pub(crate) fn owns_only_in_other_environments(&self, node: &NodeId, environment: &str) -> bool {
         let mut owned = self.claims.iter().filter(|claim| claim.owner == *node && !claim.is_purged);
         self.is_owner(node) && owned.all(|claim| claim.environment != environment)
-    }
-
-    /// Whether the machine would not say so if it had the data.
-    pub(crate) fn makes_no_claims(&self, node: &NodeId) -> bool {
-        self.without_claims.contains(node)
     }
 
     /// Whether any claim concerns the audience, even one that says that the data was deleted.
@@ -148,10 +125,6 @@ impl Datasets {
             |claim: &&Claim| nodes.contains(&claim.owner) || environments.contains(&claim.environment);
         self.claims.iter().filter(is_relevant).collect()
     }
-}
-
-pub(crate) fn has_old_agent(status: &Status, node: &NodeId) -> bool {
-    member(status, node).and_then(|member| member.agent).is_some_and(|agent| agent < FIRST_WITH_CLAIMS)
 }
 
 /// Which machines have files or snapshots of a component. That is all the evidence where no agent has made a claim,
@@ -236,7 +209,7 @@ pub(crate) mod tests {
             ..Select::default()
         };
         assert_eq!(
-            Datasets::new(claims, BTreeSet::new()).owners(&status, &audience),
+            Datasets::new(claims).owners(&status, &audience),
             Owners { within: [node(0)].into(), outside: [node(1)].into(), retired: [node(200)].into() }
         );
     }
@@ -244,7 +217,7 @@ pub(crate) mod tests {
     #[test]
     fn purged_data_has_no_owner_but_is_known() {
         let status = status(Vec::new());
-        let datasets = Datasets::new(vec![Claim { is_purged: true, ..claim_of(1) }], BTreeSet::new());
+        let datasets = Datasets::new(vec![Claim { is_purged: true, ..claim_of(1) }]);
         assert!(!datasets.is_owner(&node(1)));
         assert!(datasets.has_claims_for(&status, &Select::default()));
     }

@@ -42,7 +42,7 @@ pub struct InitArgs {
     #[arg(default_value = ".")]
     folder: PathBuf,
     /// The component's name [default: the directory's name]
-    #[arg(long, alias = "component", value_parser = ComponentName::new)]
+    #[arg(long, value_parser = ComponentName::new)]
     name: Option<ComponentName>,
     /// Serve it over HTTPS at this host name, such as shop.example or shop.example/api; can be repeated
     #[arg(long = "host", value_name = "NAME", value_delimiter = ',')]
@@ -264,12 +264,12 @@ fn name_of(folder: &Path) -> Option<ComponentName> {
 }
 
 /// Returns a definition to fill in, for files that are built already.
-pub(crate) fn template_for(tree: &Path) -> Result<String, Problem> {
+fn template_for(tree: &Path) -> Result<String, Problem> {
     template::for_tree(tree).map_err(|error| Problem::reading(tree, &error))
 }
 
 /// Writes a new `component.toml` into `folder`, and returns its path.
-pub(crate) fn write_definition(folder: &Path, text: &str) -> Result<PathBuf, CliError> {
+fn write_definition(folder: &Path, text: &str) -> Result<PathBuf, CliError> {
     let file = folder.join(DEFINITION_FILE);
     if file.symlink_metadata().is_ok() {
         let what = format!("cannot write {}", file.display());

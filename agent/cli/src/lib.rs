@@ -51,7 +51,7 @@
 //! | `following` | a rollout's progress and outcome |
 //! | `ingress` | who can connect to what the releases open |
 //! | `last_lines` | the output that `status` and the page show beside a trouble |
-//! | [`members`], `agents` | machines by name, and by the version of their agent |
+//! | [`members`] | machines by name |
 //! | `operator`, `orders` | what an operator signs besides releases |
 //! | `options`, `local_bundle`, `secrets_key` | options that several commands take |
 //!
@@ -77,7 +77,6 @@
 //! releases in `release`, and output, questions and exit codes in `terminal`.
 
 mod access;
-mod agents;
 mod backups;
 mod busy;
 mod catalog;

@@ -17,11 +17,8 @@ use crate::context::Context;
 /// Selects how the agent's claims are verified.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct LocalBundleArgs {
-    /// An older way to say what --dir does.
-    #[arg(long, value_name = "FILE", hide = true)]
-    bundle: Option<PathBuf>,
     /// Trust the agent, instead of verifying its answers against your fleet bundle
-    #[arg(long, conflicts_with = "bundle")]
+    #[arg(long)]
     trust_agent: bool,
 }
 
@@ -76,7 +73,7 @@ impl LocalBundleArgs {
         if self.trust_agent {
             return Ok(None);
         }
-        if let Some(path) = self.path_from_options(context) {
+        if let Some(path) = Self::path_from_options(context) {
             return Ok(Some(LocalBundle::read(path)?));
         }
 
@@ -96,12 +93,8 @@ impl LocalBundleArgs {
         Ok(Some(local))
     }
 
-    /// Returns the bundle that `--bundle`, `--dir` or `--key` leads to.
-    fn path_from_options(&self, context: &Context) -> Option<PathBuf> {
-        if let Some(path) = &self.bundle {
-            return Some(if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() });
-        }
-
+    /// Returns the bundle that `--dir` or `--key` leads to.
+    fn path_from_options(context: &Context) -> Option<PathBuf> {
         let mut candidates = Vec::new();
         if context.is_directory_named() {
             candidates.push(context.directory.bundle_path());
@@ -113,9 +106,6 @@ impl LocalBundleArgs {
     /// Returns these options as arguments for another command of this program.
     pub(crate) fn options(&self) -> Vec<String> {
         let mut options = Vec::new();
-        if let Some(path) = &self.bundle {
-            options.push(format!("--bundle={}", path.display()));
-        }
         if self.trust_agent {
             options.push("--trust-agent".to_owned());
         }
@@ -123,16 +113,13 @@ impl LocalBundleArgs {
     }
 
     /// Warns that nothing was verified, unless `--trust-agent` was given.
-    pub(crate) fn warn_unverified(&self, has_bundle: bool) {
+    pub(crate) fn warn_unverified(&self) {
         if self.trust_agent {
             return;
         }
-        let why = if has_bundle {
-            "since it is too old to show it: update it"
-        } else {
-            "since no fleet bundle is here: name your fleet directory with --dir"
-        };
-        let _ = writeln!(io::stderr(), "note: the agent was trusted about what was signed, {why}");
+        let note = "note: the agent was trusted about what was signed, since no fleet bundle is here: name your fleet \
+                    directory with --dir";
+        let _ = writeln!(io::stderr(), "{note}");
     }
 }
 

@@ -128,8 +128,7 @@ fn role_for<'a>(policy: &'a Policy, role: RoleName, rollout: &RolloutStatus) -> 
 
 /// Whether machines refuse the release under `policy`.
 fn is_void(rollout: &RolloutStatus, policy: &Policy) -> bool {
-    // Agents before 0.2.0 do not report signers.
-    if policy.ended.is_none() || policy.ending(rollout.rollout.0).is_some() || rollout.signed_by.is_empty() {
+    if policy.ended.is_none() || policy.ending(rollout.rollout.0).is_some() {
         return false;
     }
     let signers = rollout.signed_by.iter().map(|signer| &signer.key);

@@ -7,7 +7,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_units::formatting::truncated_list;
+use groundswell_units::formatting::{count, truncated_list};
 
 use crate::identity::parse_node;
 
@@ -140,6 +140,13 @@ pub(crate) fn find_node(
             Err(Problem::usage(problem.what, problem.why, todo))
         }
     }
+}
+
+/// Counts and names members, as in `3 members (web-1, 1a2b3c4d, …)`.
+pub(crate) fn describe_members(nodes: &[NodeId], names: &Admitted) -> String {
+    let shown: Vec<String> = nodes.iter().take(NAMES_SHOWN).map(|node| names.name_or_id(node)).collect();
+    let more = if nodes.len() > NAMES_SHOWN { ", …" } else { "" };
+    format!("{} ({}{more})", count(nodes.len() as u64, "member"), shown.join(", "))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::is_note;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_terminal::labels::{LabelKey, parse_label};
 use groundswell_units::parse;
 
@@ -17,7 +18,7 @@ pub(crate) struct AudienceArgs {
     #[arg(long, value_name = "ZONE")]
     zone: Vec<String>,
     /// Only for the machines of this environment (the label `ring`); may be repeated
-    #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
+    #[arg(long, visible_alias = "environment", value_name = "RING")]
     ring: Vec<String>,
     /// Only for the machines of this class; may be repeated
     #[arg(long, value_name = "CLASS")]
@@ -112,6 +113,21 @@ fn whole_days(text: &str) -> Option<u32> {
     u32::try_from(seconds / DAY_S).ok()
 }
 
+/// Parses a version argument. Rejects versions newer than this program, whose features it cannot know.
+pub(crate) fn parse_agent(text: &str) -> Result<AgentVersion, String> {
+    let version: AgentVersion = text.parse().map_err(|error| format!("{error}"))?;
+    if text.contains(['-', '+']) {
+        return Err(format!("pre-release and build suffixes are not supported: write {version}"));
+    }
+    if version > AgentVersion::OWN {
+        return Err(format!(
+            "this program is {}, and cannot tell what agent {version} understands: use that program",
+            AgentVersion::OWN
+        ));
+    }
+    Ok(version)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,5 +139,12 @@ mod tests {
         for text in ["", "0", "36h", "366d", "-1"] {
             assert!(parse_days::<365>(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn future_and_malformed_versions_are_rejected() {
+        assert_eq!(parse_agent("v0.2"), Ok(AgentVersion::new(0, 2, 0)));
+        assert!(parse_agent("99.0.0").expect_err("later").contains("use that program"));
+        assert!(parse_agent("two").is_err() && parse_agent("0.2.0-rc1").is_err());
     }
 }

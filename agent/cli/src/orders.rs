@@ -17,7 +17,6 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys::AnySigner;
@@ -195,12 +194,10 @@ pub(crate) fn command<A>(
     what: &str,
     context: &Context,
 ) -> Result<Obey<A>, CliError> {
-    check_agent(machine, &daemon.status()?.node, what)?;
     explained_command(daemon, machine, order, "", what, &context.keys(RoleName::Operator)?)
 }
 
-/// Signs like [`command`], and adds a reason for the history unless that is empty. The caller must have called
-/// [`check_agent`], since a status for each of many machines would be costly.
+/// Signs like [`command`], and adds a reason for the history unless that is empty.
 pub(crate) fn explained_command<A>(
     daemon: &Daemon,
     machine: &Machine,
@@ -220,14 +217,6 @@ pub(crate) fn explained_command<A>(
         Signed::new(&ExplainedPermit { permit, reason: reason.to_owned() }, &signers)?
     };
     Ok(Obey::permitted(signed))
-}
-
-/// Refuses a machine whose agent is known to be too old for commands.
-pub(crate) fn check_agent(machine: &Machine, status: &Status, what: &str) -> Result<(), CliError> {
-    let agent = member(status, &machine.node).and_then(|member| member.agent);
-    let Some(old) = agent.filter(|agent| *agent < AgentVersion::DEPLOY) else { return Ok(()) };
-    let why = format!("{machine} has agent {old}, and this needs {}", AgentVersion::DEPLOY);
-    Err(CliError::new(Code::Refused, what, why, "update its agent, or log in there and use its own commands"))
 }
 
 fn challenge(daemon: &Daemon, machine: &Machine, what: &str) -> Result<Digest, CliError> {

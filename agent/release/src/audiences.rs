@@ -11,15 +11,9 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Placement;
-use groundswell_protocol::version::AgentVersion;
 
 /// The ring of machines that were given none.
 pub const UNNAMED: &str = "default";
-
-/// Returns the oldest agent version that understands the audience.
-pub fn min_agent(audience: &Select) -> AgentVersion {
-    if audience.labels.is_empty() { AgentVersion::FIRST } else { AgentVersion::DEPLOY }
-}
 
 /// Counts the members of a release's rollout. `census` is the one that the manifest pins.
 pub fn members_of_release(census: &Census, manifest: &Manifest) -> u32 {

@@ -9,7 +9,7 @@
 //! one meets both the previous and its own root threshold (The Update Framework 1.0.33, section 5.3.4). The census is
 //! signed by the enrol role of the policy that it names. A bundle contains no secrets.
 //!
-//! Older programs must read the file, so the inventory has one of its own: `fleet.inventory` beside `fleet.bundle`, in the
+//! The previous agent must read the file, so the inventory has one of its own: `fleet.inventory` beside `fleet.bundle`, in the
 //! same form.
 
 use std::cmp::Ordering;
@@ -23,6 +23,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::inventory::Inventory;
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
+use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use crate::disk::{read_bounded, write_atomic};
@@ -242,6 +243,12 @@ impl FleetBundle {
         Some(census.enrolment(census.member(node)?)?.ring)
     }
 
+    /// Returns the agent version that the newest policy and census ask for.
+    pub fn needs_agent(&self) -> AgentVersion {
+        let of_census = self.census().map(|census| census.needs_agent).unwrap_or_default();
+        self.newest_policy().needs_agent.max(of_census)
+    }
+
     /// The newest census with its signatures.
     pub fn census_fact(&self) -> Option<&Fact> {
         self.census.as_ref().map(|(_, fact)| fact)
@@ -364,7 +371,6 @@ mod tests {
     use super::*;
     use crate::testing::{Keys, census_of, first_policy, next_policy};
     use groundswell_protocol::identity::KeyPair;
-    use groundswell_protocol::version::AgentVersion;
     use proptest::prelude::*;
 
     fn bundle() -> (Keys, FleetBundle) {

@@ -10,9 +10,9 @@
 //! |---|---|
 //! | who may sign | [`keys`], [`roles`], [`signers`], [`policy`], [`limits`] |
 //! | who is a member | [`fleet`], [`bundle`], [`census`], [`joining`], [`signed`], [`restores`] |
-//! | what people write | [`definition`], [`plan_file`], [`placeholders`], [`diagnostics`], [`text`], [`nearest`] |
+//! | what people write | [`definition`], [`plan_file`], [`placeholders`], [`diagnostics`], [`nearest`] |
 //! | a release's files | [`tree_files`], [`lent`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
-//! | making a release | [`build`], [`forecast`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`] |
+//! | making a release | [`build`], [`forecast`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`], [`min_agent`] |
 //! | checking one | [`review`], [`changes`], [`dependencies`], [`exposure`], [`losses`], [`verified`] |
 //! | sending one | [`sign`], [`publish`], [`export`] |
 //!
@@ -28,7 +28,7 @@
 //! - **An application's processes are releases of one tree, in one bundle, with the main process first.** Only the
 //!   definitions in their manifests differ (`definition/processes.rs`). A rollback finds a version's processes through
 //!   that bundle.
-//! - **Definitions accept only the spellings that every released agent can read** (`definition/values.rs`).
+//! - **Definitions accept only the spellings that the previous agent can read** (`definition/values.rs`).
 //! - **A new default comes with a release, not with an agent.** Released agents refuse unknown keys, so the default
 //!   travels as a comment (`definition/state.rs`) or a container label (`definition/container/labels.rs`), which they
 //!   ignore.
@@ -64,6 +64,7 @@ pub mod lent;
 pub mod limits;
 pub mod losses;
 pub mod memory;
+pub mod min_agent;
 pub mod nearest;
 pub mod notes;
 pub mod placeholders;
@@ -83,7 +84,6 @@ pub mod sign;
 pub mod signed;
 pub mod signers;
 pub mod size;
-pub mod text;
 pub mod tree_files;
 pub mod unfinished;
 pub mod users;

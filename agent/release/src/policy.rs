@@ -123,7 +123,7 @@ pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
         roles: required_roles(plans)?,
         previous: Digest([0; 32]),
         expires,
-        needs_agent: if limits.is_some() { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST },
+        needs_agent: AgentVersion::FIRST,
         ended: None,
         named_keys: Vec::new(),
         limits,

@@ -285,7 +285,7 @@ fn privileged_files_and_release_directories_are_rejected_with_a_hint() {
     // Without the execute bit, setgid means mandatory locking.
     mode(0o2644);
     let built = build(&fixture.request(&tree, &[], &out), &|_| {}).expect("built");
-    assert_eq!(built.release.manifest().needs_agent, AgentVersion::FIRST);
+    assert_eq!(built.release.manifest().needs_agent, AgentVersion::PREVIOUS);
 
     let problem = refused(&out);
     assert_eq!(problem.kind, ProblemKind::Usage);
@@ -293,14 +293,13 @@ fn privileged_files_and_release_directories_are_rejected_with_a_hint() {
 }
 
 #[test]
-fn private_files_raise_the_minimum_agent_version() {
+fn private_files_are_marked_in_the_tree() {
     let fixture = Fixture::new();
     let tree = fixture.tree("1");
     let out = fixture.path("1.release");
     fs::write(tree.join("server.key"), "secret").expect("write");
     fs::set_permissions(tree.join("server.key"), fs::Permissions::from_mode(0o600)).expect("chmod");
     let built = build(&fixture.request(&tree, &[], &out), &|_| {}).expect("built");
-    assert_eq!(built.release.manifest().needs_agent, AgentVersion::EXTENSIBLE);
     assert!(built.release.read_tree().expect("a tree").has_private());
 }
 

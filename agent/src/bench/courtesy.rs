@@ -39,7 +39,7 @@ pub(crate) struct CourtesyArgs {
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(5..=60))]
     seconds: u32,
     /// Directory for temporary blobs [default: memory]
-    #[arg(long, alias = "directory", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
 }
 

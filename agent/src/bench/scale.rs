@@ -27,7 +27,7 @@ pub(crate) struct ScaleArgs {
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
     /// Directory for the test fleets [default: the temporary directory]
-    #[arg(long, alias = "directory", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
 }
 

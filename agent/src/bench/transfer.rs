@@ -43,10 +43,10 @@ pub(crate) struct TransferArgs {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// Draw how the blob fills each node over time
-    #[arg(long, alias = "picture", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     /// Directory for temporary blobs [default: memory]
-    #[arg(long, alias = "directory", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
     /// Run swell over TCP instead of QUIC
     #[arg(long)]

@@ -34,7 +34,7 @@ pub(crate) struct ApplyArgs {
     /// The delta
     delta: PathBuf,
     /// Where to put the new version [default: DELTA's name without .delta, here]
-    #[arg(short, long, alias = "output", value_name = "NEW")]
+    #[arg(short, long, value_name = "NEW")]
     out: Option<PathBuf>,
     /// Replace an existing file (directories are never replaced)
     #[arg(long)]

@@ -44,13 +44,13 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', requires = "corpus")]
     only: Vec<String>,
     /// Compare with these: bsdiff, xdelta3, zstd, hdiffpatch [default: all that are installed]
-    #[arg(long, alias = "peers", value_name = "NAME,...", value_delimiter = ',', value_parser = parse_peer)]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_peer)]
     against: Option<Vec<Tool>>,
     /// Apply each delta this many times; the fastest run counts
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// Timeout for one run of a tool
-    #[arg(long, alias = "limit", value_name = "SECONDS", default_value_t = 1_800, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 1_800, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     delta_seconds: u64,
     /// Where fetched files are kept [default: groundswell/corpus in your cache directory]
     #[arg(long, value_name = "DIR")]

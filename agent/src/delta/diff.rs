@@ -31,14 +31,11 @@ pub(crate) struct DiffArgs {
     /// The new file or directory
     new: PathBuf,
     /// Where to put the delta [default: NEW's name and .delta, here]
-    #[arg(short, long, alias = "output", value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Favour speed over size
-    #[arg(long, conflicts_with = "best")]
+    #[arg(long)]
     fast: bool,
-    /// The smallest delta (the default)
-    #[arg(long, hide = true)]
-    best: bool,
     /// Maximum number of threads [default: one per processor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,

@@ -33,8 +33,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::Token;
 use groundswell_release::joining::peer::{parse_ip_and_port, parse_peer};
+use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_release::{keys, text};
 use groundswell_running::service::OWN_BINARY;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_storage::leaving::{has_left, set_membership_aside};
@@ -46,6 +46,7 @@ use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
+use groundswell_units::text;
 use serde::Serialize;
 
 pub(crate) use self::config::{DEFAULT as DEFAULT_CONFIG, SYSTEM_PATH};
@@ -82,7 +83,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Accept only these components [default: any that is released to its labels, but none as root]
-    #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
+    #[arg(long, value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
     /// What releases may use: `containers`, and for containers also `privileged`, `engine-socket`, `gpus`,
     /// `host-network`, `host-pid`, a path, a device or a capability. `run` lets operators use `swell run` and `swell
@@ -91,7 +92,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, permissions::parse))]
     allow: Vec<List<permissions::Permission>>,
     /// The labels to ask for
-    #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C", value_parser = LabelChanges::parse_without_own)]
+    #[arg(long, value_name = "zone=Z,ring=R,class=C", value_parser = LabelChanges::parse_without_own)]
     labels: Vec<LabelChanges>,
     /// This machine's name in the fleet [default: its host name]
     #[arg(long, value_parser = parse_label)]
@@ -225,7 +226,7 @@ impl JoinArgs {
         let text = match &self.token_file {
             Some(path) => {
                 let bytes = read_token_file(path).map_err(|error| Problem::reading(path, &error))?;
-                Some(text::decode(bytes).map_err(|why| bad(&why.to_string()))?)
+                Some(text::decode(&bytes).map_err(|why| bad(&why.to_string()))?)
             }
             None => self
                 .token
@@ -353,7 +354,7 @@ impl JoinArgs {
             screen.strong(report.fingerprint.as_deref().unwrap_or_default())
         );
         if self.run {
-            screen.print(&CommandOutput::new(line, &report))?;
+            screen.show(&CommandOutput::new(line, &report))?;
             return Err(exec_agent(&self.config).into());
         }
 

@@ -23,8 +23,6 @@ pub trait Survey {
 
     /// Returns the releases that the new one replaces.
     fn in_force(&self) -> Vec<Release>;
-    /// Whether the fleet has an agent that is too old for replicas.
-    fn has_old_agents(&self) -> bool;
     /// Whether any machine of the audience is heard.
     fn is_heard(&self) -> bool;
     /// Returns the machines that have the data, or are bound to get it.
@@ -213,8 +211,7 @@ impl<S: Survey> Resident<'_, S> {
     /// What runs on several machines goes on doing so. Devices have data of their own by nature, and take no replicas.
     pub(super) fn may_bind(&self) -> bool {
         let status = self.status;
-        if self.survey.has_old_agents() || audiences::members(status, self.audience).any(Enrolment::is_device)
-        {
+        if audiences::members(status, self.audience).any(Enrolment::is_device) {
             return false;
         }
         // A machine that is cut off may get its first release from a file, and could start no replica then.

@@ -12,7 +12,6 @@ use crate::testing::name;
 #[derive(Default)]
 struct Answers {
     data: Option<NodeId>,
-    has_old_agents: bool,
     fails: bool,
 }
 
@@ -21,10 +20,6 @@ impl Survey for Answers {
 
     fn in_force(&self) -> Vec<Release> {
         Vec::new()
-    }
-
-    fn has_old_agents(&self) -> bool {
-        self.has_old_agents
     }
 
     fn is_heard(&self) -> bool {
@@ -47,22 +42,22 @@ impl Survey for Answers {
 proptest! {
     #[test]
     fn state_follows_its_data_and_never_multiplies_silently(
-        machines in 1..4_u8, has_data: bool, has_old_agents: bool, fails: bool, force: bool,
+        machines in 1..4_u8, has_data: bool, fails: bool, force: bool,
     ) {
         let last = node(machines - 1);
         let db = Resident {
             status: &large_status(machines, Vec::new()),
             component: &name("db"),
             audience: &Select::default(),
-            survey: Answers { data: has_data.then_some(last), has_old_agents, fails },
+            survey: Answers { data: has_data.then_some(last), fails },
         };
         let definition = &Definition::parse("run = ['db']\nstate.folders = ['/srv']").unwrap();
         let chosen = db.choose(Wish { definition, given: None, of_shared_state: Home::AsBefore, force });
         if fails {
             prop_assert_eq!(chosen, Err(Refusal::Survey(())));
-        } else if has_data || (machines == 1 && !has_old_agents) {
+        } else if has_data || machines == 1 {
             prop_assert_eq!(chosen, Ok(Home::Machine(last).into()));
-        } else if force || has_old_agents {
+        } else if force {
             prop_assert_eq!(chosen.unwrap().diverges, machines > 1);
         } else {
             prop_assert_eq!(chosen, Err(Refusal::Diverges));

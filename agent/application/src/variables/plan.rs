@@ -15,8 +15,6 @@ pub struct Request<'a> {
     pub environment: &'a Select,
     pub current: Option<Current<'a>>,
     pub goal: Goal<'a>,
-    /// Agents before 0.5.0 open every secret that they are sent, and pass its key to all that its envelope allows.
-    pub has_old_agents: bool,
 }
 
 /// The environment's newest completed release of the variables.
@@ -88,7 +86,7 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
     }
 
     let gets_secret = values.values().any(|value| matches!(value, Value::NewSecret(_)));
-    let can_withdraw = (gets_secret || request.with_secrets().is_some()) && !request.has_old_agents;
+    let can_withdraw = gets_secret || request.with_secrets().is_some();
     let former = if can_withdraw { request.former_readers(fleet, &readers) } else { Vec::new() };
     let wide = enclosing(request.environment, &Vec::from_iter(former.iter().chain([&audience])));
     let falls_short = request.falls_short(&audience, &readers);
@@ -105,7 +103,7 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
         steps.push(Step { kind: StepKind::Move, audience: wide, values: once_sealed(values) });
     }
 
-    let boundary = if request.has_old_agents { audience } else { request.environment.clone() };
+    let boundary = request.environment.clone();
     Plan { steps, changes, readers, boundary, restarts, awaits_deployment }
 }
 
@@ -144,9 +142,7 @@ impl<'a> Request<'a> {
         } else {
             (Vec::new(), first_readers(fleet, self.environment))
         };
-        let audience = enclosing(self.environment, &audiences);
-        let readers = if self.has_old_agents { Readers::all_of(&audience) } else { readers };
-        (audience, readers)
+        (enclosing(self.environment, &audiences), readers)
     }
 
     /// Whether a machine that may run the application lacks the current variables, or cannot read their secrets.

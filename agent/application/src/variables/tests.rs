@@ -42,18 +42,17 @@ struct World {
     fleet: Fleet,
     values: Values,
     sequence: u64,
-    has_old_agents: bool,
 }
 
 impl World {
-    fn new(has_old_agents: bool) -> Self {
+    fn new() -> Self {
         let labels =
             ["production", "staging"].into_iter().flat_map(|ring| CLASSES.map(|class| (ring, class)));
         let mut machines = Vec::new();
         for (number, (ring, class)) in (1..).zip(labels) {
             machines.push(Enrolment { ring: ring.to_owned(), class: class.to_owned(), ..enrolment(number) });
         }
-        Self { fleet: Fleet::new(machines, []), values: Values::new(), sequence: 0, has_old_agents }
+        Self { fleet: Fleet::new(machines, []), values: Values::new(), sequence: 0 }
     }
 
     fn release(&mut self, component: &str, audience: &Select, definition: &str) -> Release {
@@ -69,7 +68,6 @@ impl World {
             current: newest
                 .map(|release| Current { manifest: &release.manifest, values: self.values.clone() }),
             goal,
-            has_old_agents: self.has_old_agents,
         };
         plan(&self.fleet, &request)
     }
@@ -80,7 +78,6 @@ impl World {
         for mut step in plan.steps {
             assert_eq!(step.audience.rings, ["production"]);
             assert!(step.kind == StepKind::Change || step.values == self.values);
-            assert!(!self.has_old_agents || plan.readers.cover(&Readers::all_of(&step.audience)));
             let release = self.release("shop.variables", &step.audience, &plan.readers.definition());
             self.fleet.insert(release);
             for value in step.values.values_mut().filter(|value| matches!(value, Value::NewSecret(_))) {
@@ -132,7 +129,7 @@ impl World {
         }
         let reads = may_read(&self.fleet, &variables, machine);
         assert!(reads || !may_run, "{machine:?} lacks the secrets");
-        assert!(!reads || may_run || self.has_old_agents, "{machine:?} has the secrets");
+        assert!(!reads || may_run, "{machine:?} has the secrets");
     }
 }
 
@@ -145,9 +142,8 @@ proptest! {
     #[test]
     fn secrets_are_where_the_application_may_run_and_nowhere_else(
         actions in prop::collection::vec(action(), 1..10),
-        has_old_agents in prop::bool::weighted(0.2),
     ) {
-        let mut world = World::new(has_old_agents);
+        let mut world = World::new();
         for action in actions {
             world.act(action);
             for machine in world.fleet.machines(&Select::default()) {
@@ -161,7 +157,7 @@ proptest! {
 
 #[test]
 fn a_machine_that_an_earlier_release_left_behind_gives_up_the_secrets() {
-    let mut world = World::new(false);
+    let mut world = World::new();
     let web = Select { classes: vec!["web".to_owned()], ..Select::default() };
     world.fleet.insert(release("shop.variables", 1, &Select::default(), "kind = 'config'"));
     world.fleet.insert(release("shop", 1, &web, "run = ['web']"));

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use groundswell_api::access::{AccessPermit, Failure, FailureKind, Message, Purpose, Wire};
 use groundswell_api::calls::Caller as _;
 use groundswell_api::calls::request::RecordAccess;
-use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::wire::codec;
@@ -67,7 +66,7 @@ async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<A
     };
     let node = target.machine.node;
     let broken = |error: io::Error| unreachable(what, &error.to_string());
-    let mut wire = target.client.wire(node).await.map_err(|error| no_wire(what, &error))?;
+    let mut wire = target.client.wire(node).await.map_err(|error| unreachable(what, &error.why))?;
     let handshake = wire.encrypt_to(&node).await.map_err(broken)?;
 
     let component = target.component.clone();
@@ -86,14 +85,6 @@ async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<A
         let _ = target.client.ask(target.agent, &RecordAccess { permit }).await;
     }
     Ok(Accepted { wire, port })
-}
-
-fn no_wire(what: &str, error: &ClientError) -> CliError {
-    if error.kind != ClientErrorKind::NotFound {
-        return unreachable(what, &error.why);
-    }
-    let why = "its agent, or one on the way, is older than 0.4.0";
-    CliError::new(Code::Refused, what, why, "update the agents")
 }
 
 fn unreachable(what: &str, why: &str) -> CliError {

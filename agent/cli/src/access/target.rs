@@ -15,7 +15,6 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
@@ -36,7 +35,7 @@ pub(super) struct TargetArgs {
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
     /// Which machine, by name or id [default: one that runs it and is not a device]
-    #[arg(long, alias = "on", value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class", "label"])]
+    #[arg(long, value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class", "label"])]
     machine: Option<String>,
     #[command(flatten)]
     audience: AudienceArgs,
@@ -137,14 +136,7 @@ impl TargetArgs {
             .retain(|candidate| fitting.contains(&candidate.node()) && may_answer(candidate.member, status));
         let best = candidates.iter().max_by_key(|candidate| {
             let node = candidate.node();
-            let is_new_enough = candidate.member.agent.is_none_or(|version| version > AgentVersion::DEPLOY);
-            (
-                replicas.contains(&node),
-                is_new_enough,
-                candidate.standing,
-                node == status.node,
-                candidate.member.linked,
-            )
+            (replicas.contains(&node), candidate.standing, node == status.node, candidate.member.linked)
         });
         best.map(Installation::node).ok_or_else(|| {
             let why = format!("no matching machine that answers has {component}, not counting devices");

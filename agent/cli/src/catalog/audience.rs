@@ -1,29 +1,22 @@
 //! What those who build and publish a release must know about the other releases of its component: which share its
-//! sequence, which its machines run, and what older agents make of that.
+//! sequence, and which its machines run.
 
 use groundswell_protocol::bounds::AUDIENCES_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::count;
 
 use super::{is_under_way_or_done, known_releases, rollouts_of, tracked_rollout};
-use crate::agents::{OutdatedAgents, describe_members};
-
-fn has_older_agents(node: &Status) -> bool {
-    !OutdatedAgents::of(node, AgentVersion::AUDIENCES).older.is_empty()
-}
 
 /// Finds another release with the same sequence that may be for the same machines. The two would stop each other.
 pub(crate) fn twin(node: &Status, id: RolloutId, manifest: &Manifest) -> Option<RolloutId> {
     known_releases(node, &manifest.component)
         .filter(|(order, other)| *order == manifest.order && *other != id)
         .map(|(_, other)| other)
-        .find(|other| may_share_machines(node, *other, manifest) || has_older_agents(node))
+        .find(|other| may_share_machines(node, *other, manifest))
 }
 
 /// Whether the fleet has this release already, or one that has come since it was numbered and is for some of the same
@@ -69,25 +62,6 @@ pub(crate) fn check_bound(node: &Status, manifest: &Manifest, what: &str) -> Res
     );
     let todo = "release for several of them at once, by repeating --zone, --ring or --class; or add --force";
     Err(CliError::new(Code::Refused, what, why, todo))
-}
-
-/// Warns of older agents, which drop a release as soon as a higher one is done, whomever that is for.
-pub(crate) fn describe_older_agents(node: &Status, manifest: &Manifest, names: &Admitted) -> Option<String> {
-    let older = OutdatedAgents::of(node, AgentVersion::AUDIENCES).older;
-    if older.is_empty() {
-        return None;
-    }
-    let other = rollouts_of(node, &manifest.component)
-        .filter(|rollout| is_under_way_or_done(rollout))
-        .rfind(|rollout| rollout.order > manifest.order || !manifest.select.covers(&rollout.select))?;
-    Some(format!(
-        "agents before {} keep only the highest release of {}, whomever it is for, and {} is for {}: update {}",
-        AgentVersion::AUDIENCES,
-        manifest.component,
-        other.version,
-        describe(&other.select),
-        describe_members(&older, names)
-    ))
 }
 
 /// Names what machines of the audience run, if the release has deltas and none starts from there.
@@ -146,22 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_is_shared_only_by_separate_audiences_among_current_agents() {
-        let mut node = sample::status(vec![done(2, ring("staging"))]);
+    fn a_sequence_is_shared_only_by_separate_audiences() {
+        let node = sample::status(vec![done(2, ring("staging"))]);
         let id = sample::rollout("other", 1).rollout;
         let production = manifest(2, ring("production"));
         assert_eq!(twin(&node, id, &production), None);
-        assert_eq!(describe_older_agents(&node, &production, &Admitted::default()), None);
         assert!(twin(&node, id, &manifest(2, Select::default())).is_some());
         assert!(!is_overtaken(&node, id, &manifest(1, ring("production"))));
         assert!(is_overtaken(&node, id, &manifest(1, Select::default())));
-        node.members[1].agent = Some(AgentVersion::EXTENSIBLE);
-        assert!(twin(&node, id, &production).is_some());
-        assert!(
-            describe_older_agents(&node, &production, &Admitted::default())
-                .unwrap()
-                .contains("is for environment staging")
-        );
     }
 
     #[test]

@@ -11,17 +11,13 @@ pub(crate) mod released_files;
 pub(crate) mod surroundings;
 pub(crate) mod variables;
 
-use std::collections::BTreeSet;
-
-use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
-use groundswell_protocol::node::status::{MemberStatus, RolloutStatus};
+use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{DocumentName, Status};
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Definition;
 use groundswell_terminal::failure::{CliError, Code};
@@ -163,35 +159,6 @@ fn lead(order: ReleaseOrder, done: ReleaseOrder) -> u64 {
 
 fn slots(installed: &Installed) -> impl Iterator<Item = &SlotRecord> {
     [&installed.active, &installed.previous, &installed.anchor, &installed.trial].into_iter().flatten()
-}
-
-/// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
-/// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
-pub(crate) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), CliError> {
-    if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::EXTENSIBLE) {
-        return Ok(());
-    }
-    let node = &agent.node;
-    let installed = node.components.iter().flat_map(|component| slots(&component.installed));
-    let known: BTreeSet<RolloutId> = installed
-        .map(|slot| slot.rollout)
-        .chain(node.rollouts.iter().map(|rollout| rollout.rollout))
-        .chain(node.ended.iter().map(|ended| ended.rollout))
-        .collect();
-    let runs_unknown =
-        |member: &&MemberStatus| member.installed.iter().any(|slot| !known.contains(&slot.rollout));
-    let Some(member) = node.members.iter().find(runs_unknown) else { return Ok(()) };
-    Err(CliError::new(
-        Code::Refused,
-        what,
-        format!(
-            "member {} runs a release that agent {} does not know, perhaps because it is too old for it ({})",
-            member.enrolment.node.short(),
-            node.node.short(),
-            agent.version
-        ),
-        "name that member, or another with a newer agent, with --agent",
-    ))
 }
 
 #[cfg(test)]

@@ -105,8 +105,7 @@ impl<'a> Surroundings<'a> {
         let under_way = rollouts_of(node, component).filter(|rollout| rollout.ending.is_none());
         published.extend(under_way.filter(|rollout| rollout.select.overlaps(&scope)));
 
-        let may_have_needs = published.iter().any(|rollout| !rollout.needs_agent.is_first());
-        let archived = if may_have_needs { self.archived(component) } else { Vec::new() };
+        let archived = if published.is_empty() { Vec::new() } else { self.archived(component) };
         let mut releases = Vec::new();
         for rollout in published {
             let standing = if rollout.ending.is_some() { Standing::Done } else { Standing::UnderWay };

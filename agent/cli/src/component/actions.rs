@@ -40,7 +40,7 @@ pub struct Target {
     pub(super) component: ComponentName,
     /// Other members by name or id, separated by commas; or `all` for every member that has the component. This needs
     /// the operator's key
-    #[arg(long, alias = "on", value_name = "MACHINE", value_delimiter = ',')]
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',')]
     pub(super) machine: Vec<String>,
     #[command(flatten)]
     pub(super) audience: AudienceArgs,
@@ -145,9 +145,6 @@ pub(crate) fn choose(
     if machines.is_empty() {
         let why = format!("it is only on {skipped}");
         return Err(CliError::new(Code::Refused, "nothing was done", why, "see `swell status`"));
-    }
-    for machine in &machines {
-        orders::check_agent(machine, &agent.node, "nothing was done")?;
     }
 
     let nodes: Vec<NodeId> = machines.iter().map(|machine| machine.node).collect();

@@ -40,20 +40,12 @@ pub(super) fn run(target: &Target, context: &Context) -> Result<CommandOutput, C
         let _spinner = spinner(&label, context.screen);
         daemon.request(async |client| client.act(component, &action).await)?
     } else {
-        orders::check_agent(&machine, &agent.node, &what)?;
         let keys = context.keys(RoleName::Operator)?;
         let order = Order::Act { component: component.clone(), action };
         let request =
             orders::explained_command(&daemon, &machine, order, &target.reason.reason, &what, &keys)?;
         let _spinner = spinner(&label, context.screen);
-        daemon.ask(machine.node, &request).map_err(|error| {
-            let mut failure = orders::failure(&what, &error);
-            if error.incompatibility().is_some() {
-                failure.todo =
-                    "update that agent; an older one holds nothing back, so a plain start does".to_owned();
-            }
-            failure
-        })?
+        daemon.ask(machine.node, &request).map_err(|error| orders::failure(&what, &error))?
     };
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }

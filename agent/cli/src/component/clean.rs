@@ -45,7 +45,7 @@ pub struct CleanArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     bytes: Option<u64>,
     /// Another member, by name or id. This needs the operator's key
-    #[arg(long, alias = "on", value_name = "MACHINE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
     #[command(flatten)]
     reason: ReasonArgs,
@@ -79,7 +79,6 @@ fn clean_member(
     let status = daemon.status()?.node;
     let machine = orders::find_member(machine, &status, context)?;
     let what = format!("cannot clean {machine}");
-    orders::check_agent(&machine, &status, &what)?;
     let request =
         orders::explained_command(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
 

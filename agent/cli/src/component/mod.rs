@@ -9,7 +9,6 @@ mod diff;
 mod history;
 pub(crate) mod list;
 pub(crate) mod logs;
-mod new;
 mod task;
 
 use std::process::ExitCode;
@@ -28,8 +27,6 @@ use crate::replicas::{GroupArgs, recommend, relocation, scale};
 /// Checks component definitions, and controls components on any machine
 #[derive(Subcommand, Debug)]
 pub enum ComponentVerb {
-    #[command(hide = true)]
-    New(new::NewArgs),
     Check(check::CheckArgs),
     List(list::ListArgs),
     /// Starts a component that was stopped or has failed
@@ -58,9 +55,6 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     Recommend(recommend::RecommendArgs),
     Task(task::TaskArgs),
     Remove(crate::deploy::removal::RemoveArgs),
-    /// Another spelling of `swell logs`.
-    #[command(hide = true)]
-    Logs(logs::LogsArgs),
     History(history::HistoryArgs),
     Diff(diff::DiffArgs),
     Clean(clean::CleanArgs),
@@ -93,7 +87,7 @@ pub struct ScaleArgs {
     #[arg(conflicts_with_all = ["zone", "ring", "class", "label", "detach"])]
     instances: Option<Action>,
     /// Another member, by name or id. This needs the operator's key
-    #[arg(long, alias = "on", value_name = "MACHINE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
     /// The number of machines that run it, within `replicas` in its definition; or `auto`
     #[arg(long, value_name = "N", value_parser = scale::parse_number, conflicts_with_all = ["instances", "machine"])]
@@ -136,7 +130,6 @@ fn scale(args: ScaleArgs, context: &Context) -> Result<CommandOutput, CliError> 
 pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, CliError> {
     let screen = context.screen;
     let output = match verb {
-        ComponentVerb::New(args) => new::run(&args, screen),
         ComponentVerb::Check(args) => return check::run(&args, screen),
         ComponentVerb::List(args) => list::run(&args, context),
         ComponentVerb::Start(args) if args.as_is => as_is::run(&args.target, context),
@@ -148,7 +141,6 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, Cl
         ComponentVerb::Recommend(args) => recommend::run(&args, context),
         ComponentVerb::Task(args) => task::run(&args, context),
         ComponentVerb::Remove(args) => return crate::deploy::removal::run(&args, context),
-        ComponentVerb::Logs(args) => return logs::run(&args, context),
         ComponentVerb::History(args) => history::run(&args, context),
         ComponentVerb::Diff(args) => diff::run(args, context),
         ComponentVerb::Clean(args) => clean::run(args, context),

@@ -7,7 +7,7 @@ use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::request::Obey;
-use groundswell_api::calls::{CallError, CallErrorKind, Caller, Incompatibility};
+use groundswell_api::calls::{CallError, CallErrorKind, Caller};
 use groundswell_api::output::OUTPUT_ELSEWHERE;
 use groundswell_explain::health::effects::of_task;
 use groundswell_protocol::identity::NodeId;
@@ -42,7 +42,7 @@ pub struct TaskArgs {
     /// The task's name in [tasks]
     task: String,
     /// Where to run it, by name or id [default: any machine that runs the component]
-    #[arg(long, alias = "on", value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class"])]
+    #[arg(long, value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class"])]
     machine: Option<String>,
     #[command(flatten)]
     audience: AudienceArgs,
@@ -63,7 +63,6 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     let what = format!("cannot run the task {} on {machine}", args.task);
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
     let keys = context.keys(RoleName::Operator)?;
-    orders::check_agent(&machine, &status, &what)?;
     let request = orders::explained_command(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
     let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
     orders::announce(&effects, context);
@@ -96,7 +95,7 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
 
 /// Returns whether an error is reported as the task's result, and not as a failure to start it.
 fn is_task_failure(error: &CallError) -> bool {
-    error.kind() == CallErrorKind::Failed || error.incompatibility() == Some(Incompatibility::Message)
+    error.kind() == CallErrorKind::Failed
 }
 
 /// Sends the request, and hands each line of the task's output to `on_line` until the task ends.

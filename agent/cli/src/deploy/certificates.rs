@@ -11,7 +11,6 @@ use groundswell_application::certificates::{
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::source::KeySource;
@@ -230,8 +229,6 @@ impl Parts<'_> {
         write_file(&tree.join(secrets::path_of(SECRET)), &stored.to_bytes())?;
         let args = BuildArgs {
             purpose: Purpose::UnreadSettings,
-            // An older agent is no front, so it has no use for the key.
-            needs_agent: Some(AgentVersion::HTTPS),
             ..self.build_args(&wanted.component, version, &tree, before)
         };
         self.build(&args, before)?;

@@ -12,7 +12,6 @@ use groundswell_project::compose::{Service, Translated};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::definition::Definition;
 use groundswell_terminal::failure::{CliError, Code};
@@ -21,7 +20,6 @@ use groundswell_units::formatting::count;
 use super::UNDEPLOYED;
 use super::parts::Parts;
 use super::session::Session;
-use crate::agents::OutdatedAgents;
 use crate::catalog::definition_of;
 use crate::catalog::predecessors::Predecessors;
 use crate::datasets::{Datasets, Traces};
@@ -42,10 +40,6 @@ impl Survey for Inquiry<'_> {
 
     fn in_force(&self) -> Vec<Release> {
         self.session.in_force(self.component, self.audience)
-    }
-
-    fn has_old_agents(&self) -> bool {
-        !OutdatedAgents::of(&self.session.node, AgentVersion::DEPLOY).older.is_empty()
     }
 
     fn is_heard(&self) -> bool {

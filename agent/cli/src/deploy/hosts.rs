@@ -18,10 +18,10 @@ use groundswell_terminal::screen::literal;
 use serde::Serialize;
 
 use super::parts::Parts;
-use crate::agents::describe_members;
 use crate::catalog::claims;
 use crate::context::Context;
 use crate::following::MACHINES_SHOWN;
+use crate::members::describe_members;
 use crate::publishing::acceptance::machines_to_ask;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

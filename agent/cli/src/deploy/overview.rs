@@ -129,7 +129,6 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
         let machines = count(left_out, "machine");
         warnings.push(format!("it leaves out {machines} with an agent before {}", last.needs_agent));
     }
-    warnings.extend(super::snapshots::warning(&services, &session.node));
     for manifest in set.manifests() {
         if let Some(warning) = root_warning(manifest, session) {
             let prefix = if services.len() > 1 { format!("{}: ", manifest.component) } else { String::new() };

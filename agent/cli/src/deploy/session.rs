@@ -260,7 +260,7 @@ impl Session {
         if answers.is_empty() {
             let cause = errors.first().map_or("all are off".to_owned(), ToString::to_string);
             let why = format!("it must be built for its machines, and none says what it is: {cause}");
-            let todo = "start one, or update its agent; `swell status` shows them";
+            let todo = "start one; `swell status` shows them";
             return Err(CliError::new(Code::Unreachable, UNDEPLOYED, why, todo));
         }
 

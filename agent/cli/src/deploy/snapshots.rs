@@ -1,13 +1,7 @@
 //! What a deployment says about the snapshots of a release's state.
 
-use groundswell_protocol::node::Status;
-use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::definition::{Definition, Hook};
 use groundswell_units::formatting::{count, span};
-
-use crate::agents::OutdatedAgents;
-use crate::catalog::definition_of;
 
 /// Returns lines for the overview, or nothing for a release without state.
 pub(super) fn describe(definition: &Definition, members: usize) -> String {
@@ -40,20 +34,6 @@ pub(super) fn describe(definition: &Definition, members: usize) -> String {
         text += "        standbys can read the data, and a partition can stop the service\n";
     }
     text
-}
-
-/// Warns if some agents will not do what [`describe`] says.
-pub(super) fn warning(services: &[&Manifest], node: &Status) -> Option<String> {
-    let mut definitions = services.iter().copied().filter_map(definition_of);
-    let older = OutdatedAgents::of(node, AgentVersion::DEFAULT_SNAPSHOTS).older;
-    if older.is_empty() || !definitions.any(|definition| definition.snapshot_interval().is_some()) {
-        return None;
-    }
-    Some(format!(
-        "on {} with an agent before {}, scheduled backups need a `backup` hook, or `every`, which stops the service",
-        count(older.len() as u64, "machine"),
-        AgentVersion::DEFAULT_SNAPSHOTS
-    ))
 }
 
 #[cfg(test)]

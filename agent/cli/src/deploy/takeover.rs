@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::{CallErrorKind, Reply};
-use groundswell_api::takeover::{Decision, Origin, Project, Service, Survey};
+use groundswell_api::takeover::{Decision, Project, Service, Survey};
 use groundswell_project::image::{CachedImage, PullPolicy, without_digest};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
@@ -22,8 +22,7 @@ use groundswell_terminal::screen::literal;
 use super::UNDEPLOYED;
 use super::parts::Parts;
 use super::session::Session;
-use crate::agents::describe_members;
-use crate::members::{Machine, may_answer};
+use crate::members::{Machine, describe_members, may_answer};
 use crate::orders::{call_error_with_name, permit};
 
 const CHOICES: &str = "add --take-over to move in with that data, or --no-take-over to start without it; both need the enrol key";
@@ -227,18 +226,12 @@ impl Takeover {
     }
 
     fn add_unknown(&mut self, node: NodeId, project: Project, kind: CallErrorKind, why: &str) {
-        if kind == CallErrorKind::TooOld {
-            let mut volumes = project.services.iter().flat_map(|service| &service.volumes);
-            let has_external = volumes.any(|volume| matches!(volume.origin, Origin::External(_)));
-            let needs_data = self.args.take_over || (has_external && !self.args.no_take_over);
-            let text = "an agent before 0.4.0 cannot look for data of Compose, and starts new volumes empty";
-            add(if needs_data { &mut self.obstacles } else { &mut self.remarks }, node, text.to_owned());
-        } else if kind == CallErrorKind::Failed && self.args.no_take_over {
+        if kind == CallErrorKind::Failed && self.args.no_take_over {
             // Its agent answers, and an engine does not.
             self.orders.push(MachineOrder { node, project, decision: Decision::Leave });
         } else {
             let text = format!(
-                "Compose may have data there ({why}); if so, the services wait until you deploy again, but an agent before 0.4.0 starts them empty"
+                "Compose may have data there ({why}); if so, the services wait until you deploy again"
             );
             add(&mut self.remarks, node, text);
         }
@@ -323,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_that_cannot_say_is_named_and_an_old_one_cannot_take_over() {
+    fn a_machine_that_cannot_say_is_named() {
         let node = KeyPair::from_seed(&[1; 32]).public();
         let count = |take_over, kind| {
             let args = TakeoverArgs { take_over, no_take_over: false };
@@ -332,7 +325,6 @@ mod tests {
             [takeover.remarks.len(), takeover.obstacles.len(), takeover.orders.len()]
         };
         assert_eq!(count(true, CallErrorKind::TimedOut), [1, 0, 0]);
-        assert_eq!(count(false, CallErrorKind::TooOld), [1, 0, 0]);
-        assert_eq!(count(true, CallErrorKind::TooOld), [0, 1, 0]);
+        assert_eq!(count(false, CallErrorKind::Failed), [1, 0, 0]);
     }
 }

@@ -6,21 +6,16 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::roles::KeyRole;
-
-use crate::agents::{OutdatedAgents, describe_members};
 
 /// Roles that can start or stop a rollout.
 const ROLLOUT_ROLES: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
-const WITHOUT_AGENT: &str = "removed keys can still stop what runs: run `swell fleet rotate --agent AGENT`, \
-                             so that the policy can say what had ended";
-const OUTDATED_LIST: &str = "the policy does not record how the latest rollouts ended, so an aborted one could go on: \
-                             hand it over with `swell fleet rotate --agent AGENT`, which records that";
+const WITHOUT_AGENT: &str = "the policy does not record how the latest rollouts ended, so new machines could refuse a \
+                             done one, and an aborted one could go on: hand it over with \
+                             `swell fleet rotate --agent AGENT`, which records that";
 
-/// Whether an earlier rotation removed such a key. If it ran without an agent, the list can be added now.
+/// Whether an earlier rotation removed such a key. Up to 0.5.0, that did not always begin the list.
 fn has_removed_key(bundle: &FleetBundle) -> bool {
     let newest = bundle.newest_policy();
     for earlier in (1..newest.version).filter_map(|version| bundle.policy(version)) {
@@ -31,15 +26,6 @@ fn has_removed_key(bundle: &FleetBundle) -> bool {
         }
     }
     false
-}
-
-/// What to do about agents before 0.2.0, which cannot read a policy that has the list.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OldAgents {
-    /// The list is not added while any may remain.
-    Support,
-    /// The list is added, and they wait until they are updated.
-    Exclude,
 }
 
 /// The list for the new policy, and warnings for the operator.
@@ -55,53 +41,27 @@ impl PolicyEndings {
         remove: &[(KeyRole, PublicKey)],
         bundle: &FleetBundle,
         status: Option<&Status>,
-        old_agents: OldAgents,
-        names: &Admitted,
     ) -> Self {
         let before = bundle.newest_policy().ended.clone();
         let removes_key = remove.iter().any(|(role, _)| ROLLOUT_ROLES.iter().any(|name| role == name));
         let must_revoke = removes_key || (before.is_none() && has_removed_key(bundle));
 
-        let Some(status) = status else {
-            let mut advice = Vec::new();
-            if must_revoke {
-                let note = if before.is_some() { OUTDATED_LIST } else { WITHOUT_AGENT };
-                advice.push(note.to_owned());
-            }
-            return Self { ended: before, advice };
-        };
-        if before.is_none() {
-            if !must_revoke {
-                return Self { ended: None, advice: Vec::new() };
-            }
-            if old_agents == OldAgents::Support
-                && let Some(advice) = advice_on_old_agents(status, names)
-            {
-                return Self { ended: None, advice: vec![advice] };
-            }
+        if before.is_none() && !must_revoke {
+            return Self { ended: None, advice: Vec::new() };
         }
 
+        let Some(status) = status else {
+            // Even an empty list voids the signatures. What it would undo besides is found, and refused, when the policy
+            // is handed to an agent: see `crate::losses`.
+            let mut advice = Vec::new();
+            if must_revoke {
+                advice.push(WITHOUT_AGENT.to_owned());
+            }
+            return Self { ended: Some(before.unwrap_or_default()), advice };
+        };
         let ended = ended(status, before.unwrap_or_default());
         Self { advice: advice_on_omitted(status, &ended).into_iter().collect(), ended: Some(ended) }
     }
-}
-
-/// Says why the list cannot be added, if some member's agent may be too old for it.
-fn advice_on_old_agents(status: &Status, names: &Admitted) -> Option<String> {
-    let agents = OutdatedAgents::of(status, AgentVersion::EXTENSIBLE);
-    let why = if !agents.older.is_empty() {
-        format!(
-            "agents before 0.2.0 run on {}, and would wait until they are updated",
-            describe_members(&agents.older, names)
-        )
-    } else if !agents.unknown.is_empty() {
-        format!("the agent has not met {}", describe_members(&agents.unknown, names))
-    } else {
-        return None;
-    };
-    Some(format!(
-        "removed keys can still stop what runs, because {why}. Prevent that now with `swell fleet rotate --force`"
-    ))
 }
 
 /// Names the components whose completed release did not fit in the policy.
@@ -140,6 +100,8 @@ fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_protocol::node::status::RolloutStatus;
+    use groundswell_protocol::version::AgentVersion;
     use groundswell_release::sample;
     use groundswell_release::testing::small_fleet;
 
@@ -159,29 +121,24 @@ mod tests {
     }
 
     #[test]
-    fn force_revokes_a_key_despite_an_offline_member() {
+    fn a_removed_key_is_void_whatever_the_members_run() {
         let (_, bundle) = small_fleet();
-        let mut status = sample::status(Vec::new());
+        let done = RolloutStatus { ending: Some(Ending::Done), ..sample::rollout("web", 1) };
+        let kept = EndedRollout { rollout: done.rollout.0, done: true };
+        let mut status = sample::status(vec![done]);
+        status.members[1].agent = Some(AgentVersion::FIRST);
         status.members[2].agent = None;
         let remove = [(RoleName::Release.into(), sample::node(9))];
-        let careful = PolicyEndings::for_rotation(
-            &remove,
-            &bundle,
-            Some(&status),
-            OldAgents::Support,
-            &Admitted::default(),
-        );
-        assert!(careful.ended.is_none() && careful.advice[0].contains("--force"), "{:?}", careful.advice);
-        assert!(
-            PolicyEndings::for_rotation(
-                &remove,
-                &bundle,
-                Some(&status),
-                OldAgents::Exclude,
-                &Admitted::default()
-            )
-            .ended
-            .is_some()
-        );
+        let endings = PolicyEndings::for_rotation(&remove, &bundle, Some(&status));
+        assert_eq!((endings.ended, endings.advice), (Some(vec![kept]), Vec::new()));
+    }
+
+    #[test]
+    fn a_removed_key_is_void_without_an_agent_too() {
+        let (_, bundle) = small_fleet();
+        let remove = [(RoleName::Operator.into(), sample::node(9))];
+        let endings = PolicyEndings::for_rotation(&remove, &bundle, None);
+        assert_eq!((endings.ended, endings.advice), (Some(Vec::new()), vec![WITHOUT_AGENT.to_owned()]));
+        assert_eq!(PolicyEndings::for_rotation(&[], &bundle, None).ended, None);
     }
 }

@@ -42,13 +42,6 @@ pub struct EnrolArgs {
     /// The machine's name [default: as before]
     #[arg(long, value_parser = parse_label)]
     name: Option<String>,
-    // These three are older spellings of --labels.
-    #[arg(long, hide = true)]
-    zone: Option<String>,
-    #[arg(long, hide = true)]
-    ring: Option<String>,
-    #[arg(long, hide = true)]
-    class: Option<String>,
     /// Make it a voter, which suits a machine that is always on [default: as before, else yes]
     #[arg(long, conflicts_with = "no_elector")]
     elector: bool,
@@ -162,15 +155,13 @@ impl EnrolArgs {
         let before = bundle
             .census()
             .and_then(|census| census.member(&node).and_then(|member| census.enrolment(member)));
-        let label = |given: &Option<String>, before: Option<&String>| {
-            given.as_ref().or(before).cloned().unwrap_or_else(|| DEFAULT_LABEL.to_owned())
-        };
+        let label = |before: Option<&String>| before.cloned().unwrap_or_else(|| DEFAULT_LABEL.to_owned());
         let before = before.as_ref();
         let mut after = Enrolment {
             node,
-            zone: label(&self.zone, before.map(|before| &before.zone)),
-            ring: label(&self.ring, before.map(|before| &before.ring)),
-            class: label(&self.class, before.map(|before| &before.class)),
+            zone: label(before.map(|before| &before.zone)),
+            ring: label(before.map(|before| &before.ring)),
+            class: label(before.map(|before| &before.class)),
             elector: self.elector || (!self.no_elector && before.is_none_or(|before| before.elector)),
             description: before.map(|before| before.description.clone()).unwrap_or_default(),
         };

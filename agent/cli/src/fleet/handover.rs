@@ -1,13 +1,8 @@
 //! Syncs with a running agent around a fleet change: reads its documents before, and submits the result after.
 
-use std::sync::Once;
-
 use groundswell_api::messages::AgentStatus;
-use groundswell_explain::{Wording, old_agents};
-use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::Screen;
 
 use crate::context::{AgentSource, Context, other_fleet};
@@ -70,9 +65,6 @@ pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliErr
         return Err(refusal);
     }
     daemon.submit_documents(bundle).map_err(name_sync)?;
-    if bundle.census().is_some_and(|census| census.members.len() > DIRECT_FLEET_MAX) {
-        warn_of_old_agents(daemon);
-    }
     Ok(())
 }
 
@@ -80,15 +72,6 @@ pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliErr
 pub(super) fn name_sync(mut failure: CliError) -> CliError {
     failure.todo += "; the fleet bundle on disk has the change: `swell fleet sync` hands it over";
     failure
-}
-
-/// Warns once, however many batches of machines a command admits.
-fn warn_of_old_agents(daemon: &Daemon) {
-    static SAID: Once = Once::new();
-    let Ok(agent) = daemon.status() else { return };
-    if let Some(warning) = old_agents::warning(&agent, &Wording::of(&agent.node)) {
-        SAID.call_once(|| print_note(&format!("warning: {warning}")));
-    }
 }
 
 /// Returns the last line of a command that changes the fleet's documents, which says who has them now.

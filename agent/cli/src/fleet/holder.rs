@@ -30,10 +30,10 @@ pub(super) struct HolderArgs {
     #[arg(long, value_name = "NAME", value_parser = parse_named)]
     name: Option<(String, Option<PublicKey>)>,
     /// Limit the keys of --name to this environment; may be repeated
-    #[arg(long, aliases = ["env", "ring"], value_name = "NAME", requires = "name", value_parser = parse_name)]
+    #[arg(long, value_name = "NAME", requires = "name", value_parser = parse_name)]
     environment: Vec<String>,
     /// Limit them to this application, without root; may be repeated
-    #[arg(long, alias = "app", value_name = "NAME", requires = "name", value_parser = ComponentName::new)]
+    #[arg(long, value_name = "NAME", requires = "name", value_parser = ComponentName::new)]
     application: Vec<ComponentName>,
     /// Add a process or settings to their applications [default: those deployed]
     #[arg(long, value_name = "NAME", requires = "name", value_parser = ComponentName::new)]
@@ -120,10 +120,6 @@ fn roles_of(name: &str, policy: &Policy) -> Result<Vec<(KeyRole, PublicKey)>, Pr
 }
 
 impl HolderArgs {
-    pub(super) fn name(&self) -> Option<&str> {
-        self.name.as_ref().map(|(name, _)| name.as_str())
-    }
-
     /// Returns the holder as the options want it. `added` are the keys of `--add`.
     pub(super) fn holder(
         &self,

@@ -52,13 +52,13 @@ pub struct InitArgs {
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     keys: Vec<(KeyRole, u8)>,
     /// Add a public key that somebody else holds
-    #[arg(long, alias = "trust", value_name = "ROLE=KEY", value_parser = parse_role_key)]
+    #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
     add: Vec<(KeyRole, PublicKey)>,
     /// Also create the emergency role, for `release build --lane critical`
     #[arg(long)]
     emergency: bool,
     /// How long until the policy is due for rotation
-    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", default_value = "365d", value_parser = parse_days::<36_500>)]
+    #[arg(long = "expires", value_name = "TIME", default_value = "365d", value_parser = parse_days::<36_500>)]
     expires_days: u32,
     #[command(flatten)]
     places: NewKeyArgs,

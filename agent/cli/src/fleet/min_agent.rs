@@ -2,13 +2,13 @@
 
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::handover::Handover;
-use crate::agents::{OutdatedAgents, describe_members, parse_agent};
+use crate::members::describe_members;
+use crate::options::parse_agent;
 
 /// The minimum agent version for the fleet's documents.
 #[derive(Args, Clone, Copy, Debug)]
@@ -18,18 +18,14 @@ pub(super) struct MinAgentArgs {
     needs_agent: Option<AgentVersion>,
     /// Exclude members with older agents: they get no releases or fleet changes until they are updated
     #[arg(long)]
-    pub(super) force: bool,
+    force: bool,
 }
 
 impl MinAgentArgs {
-    /// Raises the requested version to what the document's content needs.
-    pub(super) fn at_least(self, needs: AgentVersion) -> Self {
-        Self { needs_agent: self.needs_agent.max(Some(needs)), ..self }
-    }
-
     /// Returns the minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
     ///
-    /// Fails if the receiving agent is too old, or if members might be excluded without `--force`.
+    /// Fails if the receiving agent is too old, or if members that are known to be too old would be excluded
+    /// without `--force`.
     pub(super) fn resolve(
         &self,
         before: AgentVersion,
@@ -59,41 +55,18 @@ impl MinAgentArgs {
             return Ok(needs);
         }
 
-        let Some(status) = status else {
-            return Err(refused(
-                "older agents could not follow the fleet any more, and the members' versions are unknown"
-                    .to_owned(),
-                "name an agent with --agent, or exclude older agents with --force",
-            ));
-        };
-        let left_out = describe_left_out(&status.node, needs, leaving, names);
-        if left_out.is_empty() {
+        let Some(status) = status else { return Ok(needs) };
+        let mut too_old = status.node.too_old_for(needs);
+        too_old.retain(|node| !leaving.contains(node));
+        if too_old.is_empty() {
             return Ok(needs);
         }
         Err(refused(
-            format!("{}; an older agent could not follow the fleet any more", left_out.join(", and ")),
+            format!(
+                "older agents run on {}, and could not follow the fleet any more",
+                describe_members(&too_old, names)
+            ),
             "update those agents first, or leave them out with --force",
         ))
     }
-}
-
-/// Says which members have an agent older than `needs`, and which may have one.
-fn describe_left_out(
-    status: &Status,
-    needs: AgentVersion,
-    leaving: &[NodeId],
-    names: &Admitted,
-) -> Vec<String> {
-    let mut agents = OutdatedAgents::of(status, needs);
-    agents.older.retain(|node| !leaving.contains(node));
-    agents.unknown.retain(|node| !leaving.contains(node));
-
-    let mut clauses = Vec::new();
-    if !agents.older.is_empty() {
-        clauses.push(format!("older agents run on {}", describe_members(&agents.older, names)));
-    }
-    if !agents.unknown.is_empty() {
-        clauses.push(format!("it is not known what runs on {}", describe_members(&agents.unknown, names)));
-    }
-    clauses
 }

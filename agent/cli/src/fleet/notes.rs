@@ -84,9 +84,7 @@ pub(super) fn unknown_moves(before: &Role, after: &Role) -> Option<String> {
 
 /// Lists running rollouts that the new policy stops or holds.
 pub(super) fn blocked_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
-    // Agents before 0.2.0 do not report signers.
-    let running =
-        status.rollouts.iter().filter(|rollout| rollout.ending.is_none() && !rollout.signed_by.is_empty());
+    let running = status.rollouts.iter().filter(|rollout| rollout.ending.is_none());
     running.filter_map(|rollout| why_blocked(rollout, policy)).collect()
 }
 

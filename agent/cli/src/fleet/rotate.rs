@@ -5,10 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::Status;
-use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_protocol::trust::scope::NamedKey;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::NewKeys;
 use groundswell_release::holders::Holder;
@@ -22,7 +20,7 @@ use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
-use super::ended_rollouts::{OldAgents, PolicyEndings};
+use super::ended_rollouts::PolicyEndings;
 use super::handover::{self, Handover};
 use super::holder::{self, HolderArgs, Removal, parse_removal, removed_keys};
 use super::min_agent::MinAgentArgs;
@@ -44,8 +42,8 @@ const RENEW_CENSUS: &str =
 options, only the expiry changes. Releases refer to the policy that they were built under, so rebuild and sign any \
 that are not published yet.
 
-If a key was stolen, remove it while an agent answers: the policy then records the outcomes of past rollouts, and \
-all other signatures of that key are void. Add --force if some members are offline.
+Removing or limiting a key voids its signatures. Do that while an agent answers: the policy then records the \
+outcomes of past rollouts, which stay as they are.
 
 LIMITS:
   A release's plan, and so its pace, is signed with the release key alone. Limits are signed with the root key: \
@@ -95,7 +93,7 @@ pub struct RotateArgs {
     #[arg(long)]
     raise_epoch: bool,
     /// How long until the policy is due for rotation
-    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", default_value = "365d", value_parser = parse_days::<36_500>)]
+    #[arg(long = "expires", value_name = "TIME", default_value = "365d", value_parser = parse_days::<36_500>)]
     expires_days: u32,
     /// Limits that every release must meet, whoever signs it
     #[arg(long, value_name = "FILE")]
@@ -137,8 +135,8 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let mut signers = context.all_keys(args.places.root_keys.as_deref())?;
 
     let old_policy = bundle.newest_policy().clone();
-    let needs_agent = args.needs_agent(&old_policy, limits.as_ref(), &handover, context)?;
-    let status = handover.member_status()?.map(|status| status.node);
+    let needs_agent = args.least_agent.resolve(old_policy.needs_agent, &handover, &[], &context.names())?;
+    let status = handover.status()?.map(|status| status.node);
     let agent = handover.daemon.as_ref().zip(status.as_ref()).map(|(daemon, node)| Agent { daemon, node });
     let holder = args.holder.holder(&old_policy, &args.add, agent)?;
     let holder_notes = args.holder.notes(&bundle, agent)?;
@@ -148,8 +146,6 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
         &revoked_keys(&remove, holder.as_ref(), &old_policy),
         &bundle,
         status.as_ref(),
-        args.old_agents(needs_agent),
-        &context.names(),
     );
     // --no-limits excludes --limits, so it changes them to none.
     let changes_limits = args.no_limits || limits.is_some();
@@ -214,30 +210,6 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
 }
 
 impl RotateArgs {
-    /// Returns the oldest agent that is to read the new policy.
-    fn needs_agent(
-        &self,
-        old_policy: &Policy,
-        limits: Option<&ReleaseLimits>,
-        handover: &Handover,
-        context: &Context,
-    ) -> Result<AgentVersion, CliError> {
-        let adds_emergency_key = self.new.contains(&KeyRole::Emergency)
-            || self.add.iter().any(|(role, _)| *role == KeyRole::Emergency);
-        let mut least_agent = self.least_agent;
-        if limits.is_some() || adds_emergency_key {
-            // Agents that cannot read limits could not enforce the policy.
-            least_agent = least_agent.at_least(AgentVersion::EXTENSIBLE.max(old_policy.needs_agent));
-        }
-        if limits.is_some_and(|limits| limits.run.is_some()) {
-            least_agent = least_agent.at_least(AgentVersion::RUN_LIMITS);
-        }
-        if self.holder.name().is_some() {
-            least_agent = least_agent.at_least(AgentVersion::V0_5);
-        }
-        least_agent.resolve(old_policy.needs_agent, handover, &[], &context.names())
-    }
-
     fn root_key_advice(&self) -> Option<String> {
         if !self.new.contains(&RoleName::Root.into()) || self.places.root_keys.is_some() {
             return None;
@@ -246,14 +218,6 @@ impl RotateArgs {
             "the new root key is stored with the others: move it to removable media that you lock away"
                 .to_owned(),
         )
-    }
-
-    fn old_agents(&self, needs_agent: AgentVersion) -> OldAgents {
-        if needs_agent >= AgentVersion::EXTENSIBLE || self.least_agent.force {
-            OldAgents::Exclude
-        } else {
-            OldAgents::Support
-        }
     }
 
     /// Makes the keys of `--new`, and adds them to the rotation and to its signers. Their files are removed again unless the

@@ -90,9 +90,7 @@ impl FleetReport {
             epoch: policy.epoch,
             expires: policy.expires,
             expired: policy.expires <= unix_seconds(),
-            needs_agent: bundle
-                .census()
-                .map_or(policy.needs_agent, |census| census.needs_agent.max(policy.needs_agent)),
+            needs_agent: bundle.needs_agent(),
             limits: policy.limits.clone(),
             roles: KeyRole::all().filter_map(role).collect(),
             named_keys: policy.named_keys.clone(),

@@ -4,12 +4,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use groundswell_api::client::ClientErrorKind;
 use groundswell_history::audit::line::{self, Line};
 use groundswell_history::audit::{self, Entry};
 use groundswell_release::disk::open_regular;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::Screen;
 
@@ -34,16 +33,7 @@ impl Log {
     pub(crate) fn fetch(daemon: &Daemon, screen: Screen) -> Result<Self, CliError> {
         let mut file =
             tempfile::tempfile().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-        let copied = daemon.run(async |client| client.copy_audit_log(&mut file).await);
-        copied.map_err(|error| match error.kind {
-            ClientErrorKind::NotFound => CliError::new(
-                Code::NotFound,
-                "this agent keeps no such history",
-                "it is too old",
-                "update it, or see `swell rollout list --all`",
-            ),
-            _ => error.into(),
-        })?;
+        daemon.request(async |client| client.copy_audit_log(&mut file).await)?;
         if let Some(warning) = daemon.status()?.history.warning() {
             let _ = writeln!(io::stderr(), "note: {warning}");
         }

@@ -18,7 +18,6 @@ use groundswell_history::audit::verify::{Verification, Verifier};
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::digest::Digest;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
@@ -47,7 +46,7 @@ pub struct HistoryArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
     /// How many of the latest entries to show
-    #[arg(short = 'n', long = "lines", alias = "entries", value_name = "N", default_value_t = SHOWN)]
+    #[arg(short = 'n', long = "lines", value_name = "N", default_value_t = SHOWN)]
     entries: usize,
     /// Read this instead of asking an agent: an export, an agent's audit.jsonl, or its data directory
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "socket")]
@@ -111,9 +110,6 @@ EXAMPLES:
 
 #[derive(Args, Debug)]
 struct TrustArgs {
-    /// An older way to say what --dir does.
-    #[arg(long, value_name = "FILE", hide = true)]
-    bundle: Option<PathBuf>,
     /// A hash from an earlier verification, which must still be in the chain
     #[arg(long, value_name = "HASH", value_parser = |text: &str| text.trim().to_lowercase().parse::<Digest>())]
     head: Option<Digest>,
@@ -178,10 +174,9 @@ impl HistoryArgs {
     }
 
     /// Reads the operator's own bundle. Without one, an agent's log is verified against that agent's bundle.
-    fn trusted_bundle(&self, trust: &TrustArgs, context: &Context) -> Result<TrustedBundle, CliError> {
-        if trust.bundle.is_some() || context.has_directory() {
-            let path = trust.bundle.clone().unwrap_or_else(|| context.directory.bundle_path());
-            let path = if path.is_dir() { FleetDirectory::at(&path).bundle_path() } else { path };
+    fn trusted_bundle(&self, context: &Context) -> Result<TrustedBundle, CliError> {
+        if context.has_directory() {
+            let path = context.directory.bundle_path();
             return Ok(TrustedBundle {
                 bundle: FleetBundle::read(&path)?,
                 source: path.display().to_string(),
@@ -305,7 +300,7 @@ fn verify(args: &HistoryArgs, trust: &TrustArgs, context: &Context) -> Result<Co
     }
 
     let mut log = args.log(context)?;
-    let TrustedBundle { bundle, source } = args.trusted_bundle(trust, context)?;
+    let TrustedBundle { bundle, source } = args.trusted_bundle(context)?;
     let verification = verify_log(&mut log, &bundle, trust.head)?;
     let text = verdict(&verification, &source, context);
     Ok(CommandOutput::new(text, &verification).with_success(verification.ok))
@@ -353,7 +348,7 @@ fn report(
     }
 
     let mut log = args.log(context)?;
-    let TrustedBundle { bundle, source } = args.trusted_bundle(trust, context)?;
+    let TrustedBundle { bundle, source } = args.trusted_bundle(context)?;
     let verification = verify_log(&mut log, &bundle, trust.head)?;
     let mut entries = Vec::new();
     log.for_each_entry(|entry| {
@@ -375,7 +370,7 @@ fn report(
     };
     out.write(|out| out.write_all(report.html().as_bytes()))?;
     if out.path().is_some() {
-        screen.print(&CommandOutput::new(verdict(&verification, &source, context), &verification))?;
+        screen.show(&CommandOutput::new(verdict(&verification, &source, context), &verification))?;
     }
     Ok(if verification.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

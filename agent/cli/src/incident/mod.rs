@@ -57,7 +57,7 @@ pub struct IncidentArgs {
     #[arg(long)]
     force: bool,
     /// Also include this machine's logs, by name or id
-    #[arg(long, alias = "on", value_name = "MACHINE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Vec<String>,
     /// Include the logs of this many machines that tried the release, the failed ones first
     #[arg(long, value_name = "N", default_value_t = 20)]

@@ -7,24 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use groundswell_api::calls::request;
 use groundswell_application::Release;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::definition::{Definition, OpenedBy, Runs};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::screen::literal;
 
 use super::Concern;
-use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::Agent;
+use crate::members::describe_members;
 use crate::publishing::acceptance::machines_to_ask;
 
-const FIRST_WITH_POLICIES: AgentVersion = AgentVersion::V0_5;
-
 pub(crate) fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitted) -> BTreeSet<Concern> {
-    let mut obstacles = ask_for_obstacles(releases, agent);
-    for machine in OutdatedAgents::of(agent.node, FIRST_WITH_POLICIES).older {
-        obstacles.insert(machine, format!("update the agent there to {FIRST_WITH_POLICIES}"));
-    }
+    let obstacles = ask_for_obstacles(releases, agent);
 
     let mut concerns = BTreeSet::new();
     for release in releases {

@@ -36,7 +36,7 @@ pub(super) struct SilenceArgs {
     #[arg(value_parser = ComponentName::new, required_unless_present = "machine")]
     component: Option<ComponentName>,
     /// Only on this member, by name or id; or on `all`
-    #[arg(long, alias = "on", value_name = "MACHINE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
     /// How long, at most 30 days
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = parse_length)]

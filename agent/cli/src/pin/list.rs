@@ -42,7 +42,7 @@ struct PinReport<'a> {
 }
 
 pub(crate) fn run(args: &PinsArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let status = super::status_with_pins(&context.daemon()?)?;
+    let status = context.daemon()?.live_status()?.node;
     let mut pins = pins_in_force(&status);
     if args.all {
         pins.extend(status.pins.iter().filter(|entry| !entry.in_force));

@@ -19,7 +19,6 @@ use groundswell_explain::{Wording, unpin_command};
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::names::{ComponentName, is_note};
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
-use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
@@ -30,7 +29,7 @@ use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::daemon::{Daemon, is_older_than};
+use crate::daemon::Daemon;
 use crate::local_bundle::LocalBundleArgs;
 use scope::ScopeArgs;
 use submit::{PinSigner, of_same_scope};
@@ -107,21 +106,6 @@ struct UnpinReport {
     remaining: Vec<Pin>,
 }
 
-/// Returns the agent's status, or fails if the agent is too old to know pins.
-fn status_with_pins(daemon: &Daemon) -> Result<Status, CliError> {
-    let status = daemon.live_status()?;
-    if is_older_than(&status, AgentVersion::EXTENSIBLE) {
-        let why = format!("it has version {}, and pins need 0.2.0", status.version);
-        return Err(CliError::new(
-            Code::Refused,
-            "this agent knows no pins",
-            why,
-            "name a newer one with --agent",
-        ));
-    }
-    Ok(status.node)
-}
-
 /// Returns a pin that has only its scope and its policy filled in.
 fn draft(machines: Machines, component: Option<ComponentName>, signer: &PinSigner) -> Pin {
     let policy = signer.bundle.newest_policy().version;
@@ -139,7 +123,7 @@ fn draft(machines: Machines, component: Option<ComponentName>, signer: &PinSigne
 
 pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let status = status_with_pins(&daemon)?;
+    let status = daemon.live_status()?.node;
     let wording = context.wording(&status);
     let until = until::read(&args.until, &wording)?;
     let (machines, component) = args.scope.find(&status, &wording)?;
@@ -217,7 +201,7 @@ fn releases_of(
 
 pub(crate) fn unpin(args: &UnpinArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let status = status_with_pins(&daemon)?;
+    let status = daemon.live_status()?.node;
     let wording = context.wording(&status);
     let (machines, component) = args.scope.find(&status, &wording)?;
     let signer = PinSigner::new(&args.own, &daemon, &status, context)?;

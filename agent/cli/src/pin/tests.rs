@@ -49,24 +49,17 @@ fn a_pin_that_was_changed_meanwhile_is_not_lifted() {
 }
 
 #[test]
-fn trials_urgent_releases_old_agents_and_silent_members_are_warned_of() {
+fn trials_urgent_releases_and_silent_members_are_warned_of() {
     let mut status = status(vec![opened(rollout("web", 2), 1, &[VoteState::Trying])]);
     let warnings = |status: &Status, machines| {
         warnings::of(&pin(0, machines).pin, status, &[], &Wording::sample()).join("\n")
     };
     assert_eq!(warnings(&status, Machines::One(node(1))), "");
     status.rollouts[0].gates.lane = Lane::Critical;
-    status.members[2].agent = Some(AgentVersion::FIRST);
     status.members[3].linked = false;
     status.members[3].silent_ms = None;
     let text = warnings(&status, Machines::All);
-    for part in [
-        "has begun on 00000000",
-        "blocks the critical release web",
-        "still reach 02020202",
-        "not hear 03030303",
-    ] {
+    for part in ["has begun on 00000000", "blocks the critical release web", "not hear 03030303"] {
         assert!(text.contains(part), "no {part:?} in\n{text}");
     }
-    assert!(warnings(&status, Machines::One(node(1))).contains("as jurors, 02020202"));
 }

@@ -10,7 +10,6 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_protocol::trust::pin::{Keeps, Pin};
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::rollback::PastRelease;
 
 /// How many warnings about rollouts are shown.
@@ -24,23 +23,8 @@ pub(super) fn of(pin: &Pin, status: &Status, releases: &[PastRelease], wording: 
 
     let mut warnings = already_running(pin, &pinned, status, releases, wording);
     warnings.extend(blocked_rollouts(pin, &pinned, status, wording));
-    warnings.extend(old_agents(&pinned, status, wording));
     warnings.extend(silent_members(status, wording));
     warnings
-}
-
-/// Warns of agents that are too old for pins.
-fn old_agents(pinned: &[&MemberStatus], status: &Status, wording: &Wording) -> Option<String> {
-    let is_old = |member: &&MemberStatus| member.agent.is_some_and(|agent| agent < AgentVersion::EXTENSIBLE);
-    if let Some(old) = list_members(pinned.iter().copied().filter(is_old), wording) {
-        return Some(format!(
-            "agents before 0.2.0 know nothing of pins, so releases still reach {old}: update them"
-        ));
-    }
-    let old = list_members(status.members.iter().filter(is_old), wording)?;
-    Some(format!(
-        "agents before 0.2.0 know nothing of pins: as jurors, {old} take a pinned machine for a late one, and may stop a rollout that waits for it"
-    ))
 }
 
 /// Warns of members that the pin does not reach now.

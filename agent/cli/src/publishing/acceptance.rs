@@ -12,10 +12,9 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
 
 use super::Publisher;
-use crate::agents::describe_members;
 use crate::catalog::{Agent, definition_of};
 use crate::daemon::Daemon;
-use crate::members::may_answer;
+use crate::members::{describe_members, may_answer};
 
 const MACHINES_ASKED_MAX: usize = 48;
 
@@ -87,7 +86,6 @@ fn collect_refusals(
     };
     let mut refusals: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     for (machine, answer) in daemon.ask_each(machines, &request) {
-        // An agent that does not answer may be older than this call.
         if let Ok(Some(why)) = answer {
             refusals.entry(literal(&why)).or_default().push(machine);
         }

@@ -13,8 +13,8 @@ use groundswell_terminal::failure::{CliError, Code};
 use super::component_checks::{check_component, check_written, is_named_by};
 use super::{Publisher, UNPUBLISHED, obstacles};
 use crate::catalog::audience::{check_bound, twin};
+use crate::catalog::definition_of;
 use crate::catalog::envelopes::{Seal, seals_of};
-use crate::catalog::{check_agent_knows_all_releases, definition_of};
 
 /// Refuses a release that the fleet would not roll out as it is meant. Returns warnings.
 pub(super) fn check(
@@ -28,7 +28,6 @@ pub(super) fn check(
     let node = &status.node;
 
     reject_old_agent(release, &status.version)?;
-    check_agent_knows_all_releases(status, UNPUBLISHED)?;
     reject_duplicate_sequence(release, node)?;
     if !force {
         check_bound(node, manifest, UNPUBLISHED)?;

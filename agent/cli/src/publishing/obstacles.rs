@@ -10,7 +10,6 @@ use groundswell_protocol::trust::pin::Pin;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
-use crate::catalog::audience::describe_older_agents;
 use crate::catalog::rollouts_of;
 
 /// Returns the pins in force that keep the release from a member that it selects.
@@ -36,7 +35,6 @@ pub(crate) fn warnings(node: &Status, manifest: &Manifest, names: &Admitted) -> 
         describe_pins(node, manifest),
         describe_error_budget(node, manifest, names),
         describe_pause(node, manifest),
-        describe_older_agents(node, manifest, names),
     ];
     obstacles.into_iter().flatten().collect()
 }

@@ -1,6 +1,6 @@
 //! Finds out before the upload whether a release fits: on the agent that takes it, and on the machines that it is for.
 //!
-//! It counts only what a machine is certain to need. An agent that does not answer may be older than this call.
+//! It counts only what a machine is certain to need.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,8 @@ use groundswell_units::formatting::{bytes, truncated_join};
 
 use super::Publisher;
 use super::acceptance::machines_to_ask;
-use crate::agents::describe_members;
 use crate::catalog::Agent;
+use crate::members::describe_members;
 
 const REMEDY: &str = "make room there, or use other machines; --force tries it anyway. If an upload was \
     interrupted, wait a minute and free its space with `swell component clean --versions 0`";

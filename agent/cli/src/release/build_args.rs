@@ -14,9 +14,8 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::nearest::nearest;
 use groundswell_release::platforms;
 
-use crate::agents::parse_agent;
 use crate::catalog::predecessors::END_SERVICE_OPTION;
-use crate::options::{AudienceArgs, parse_days, parse_note};
+use crate::options::{AudienceArgs, parse_agent, parse_days, parse_note};
 use crate::replicas::homes::Home;
 use crate::secrets_key::SecretsKeyArgs;
 
@@ -85,7 +84,7 @@ pub struct BuildArgs {
     pub(crate) lane: Option<Lane>,
     /// How long until the release expires, after which it opens on no more machines [default: 30d, or more if its plan
     /// needs that]
-    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", value_parser = parse_days::<3_650>)]
+    #[arg(long = "expires", value_name = "TIME", value_parser = parse_days::<3_650>)]
     pub(crate) expires_days: Option<u32>,
     /// The output directory [default: COMPONENT-VERSION.release]
     #[arg(long, value_name = "DIR")]

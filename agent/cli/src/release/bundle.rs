@@ -6,20 +6,19 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::min_agent;
 use groundswell_release::release_set::{Combined, ReleaseSet, combine};
 use groundswell_release::review::policy_of;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use serde::Serialize;
 
-use super::build::participants::{check_jury, describe_min_agent, find_left_out};
+use super::build::participants::{describe_min_agent, find_left_out};
 use super::fleet_documents;
-use crate::agents::OutdatedAgents;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::surroundings::Surroundings;
 use crate::catalog::{Agent, file_stem, known_releases};
@@ -99,29 +98,20 @@ pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput,
     }
 
     let mut left_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
-    let needs_agent =
-        parts.iter().map(|part| part.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
-    let required = fleet.newest_policy().needs_agent;
-    let agents = node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent, required));
-
-    if let (Some(agents), Some(census)) = (&agents, fleet.census()) {
-        // A member that one part leaves out is no juror of the bundle.
-        let indexes = parts.iter().flat_map(|part| part.manifest().left_out.indexes());
-        let left_out_by_parts = indexes.filter_map(|index| Some(census.members.get(index)?.node));
-        let absent: Vec<NodeId> = left_out_by_parts.chain(left_out.iter().copied()).collect();
-        check_jury(&fleet, agents, &absent, needs_agent, &context.names())
-            .map_err(|error| CliError { what: WHAT.to_owned(), ..error })?;
-        left_out.extend(&agents.older);
+    if let Some(node) = &node {
+        let needs_agent = min_agent::for_release(parts.iter().map(|part| part.manifest().needs_agent));
+        left_out.extend(node.too_old_for(needs_agent));
     }
 
     let out = args.out.clone().unwrap_or_else(|| default_name(&parts));
     let Combined { bundle, notes } = combine(&parts, &left_out, &out)?;
     let surroundings = Surroundings::new(&fleet, Agent::if_any(daemon.as_ref(), node.as_ref())).beside(&out);
+    let first = bundle.releases()[0].manifest();
     let report = BundleReport {
         bundle: bundle.bundle().map(|bundle| bundle.id),
         parts: bundle.releases().iter().map(PartReport::of).collect(),
-        needs_agent,
-        left_out: bundle.releases()[0].manifest().left_out.indexes().count(),
+        needs_agent: first.needs_agent,
+        left_out: first.left_out.indexes().count(),
         notes,
         warnings: surroundings.check(bundle.manifests()).iter().map(ToString::to_string).collect(),
         directory: out,
@@ -134,7 +124,7 @@ pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput,
     }
     text += &render_warnings(&report.warnings, screen);
     if report.left_out > 0 {
-        text += &describe_min_agent(needs_agent, report.left_out, agents.as_ref(), context);
+        text += &describe_min_agent(report.needs_agent, report.left_out);
     }
     text += &context.next(&format!("release sign {}", path_word(&report.directory)));
     Ok(CommandOutput::new(text, &report))

@@ -48,10 +48,10 @@ pub struct PlanArgs {
     #[arg(long, value_name = "N", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     runs: Option<u64>,
     /// Instead of your fleet, assume this many machines, without environments and zones
-    #[arg(long, alias = "members", value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
+    #[arg(long, value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
     machines: Option<u32>,
     /// Check it for a release that expires after this time [default: 30d, or more if the plan needs that]
-    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", value_parser = parse_days::<3_650>)]
+    #[arg(long = "expires", value_name = "TIME", value_parser = parse_days::<3_650>)]
     expires_days: Option<u32>,
 }
 

@@ -19,12 +19,12 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
-use crate::agents::describe_members;
 use crate::catalog::envelopes::encryption_header;
 use crate::catalog::surroundings::Surroundings;
 use crate::catalog::{Agent, title_of};
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
+use crate::members::describe_members;
 
 /// What a review needs besides the release.
 pub(crate) struct Inspection {

@@ -145,10 +145,6 @@ impl Destination {
         let (why, todo) = match code {
             Some(255) => ("ssh could not log in", "check that plain ssh to that host works"),
             Some(127) => ("there is no `swell` in the PATH there", "install it, or link it into /usr/bin"),
-            Some(2) => (
-                "its `swell` is older than 0.2.0",
-                "update it, or forward the socket with ssh -L and use --socket",
-            ),
             Some(1) => ("this user may not use the agent's socket", &*allow),
             _ => ("no agent answers there", "start it, or name its socket: ssh://HOST/PATH/agent.sock"),
         };

@@ -4,14 +4,13 @@ use groundswell_protocol::bounds::DIRECTIVES_MAX;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_protocol::trust::policy::RoleName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::keys::sign_statement;
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_seconds;
 
 use crate::context::Context;
-use crate::daemon::{Daemon, is_older_than};
+use crate::daemon::Daemon;
 use crate::local_bundle::LocalBundleArgs;
 use crate::operator::{COUNTER_MAX, keys_and_documents};
 
@@ -32,12 +31,6 @@ impl DirectiveRequest<'_> {
         context: &Context,
     ) -> Result<Directive, CliError> {
         let agent = daemon.status()?;
-        if is_older_than(&agent, AgentVersion::DEPLOY) {
-            let why =
-                format!("the agent has version {}, and this needs {}", agent.version, AgentVersion::DEPLOY);
-            let todo = "update it, or name a newer one with --agent";
-            return Err(CliError::new(Code::Refused, what, why, todo));
-        }
 
         let (keys, bundle) = keys_and_documents(trust, daemon, agent.node.fleet, context)?;
         let policy = bundle.newest_policy();

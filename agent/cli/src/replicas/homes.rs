@@ -1,6 +1,6 @@
 //! Binds a component without `replicas` to the machine that has its state, its *home*.
 //!
-//! The release gets the placement of one replica with state, which agents since 0.3.0 obey. Its definition and its
+//! The release gets the placement of one replica with state. Its definition and its
 //! audience stay as they are. So no machine that joins or gets other labels runs it, and it moves like any such replica.
 
 use std::collections::BTreeSet;

@@ -17,7 +17,7 @@ use groundswell_units::formatting::count;
 use super::homes::{all_holders, check_state_is_within, holders, is_drained};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, is_removal};
-use crate::datasets::{Datasets, Traces, has_old_agent};
+use crate::datasets::{Datasets, Traces};
 
 /// A release with state that is to be placed.
 #[derive(Clone, Copy)]
@@ -54,15 +54,7 @@ impl Search<'_> {
     fn gather(&self, placed: BTreeSet<NodeId>, was_released: bool) -> Result<Evidence, CliError> {
         let Self { agent, component, audience, replicas } = *self;
         let status = agent.node;
-        // An old agent makes no claim, so only placement or its files show that it may have taken the data over.
-        let mut suspects = placed.clone();
-        if placed.is_empty() {
-            let members = audiences::members(status, audience).map(|member| member.node);
-            let old = members.filter(|node| has_old_agent(status, node)).collect();
-            suspects = Traces::on(agent, component, old).found;
-        }
-
-        let datasets = Datasets::ask(agent, component, &suspects)?;
+        let datasets = Datasets::ask(agent, component, &placed)?;
         let mut owners = datasets.owners(status, audience);
         // While it is placed, a machine that merely has old data gets no replica.
         if placed.is_empty() {
@@ -74,7 +66,6 @@ impl Search<'_> {
         owners.outside.retain(|node| !bound.contains(node));
 
         if !placed.is_empty() || datasets.has_claims_for(status, audience) {
-            owners.within.extend(suspects.iter().filter(|node| datasets.makes_no_claims(node)));
             // The data of a retired owner may have been restored already, which no claim shows before its first start.
             if placed.is_empty() && owners.within.is_empty() && !owners.retired.is_empty() {
                 owners.within = Traces::in_audience(agent, component, audience).found;
@@ -108,7 +99,7 @@ impl Search<'_> {
         ))
     }
 
-    /// Finds state that was imported, or that agents without claims have left.
+    /// Finds state that was imported, or that no service has started on since claims exist.
     fn machines_with_files(&self, was_released: bool) -> Result<BTreeSet<NodeId>, CliError> {
         let Self { agent, component, audience, .. } = *self;
         let Traces { found, silent } = Traces::in_audience(agent, component, audience);

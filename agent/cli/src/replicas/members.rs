@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_explain::replicas::{describe_obstacle_on, describe_obstacles};
 use groundswell_protocol::bounds::JURY_MAX;
-use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::{Choice, Obstacle, Obstacles, Offer, check_labels};
@@ -26,7 +25,6 @@ use super::homes::{self, Home};
 use super::location::{Search, unfit_owner};
 use super::standbys;
 use super::{informed_status, offers_of};
-use crate::agents::describe_members;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, is_removal};
 use crate::context::Context;
@@ -69,9 +67,7 @@ pub(crate) fn choose(
     if definition.failover().is_none() {
         return Ok(placement);
     }
-    if let Err(refusal) =
-        standbys::check(placement.as_ref(), wanted.audience, wanted.left_out, census, context)
-    {
+    if let Err(refusal) = standbys::check(placement.as_ref(), wanted.audience, census) {
         // A fleet that has lost machines must still be able to fix the service.
         let id = GroupId::of(wanted.component, wanted.audience);
         let status = fleet.daemon.map(Daemon::status).transpose()?;
@@ -109,7 +105,6 @@ fn find_placement(
         let why = "only the fleet knows where they are and fit";
         return Err(CliError::new(Code::Usage, WHAT, why, "name an agent with --agent"));
     };
-    check_grantors(wanted, census, context)?;
 
     let status = informed_status(daemon, WHAT, context)?;
     let mut survey = Survey::new(wanted, &rules, census, &status);
@@ -177,18 +172,6 @@ fn find_home(
         }
         _ => Ok(machines),
     }
-}
-
-/// Fails if a machine that grants seats to replicas is too old for the release.
-fn check_grantors(wanted: &Wanted<'_>, census: &Census, context: &Context) -> Result<(), CliError> {
-    let grantors = Committee::SeatGrantors.members(census);
-    let outdated: Vec<NodeId> = grantors.into_iter().filter(|node| wanted.left_out.contains(node)).collect();
-    if outdated.is_empty() {
-        return Ok(());
-    }
-    let machines = describe_members(&outdated, &context.names());
-    let why = format!("{machines} must help to place them, with an agent that is too old");
-    Err(CliError::new(Code::Refused, WHAT, why, "update the agents first"))
 }
 
 fn place(

@@ -11,7 +11,6 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Replicas;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
@@ -51,7 +50,7 @@ pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOut
     let before = daemon.status()?.node;
     let group = request.group.find(&before, &what)?;
     match number {
-        Some(0) => check_zero(group, &before, &what, context)?,
+        Some(0) => check_zero(group, &before, &what)?,
         Some(number) => check_bounds(number, &group.rules, &what)?,
         None => {}
     }
@@ -112,21 +111,13 @@ pub(crate) fn check_has_replicas(
 }
 
 /// Fails if the fleet would keep a replica all the same.
-fn check_zero(group: &GroupStatus, status: &Status, what: &str, context: &Context) -> Result<(), CliError> {
-    let options = audiences::options(&audiences::as_named(status, &group.audience));
-    let stop = format!("run `swell component stop {} --machine all{options}`", group.component);
-    if group.fixed.is_some() {
-        return Err(CliError::new(Code::Refused, what, "its replicas stay with their state", stop));
-    }
-    let always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
-    let old = always_on.filter(|member| member.agent.is_some_and(|agent| agent < AgentVersion::V0_5));
-    let old: Vec<_> = old.map(|member| member.enrolment.node).collect();
-    if old.is_empty() {
+fn check_zero(group: &GroupStatus, status: &Status, what: &str) -> Result<(), CliError> {
+    if group.fixed.is_none() {
         return Ok(());
     }
-    let machines = context.wording(status).machines(&old);
-    let why = format!("0 replicas need agent {} on {machines}", AgentVersion::V0_5);
-    Err(CliError::new(Code::Refused, what, why, format!("update the agents, or {stop}")))
+    let options = audiences::options(&audiences::as_named(status, &group.audience));
+    let stop = format!("run `swell component stop {} --machine all{options}`", group.component);
+    Err(CliError::new(Code::Refused, what, "its replicas stay with their state", stop))
 }
 
 /// Fails if the release does not allow this number of replicas.

@@ -9,16 +9,10 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_terminal::failure::{CliError, Code};
 
-use crate::agents::describe_members;
-use crate::context::Context;
-
-/// `outdated` are the machines whose agents are too old for the release.
 pub(super) fn check(
     placement: Option<&Placement>,
     audience: &Select,
-    outdated: &[NodeId],
     census: &Census,
-    context: &Context,
 ) -> Result<(), CliError> {
     let unbound = || refusal("it is not bound to exactly one machine", "write replicas = 1");
     let placement = placement.ok_or_else(unbound)?;
@@ -27,11 +21,11 @@ pub(super) fn check(
     let homes = Vec::from_iter(census.members.iter().filter(|member| is_home(&member.node)));
     let [home] = homes[..] else { return Err(unbound()) };
 
-    let mut involved = Committee::SeatGrantors.members(census);
-    if involved.len() < GRANTORS_MIN {
+    let voters = Committee::SeatGrantors.members(census);
+    if voters.len() < GRANTORS_MIN {
         let why = format!(
             "it takes {GRANTORS_MIN} voters to tell a lost machine from a broken link, and the fleet has {}",
-            involved.len()
+            voters.len()
         );
         return Err(refusal(
             &why,
@@ -39,29 +33,17 @@ pub(super) fn check(
         ));
     }
 
-    let mut standbys = Vec::new();
-    for member in census.always_on().filter(|member| member.ring == home.ring && member.node != home.node) {
-        if audience.includes(census, member) && check_labels(&placement.replicas, census, member).is_ok() {
-            standbys.push(member.node);
-        }
-    }
-    if standbys.is_empty() {
+    let mut neighbours =
+        census.always_on().filter(|member| member.ring == home.ring && member.node != home.node);
+    let has_standby = neighbours.any(|member| {
+        audience.includes(census, member) && check_labels(&placement.replicas, census, member).is_ok()
+    });
+    if !has_standby {
         let why = "the release is for no other machine of its environment, which could be its standby";
         return Err(refusal(
             why,
             "deploy it to labels that a second machine there has too, or remove `failover`",
         ));
-    }
-
-    involved.extend(standbys);
-    let mut too_old = outdated.to_vec();
-    too_old.retain(|node| involved.contains(node));
-    if !too_old.is_empty() {
-        let why = format!(
-            "{} would vote or stand by, with an agent that is too old",
-            describe_members(&too_old, &context.names())
-        );
-        return Err(refusal(&why, "update the agents first"));
     }
     Ok(())
 }

@@ -143,7 +143,7 @@ impl Request<'_> {
             has_new_fact |= daemon.submit_fact(&fact)?;
         }
         if subjects.iter().any(|subject| subject.vouched.is_none()) {
-            args.own.warn_unverified(local.is_some());
+            args.own.warn_unverified();
         }
 
         let mut outcome = Outcome { is_new: has_new_fact && !self.was_approved(), ..Outcome::default() };

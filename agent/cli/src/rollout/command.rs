@@ -37,7 +37,7 @@ pub(super) struct CommandArgs {
     #[command(flatten)]
     pub(super) which: RolloutSelector,
     /// The reason, recorded in the history
-    #[arg(long, alias = "note", value_name = "TEXT", default_value = "", value_parser = parse_note)]
+    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     pub(super) reason: String,
     #[command(flatten)]
     pub(super) own: LocalBundleArgs,
@@ -197,8 +197,7 @@ fn ranks_to_open(
         Some(PromoteTarget::Nodes(number)) => number,
     };
 
-    let is_open =
-        open < rollout.open || (open == rollout.open && promotion::waiver(status, rollout, open).is_none());
+    let is_open = open < rollout.open || (open == rollout.open && promotion::waiver(rollout, open).is_none());
     if is_open && promotion::promoted_devices(rollout, open).is_none() {
         return Err(refuse(format!(
             "{} are open already",
@@ -255,7 +254,7 @@ impl Command<'_> {
             Self::Resume => (vec![command::resume(rollout)], commands::RESUME.to_owned()),
             Self::Promote(args) => {
                 let open = ranks_to_open(status, rollout, args.to)?;
-                (promotion::instructions(status, rollout, open), commands::promote(status, rollout, open))
+                (promotion::instructions(rollout, open), commands::promote(status, rollout, open))
             }
             Self::Abort(_) => (vec![Instruction::Stop], commands::abort(rollout)),
         })
@@ -300,7 +299,7 @@ fn send_command(
         is_new |= daemon.submit_fact(fact)?;
     }
     if subject.vouched.is_none() {
-        args.own.warn_unverified(local.is_some());
+        args.own.warn_unverified();
     }
 
     let verdict = if is_new { "accepted" } else { "known already" };

@@ -31,7 +31,6 @@ pub enum RolloutVerb {
     Resume(command::ResumeArgs),
     Approve(approve::ApproveArgs),
     Promote(command::PromoteArgs),
-    #[command(alias = "stop")]
     Abort(command::AbortArgs),
 }
 

@@ -81,7 +81,7 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
     record.approvals.iter().map(line).collect()
 }
 
-/// Fetches one record. Returns `None` also for an agent before 0.2.0, which has no records.
+/// Fetches one record.
 pub(super) fn record_of(context: &Context, rollout: RolloutId) -> Option<RolloutRecord> {
     records(context).ok()?.into_iter().find(|record| record.rollout == rollout)
 }

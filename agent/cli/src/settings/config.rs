@@ -71,7 +71,7 @@ pub struct ShowArgs {
     /// Only this file, without a heading
     file: Option<String>,
     /// The machine: its name, or the beginning of its id [default: one to which no overlay applies]
-    #[arg(long, alias = "for", value_name = "MACHINE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
     #[command(flatten)]
     folder: FolderArgs,

@@ -39,7 +39,7 @@ pub(crate) struct FolderArgs {
 #[group(multiple = false)]
 pub(crate) struct OverlayArgs {
     /// Only for the machines of this environment: the overlay of that environment
-    #[arg(long, alias = "environment", value_name = "RING", value_parser = parse_label)]
+    #[arg(long, value_name = "RING", value_parser = parse_label)]
     ring: Option<String>,
     /// Only for the machines of this zone
     #[arg(long, value_name = "ZONE", value_parser = parse_label)]

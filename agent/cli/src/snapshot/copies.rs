@@ -16,11 +16,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Target;
-use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, owner_of};
 use crate::daemon::Daemon;
-use crate::members::{find, members_of};
+use crate::members::{describe_members, find, members_of};
 
 /// Fetches a copy from other members, and stores it here as a snapshot
 #[derive(Args, Debug)]
@@ -33,7 +32,7 @@ pub struct FetchArgs {
     #[command(flatten)]
     target: Target,
     /// The machine whose state to fetch, by name or id [default: this machine's]
-    #[arg(long, alias = "of", value_name = "MACHINE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
     /// The copy to fetch, as listed by `swell snapshot copies` [default: the newest]
     #[arg(long, value_name = "NUMBER")]

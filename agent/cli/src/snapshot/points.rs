@@ -23,11 +23,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::transfer::machines_using;
-use crate::agents::describe_members;
 use crate::backups::{SavedCopies, timestamp};
 use crate::copies::Survey;
 use crate::daemon::Daemon;
-use crate::members::{Machine, may_answer};
+use crate::members::{Machine, describe_members, may_answer};
 
 /// What the fleet and a backup know of one component's past.
 pub(super) struct Points {
@@ -37,8 +36,6 @@ pub(super) struct Points {
     /// The machines that have the component, or have had it.
     machines: BTreeSet<NodeId>,
     silent: Vec<NodeId>,
-    /// The machines whose agents do not tell others their snapshots.
-    older_agents: Vec<NodeId>,
     unreadable_backups: u64,
     /// The snapshots whose summary is damaged, each with its machine.
     undated: Vec<(NodeId, u64)>,
@@ -108,13 +105,11 @@ impl Points {
 
         // All are asked, since nothing names a former owner once its copies are gone.
         let mut snapshots = Vec::new();
-        let mut older_agents = Vec::new();
         for (node, answer) in daemon.ask_each(&members, &request::Snapshots { component: component.clone() })
         {
             match answer.map_err(|error| error.kind()) {
                 Ok(own) => snapshots.extend(own.into_iter().map(|snapshot| (node, snapshot))),
                 Err(_) if !machines.contains(&node) => {}
-                Err(CallErrorKind::TooOld) => older_agents.push(node),
                 Err(CallErrorKind::NotFound) => {}
                 Err(_) => silent.push(node),
             }
@@ -129,7 +124,6 @@ impl Points {
             status,
             machines,
             silent,
-            older_agents,
         })
     }
 
@@ -144,12 +138,6 @@ impl Points {
         if !self.silent.is_empty() {
             let silent = describe_members(&self.silent, &self.names);
             warnings.push(format!("{silent} did not answer, and may keep more restore points"));
-        }
-        if !self.older_agents.is_empty() {
-            warnings.push(format!(
-                "agents before 0.5.0 list their snapshots only to `swell snapshot list --agent AGENT`: {}",
-                describe_members(&self.older_agents, &self.names)
-            ));
         }
         if self.unreadable_backups > 0 {
             let backups = count(self.unreadable_backups, "backup");
@@ -276,7 +264,6 @@ impl Points {
             "points": listed,
             "history_since_unix_ms": since_unix_ms,
             "silent": self.silent,
-            "older_agents": self.older_agents,
             "unreadable_backups": self.unreadable_backups,
         });
         CommandOutput::new(text, &report)

@@ -6,7 +6,7 @@ use clap::Args;
 use groundswell_api::calls::permit::{Order, Permit, RestorePoint};
 use groundswell_api::calls::request::{Challenge, Obey};
 use groundswell_api::calls::tar::{Contents, Scope};
-use groundswell_api::calls::{CallError, CallErrorKind, Request};
+use groundswell_api::calls::{CallError, Request};
 use groundswell_api::components::{ActionOutcome, Replay};
 use groundswell_application::environment;
 use groundswell_protocol::identity::NodeId;
@@ -422,11 +422,6 @@ impl Restore<'_> {
     }
 
     fn call_error(&self, machine: &Machine, error: &CallError) -> CliError {
-        if error.kind() == CallErrorKind::TooOld {
-            let todo =
-                "update its agent, or run `swell snapshot fetch` and `swell snapshot restore NAME ID` there";
-            return CliError::new(Code::Refused, &self.what, "this needs agent 0.5.0 there", todo);
-        }
         call_error_with_name(&self.what, error, &machine.to_string())
     }
 

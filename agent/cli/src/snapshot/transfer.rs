@@ -9,7 +9,7 @@ use groundswell_api::calls::request::{Challenge, Obey};
 use groundswell_api::calls::tar::{
     Contents, ImportRules, Imported, Owners, Scope, TarFrame, TarOrder, TarStep,
 };
-use groundswell_api::calls::{CallError, CallErrorKind, Request};
+use groundswell_api::calls::{CallError, Request};
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::components::installations;
 use groundswell_protocol::identity::{KeyPair, NodeId};
@@ -315,14 +315,6 @@ impl<'a> Transfer<'a> {
     }
 
     fn call_error(&self, error: &CallError) -> CliError {
-        if error.kind() == CallErrorKind::TooOld {
-            return CliError::new(
-                Code::Refused,
-                &self.what,
-                "this needs agent 0.4.0 there",
-                "update its agent",
-            );
-        }
         call_error_with_name(&self.what, error, &self.machine.to_string())
     }
 }

@@ -18,7 +18,7 @@ const XDELTA_WINDOW_BYTES: (u64, u64) = (64 << 20, 2 << 30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tool {
-    /// `swell delta diff --best`.
+    /// `swell delta diff`.
     SwellBest,
     /// `swell delta diff --fast`.
     SwellFast,
@@ -96,9 +96,11 @@ impl Tool {
         let is_large = bytes >= LARGE_BYTES;
         match self {
             Self::SwellBest | Self::SwellFast => {
-                let effort = if self == Self::SwellFast { "--fast" } else { "--best" };
                 let mut args = split_args("delta diff --quiet --force --threads 1");
-                args.extend([effort.into(), old.into(), new.into(), "-o".into(), delta.into()]);
+                if self == Self::SwellFast {
+                    args.push("--fast".into());
+                }
+                args.extend([old.into(), new.into(), "-o".into(), delta.into()]);
                 vec![args]
             }
             Self::Bsdiff => vec![vec![old.into(), new.into(), delta.into()]],

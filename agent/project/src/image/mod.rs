@@ -100,7 +100,7 @@ impl WantedPlatforms {
         let offered = if offered.is_empty() { "no Linux" } else { &offered };
         if self.known.is_empty() {
             let why = format!("{name} is for {offered}, and none of its machines says what it is");
-            return CliError::new(Code::Refused, UNBUILT, why, "start one, or update its agent");
+            return CliError::new(Code::Refused, UNBUILT, why, "start one");
         }
 
         let wanted = Vec::from_iter(self.known.iter().map(String::as_str)).join(", ");

@@ -7,7 +7,6 @@
 
 mod devices;
 mod earlier;
-mod min_agent;
 mod source;
 
 use std::collections::BTreeSet;
@@ -35,13 +34,11 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use self::earlier::{copy_deltas, open_earlier, open_releases, write_deltas};
-use self::min_agent::min_agent_for_release;
-pub use self::min_agent::{min_agent_for, min_agent_for_tree};
-pub use self::source::scan_tree;
+use self::source::link_chunks;
 pub(crate) use self::source::{
     check_privileges, files_changed_problem, open_directory, scan_with_progress, write_chunks,
 };
-use self::source::{link_chunks, reject_release_as_tree};
+pub use self::source::{reject_release_as_tree, scan_tree};
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_ring_programs, text_for_new_release};
@@ -52,7 +49,7 @@ use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use crate::tree_files::Directory;
-use crate::{contents, limits, size};
+use crate::{contents, limits, min_agent, size};
 
 const CANNOT_BUILD: &str = "cannot build the release";
 
@@ -92,7 +89,7 @@ pub struct BuildRequest<'a> {
     pub plan: Plan,
     /// Where the replicas run. It is set exactly if the definition has replicas.
     pub placement: Option<Placement>,
-    /// Minimum agent version.
+    /// The release needs at least this agent version.
     pub needs_agent: AgentVersion,
     /// Members excluded because their agents are too old.
     pub left_out: &'a [NodeId],
@@ -118,6 +115,10 @@ pub struct ScratchTree {
 impl BuildRequest<'_> {
     fn known_index(&self, path: &Path) -> Option<&Tree> {
         self.scratch_trees.iter().find(|tree| tree.path == path).map(|tree| &tree.index)
+    }
+
+    fn min_agent(&self) -> AgentVersion {
+        min_agent::for_release([self.needs_agent, self.fleet.needs_agent()])
     }
 
     fn parsed_definition(&self) -> Option<&Definition> {
@@ -237,7 +238,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         plan: request.plan.clone(),
         expires: request.expires,
         note: request.note.clone(),
-        needs_agent: min_agent_for_release(request, &totals),
+        needs_agent: request.min_agent(),
         left_out,
         definition: request.definition.map(|source| text_for_new_release(&source.text)),
         rolls_back: false,
@@ -399,7 +400,7 @@ fn check_selection_not_empty(
             CANNOT_BUILD,
             format!(
                 "it needs agent {}, and would leave out all selected members or all voters",
-                request.needs_agent
+                request.min_agent()
             ),
             "update the agents of some members first",
         ));

@@ -29,7 +29,7 @@ pub(crate) fn open_directory(path: &Path) -> Result<Directory, Problem> {
 }
 
 /// Rejects a release directory given in place of a directory of files.
-pub(super) fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
+pub fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
     let Ok(release) = ReleaseDirectory::open(tree) else { return Ok(()) };
     let manifest = release.manifest();
     Err(Problem::usage(

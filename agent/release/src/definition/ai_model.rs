@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use groundswell_protocol::measure::{ONE, Unit, read_amount};
 use groundswell_protocol::trust::probe::ProbeAction;
-use groundswell_protocol::version::AgentVersion;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -44,23 +43,6 @@ impl Model {
     /// Whether a version fails if it generates much worse than the one before.
     pub fn is_compared(&self) -> bool {
         self.compare.unwrap_or(true)
-    }
-
-    /// Whether agents before 0.5.0 would refuse it.
-    pub(super) fn has_newer_keys(&self) -> bool {
-        let has_pointer = self.answers.label.is_some() || self.answers.score.is_some();
-        let has_agreement = self.shadow.is_some_and(|shadow| shadow.agreement.is_some());
-        self.compare.is_some() || (has_agreement && !has_pointer)
-    }
-
-    /// Returns the first agent that reads its validation file in `tree`.
-    pub fn min_agent_for_validation(&self, tree: &Path) -> AgentVersion {
-        let cases = self.validation_file().and_then(|file| read_cases(&tree.join(file), &self.answers).ok());
-        if cases.iter().flatten().any(Case::searches_text) {
-            AgentVersion::V0_5
-        } else {
-            AgentVersion::FIRST
-        }
     }
 
     pub fn validation_file(&self) -> Option<&Path> {
@@ -230,7 +212,7 @@ struct ModelFile {
     /// Default: `true`.
     proxy: Option<bool>,
     /// `false` accepts a language model that is much slower than the version before, or whose answers are much longer,
-    /// shorter or more often unfinished. Default: `true`. Needs agent 0.5.0.
+    /// shorter or more often unfinished. Default: `true`.
     compare: Option<bool>,
 }
 

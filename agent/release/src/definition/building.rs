@@ -27,7 +27,6 @@ pub struct Build {
     pub add: Vec<String>,
     /// A directory with `bin/python3` or `bin/node`, which is [shipped](../building.md#ship-python-or-node) and used
     /// instead of the machines' own. `${SWELL_PLATFORM}` in it stands for each platform. It needs `dependencies`.
-    /// Needs agent 0.5.0.
     pub runtime: Option<String>,
     /// Platforms to build for in addition to those of the current machines: `amd64`, `arm64`, `arm/v7`, `arm/v6`,
     /// `386`, `riscv64`, `ppc64le`, `s390x` or `loong64`.

@@ -109,14 +109,12 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::version::AgentVersion;
 
     use super::*;
 
     fn read(from: &str) -> Result<String, String> {
         let text = format!("run = ['db']\nports.db = {{ address = 5432, from = {from} }}");
         let definition = Definition::parse(&text).map_err(|all| all[0].to_string())?;
-        assert_eq!(definition.min_agent(), AgentVersion::V0_5);
         Ok(definition.policy_of(&definition.ports[0]).map_or(EVERYONE.to_owned(), ToString::to_string))
     }
 

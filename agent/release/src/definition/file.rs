@@ -40,9 +40,9 @@ const DEFAULT_RESTARTS: u16 = 10;
 pub(super) struct DefinitionFile {
     /// The component's name for `swell deploy`, unless `--component` gives another.
     name: Option<ComponentName>,
-    /// The application that this process belongs to. `swell deploy` writes this. Needs agent 0.4.0.
+    /// The application that this process belongs to. `swell deploy` writes this.
     application: Option<ComponentName>,
-    /// This process uses its application's state inside the project. `swell deploy` writes this. Needs agent 0.5.0.
+    /// This process uses its application's state inside the project. `swell deploy` writes this.
     shares_state: bool,
     /// How `swell deploy` builds the release's files from the project.
     build: Option<Build>,
@@ -54,7 +54,7 @@ pub(super) struct DefinitionFile {
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
     /// Further [processes](../processes.md) that run from the same files, such as `[processes.worker]`. Each has its
-    /// own `run`, and any keys that it overrides. Needs agent 0.4.0.
+    /// own `run`, and any keys that it overrides.
     pub(super) processes: BTreeMap<String, toml::Table>,
     /// An existing systemd unit that the agent starts and stops instead of `run`, such as `"nginx.service"`.
     unit: Option<String>,
@@ -67,16 +67,15 @@ pub(super) struct DefinitionFile {
     /// A directory of the release that a built-in web server serves as a static site, instead of `run`.
     serve: Option<PathBuf>,
     /// With `serve`: the page in that directory that a browser gets for a path without a file, such as `"index.html"`
-    /// for a single-page application. Needs agent 0.4.0.
+    /// for a single-page application.
     fallback: Option<PathBuf>,
     /// The host name at which it is served over [HTTPS](../https.md), such as `"shop.example"` or `"shop.example/api"`;
-    /// a list of up to 100; or a table of those by environment. It needs no `[ports]`. Needs agent 0.4.0.
+    /// a list of up to 100; or a table of those by environment. It needs no `[ports]`.
     host: Option<Hosts>,
-    /// The fronts and the certificates of `host`. Needs agent 0.4.0.
+    /// The fronts and the certificates of `host`.
     https: Option<Https>,
     /// The addresses or networks of the proxies in front of it, such as `["10.0.0.0/8"]`. Only they may set
-    /// `X-Forwarded-For` and the like. Default: none with `host`; otherwise every client may, with a warning. Needs
-    /// agent 0.4.0.
+    /// `X-Forwarded-For` and the like. Default: none with `host`; otherwise every client may, with a warning.
     #[serde(deserialize_with = "networks")]
     trusted_proxies: Option<Vec<Network>>,
     /// Removes the component from the machines; `"purge"` also deletes its data. `swell component remove` writes this.
@@ -121,12 +120,11 @@ pub(super) struct DefinitionFile {
     switch: Option<SwitchMode>,
     /// During a trial, a `GET` or `HEAD` that the new version answers with a server error is sent to the old version,
     /// and the client gets that answer. It needs the proxy, and versions that overlap. Default: `false`.
-    /// Needs agent 0.4.0.
     retry_on_old_version: bool,
     /// Other components that must be on the same machine, each with its minimum version, as in `db = "1.4"`.
     needs: NeedsFile,
     /// Programs that the machine must have: names in `PATH`, or absolute paths, in which `*` stands for any one directory.
-    /// A machine without one refuses the release, and is not ready as a standby. Needs agent 0.5.0.
+    /// A machine without one refuses the release, and is not ready as a standby.
     needs_programs: Vec<String>,
     /// The components whose files it reads, usually its settings. It needs them as if they were in `[needs]`.
     config: Vec<ComponentName>,
@@ -154,7 +152,7 @@ pub(super) struct DefinitionFile {
     /// Makes the number of instances on each machine follow its load.
     scaling: Option<Scaling>,
     /// On how many machines the component runs. Default: on every machine that it is released to, but `swell deploy`
-    /// keeps a component with state on one. With `"all"`, each machine has state of its own; that value needs agent 0.4.0.
+    /// keeps a component with state on one. With `"all"`, each machine has state of its own.
     replicas: Option<ReplicaCount>,
     /// Which machines may get a replica. It needs `replicas`.
     placement: Option<PlacementRules>,
@@ -165,7 +163,7 @@ pub(super) struct DefinitionFile {
     model: Option<Model>,
     /// Makes the component a kernel or an operating system, which is tried by a reboot.
     boot: Option<Boot>,
-    /// Upgrades the distribution's packages. `swell fleet upgrade` writes this. Needs agent 0.5.0.
+    /// Upgrades the distribution's packages. `swell fleet upgrade` writes this.
     upgrade: Option<Upgrade>,
 }
 
@@ -175,30 +173,29 @@ struct StateFile {
     /// The directories to save, either inside `$STATE_DIRECTORY` or absolute. Default: all of `$STATE_DIRECTORY`.
     folders: Vec<PathBuf>,
     /// Directories [inside the project](../state.md#state-inside-the-project) that the program writes to, such as
-    /// `"media"`. They last across versions, and all its processes share them. Needs agent 0.5.0.
+    /// `"media"`. They last across versions, and all its processes share them.
     project_folders: Vec<PathBuf>,
-    /// The same for single files, such as `"db.sqlite3"`. Needs agent 0.5.0.
+    /// The same for single files, such as `"db.sqlite3"`.
     project_files: Vec<PathBuf>,
     /// Rolling back from this version also restores the data that the earlier version left. Default: `false`.
     restore_on_rollback: bool,
     /// How many snapshots from before a switch are kept. Default: 3.
     snapshots: Option<u16>,
     /// Directories within the state that snapshots leave out and a restore leaves alone, written as in `folders`. A
-    /// container's volume is `"volumes/NAME"`. Needs agent 0.4.0.
+    /// container's volume is `"volumes/NAME"`.
     exclude: Vec<PathBuf>,
     /// The directory within the state that has the program's log of changes, for the `replay` hook. It is written as in
-    /// `exclude`. Needs agent 0.5.0.
+    /// `exclude`.
     log: Option<PathBuf>,
     /// The maximum time for which the service is frozen for a snapshot, and at most a third of `watchdog`. A snapshot
-    /// that needs longer is skipped. Default: 10 s. Needs agent 0.4.0.
+    /// that needs longer is skipped. Default: 10 s.
     freeze_max: Option<Time>,
-    /// The time between scheduled snapshots, or `"0s"` for none. The service is frozen for a moment for each. An agent
-    /// before 0.4.0 stops it instead, unless it has a `backup` hook. Default: 5 min, from agent 0.4.0 on.
+    /// The time between scheduled snapshots, or `"0s"` for none. The service is frozen for a moment for each.
+    /// Default: 5 min.
     every: Option<Time>,
     /// How many other machines keep encrypted copies of the snapshots. Default: 2.
     copies: Option<u8>,
     /// Lets [a standby take over](../failover.md) when the machine is lost, as in `{ after = "1m", lose_at_most = "2m" }`.
-    /// Needs agent 0.5.0.
     failover: Option<FailoverFile>,
 }
 
@@ -219,7 +216,7 @@ struct HooksFile {
     /// Runs when the machine rolls back from this version, once the earlier one is ready.
     after_rollback: Option<Vec<String>>,
     /// Runs in a [restore to a time](../state.md#restore-to-any-second), before the service starts. It brings the
-    /// snapshot forward to that time, and needs `state.log`. Needs agent 0.5.0.
+    /// snapshot forward to that time, and needs `state.log`.
     replay: Option<Vec<String>>,
     /// How long each hook may take, at most a day. Default: 60 s, and 30 min for `migrate`.
     timeout: Option<Time>,
@@ -377,10 +374,9 @@ fn default_ready_without_proxy(container: Option<&Container>) -> DefaultReady {
 #[serde(deny_unknown_fields, expecting = "a table like { after = \"1m\", lose_at_most = \"2m\" }")]
 struct FailoverFile {
     /// How long the owner must be silent before a standby takes over, and at least 30 s. Default: 1 min.
-    /// Needs agent 0.5.0.
     after: Option<Time>,
     /// The longest time of writes that a takeover may lose. With an older copy, the service stays down. By default,
-    /// `every` is a quarter of this, and at most 5 min. Needs agent 0.5.0.
+    /// `every` is a quarter of this, and at most 5 min.
     lose_at_most: Time,
 }
 

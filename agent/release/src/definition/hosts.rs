@@ -75,24 +75,22 @@ fn read_hosts(value: Value) -> Result<Vec<Host>, String> {
 pub struct Https {
     /// The labels of the machines that accept its client connections, such as `{ role = "edge" }`. Machines that it is
     /// not released to must opt in with [`[front]`](agent.md#front). Default: the machines that it is released to.
-    /// Needs agent 0.4.0.
     #[serde(deserialize_with = "fronts")]
     pub fronts: Option<Select>,
     /// The URL of an ACME directory, `"own"` for a private CA that is stored with your keys, or `"load_balancer"` if TLS
-    /// ends at one of `trusted_proxies`. Default: Let's Encrypt. Needs agent 0.4.0, and 0.5.0 for `"load_balancer"`.
+    /// ends at one of `trusted_proxies`. Default: Let's Encrypt.
     pub authority: Authority,
     /// The CA certificate with which the ACME server's own certificate is verified, as PEM text. Default: the usual
-    /// trusted CAs. Needs agent 0.4.0.
+    /// trusted CAs.
     pub authority_ca: Option<String>,
-    /// The contact address of the ACME account. Default: none. Needs agent 0.4.0.
+    /// The contact address of the ACME account. Default: none.
     pub email: Option<String>,
-    /// Instead of `authority`: the name of a secret that has your own certificate, its chain and its key, in PEM. Needs
-    /// agent 0.4.0.
+    /// Instead of `authority`: the name of a secret that has your own certificate, its chain and its key, in PEM.
     pub certificate: Option<String>,
-    /// The name of the port in `[ports]` that gets the requests. Default: `"http"`. Needs agent 0.4.0.
+    /// The name of the port in `[ports]` that gets the requests. Default: `"http"`.
     pub port: Option<String>,
     /// Other settings for an environment of `host`, as in `environments.staging.authority = "own"`. Of the keys above,
-    /// it inherits only `fronts` and `port`. Needs agent 0.4.0.
+    /// it inherits only `fronts` and `port`.
     environments: BTreeMap<String, Https>,
 }
 
@@ -310,7 +308,6 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::version::AgentVersion;
 
     use super::*;
 
@@ -333,7 +330,6 @@ mod tests {
             assert_eq!(definition.proxied["http"].protocol, Protocol::Http);
             assert_eq!(definition.ready_path(), Some("/up"));
             assert_eq!(definition.trusted_proxies, Some(Vec::new()));
-            assert_eq!(definition.min_agent(), AgentVersion::APPLICATIONS);
             assert_eq!(definition.host_warning(), None);
         }
     }
@@ -429,7 +425,6 @@ mod tests {
     fn forged_headers_and_plain_http_are_warned_of() {
         let old = "run = 's'\nports.http = { address = 8080, opened_by = 'proxy' }";
         assert!(parse(old).warnings()[0].contains("trusted_proxies"));
-        assert_eq!(parse(old).min_agent(), AgentVersion::DEPLOY);
         assert!(parse(&format!("{old}\ntrusted_proxies = []")).warnings().is_empty());
         assert!(parse(&format!("{old}\nhost = 'a.test'")).warnings()[0].contains("plain HTTP"));
     }

@@ -52,7 +52,6 @@ struct PortFile {
     inside: Option<u16>,
     /// Who may connect: applications of the same environment and address ranges, such as `["web", "10.0.0.0/8"]`, or
     /// `"everyone"`. A list needs nftables, and an agent that runs as root. Default: everyone, with a warning.
-    /// Needs agent 0.5.0.
     from: Option<Clients>,
 }
 

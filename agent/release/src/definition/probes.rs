@@ -19,7 +19,6 @@ pub(super) struct ProbeFile {
     /// A path such as `"/health"`. The probe passes if `GET` gets a status from 200 to 399.
     http: Option<String>,
     /// Headers for `http`, such as `{ Host = "shop.example" }`. Every member of the fleet can read them.
-    /// Needs agent 0.4.0.
     headers: BTreeMap<String, String>,
     /// With `true`, the probe passes if the port accepts a connection. It needs `opened_by = "program"`.
     tcp: bool,
@@ -47,7 +46,6 @@ pub(super) struct ReadyFile {
     /// A path such as `"/ready"`. It is ready once `GET` gets a status from 200 to 399.
     http: Option<String>,
     /// Headers for `http`, such as `{ Host = "shop.example" }`. Every member of the fleet can read them.
-    /// Needs agent 0.4.0.
     headers: BTreeMap<String, String>,
     /// With `true`, it is ready once it accepts a connection. This is refused for a port that the program inherits.
     tcp: bool,

@@ -129,7 +129,6 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::version::AgentVersion;
 
     use super::*;
 
@@ -143,7 +142,6 @@ mod tests {
             let definition = parse(&format!("state.project_folders = ['{path}']")).unwrap();
             let target = state_link_target(definition.project_state().next().unwrap());
             assert_eq!(target.to_str(), Some("../.swell-state/public/media"));
-            assert_eq!(definition.min_agent(), AgentVersion::V0_5);
         }
     }
 
@@ -174,7 +172,6 @@ mod tests {
             .unwrap();
         let [clock, shop] = ["shop-clock", "shop"].map(|name| ComponentName::new(name).unwrap());
         let clock = Definition::parse(&main.processes["clock"].released_text(&clock, &shop)).unwrap();
-        assert_eq!(clock.min_agent(), AgentVersion::V0_5);
         assert_eq!(clock.replica_rules().unwrap().beside, [shop]);
     }
 }

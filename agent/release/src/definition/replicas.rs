@@ -345,7 +345,6 @@ mod tests {
     fn all_machines_are_no_replicas_to_place() {
         let definition = Definition::parse("run = ['server']\nreplicas = 'all'\n[state]").unwrap();
         assert!(definition.is_on_each_machine && !definition.has_replicas());
-        assert_eq!(definition.min_agent(), groundswell_protocol::version::AgentVersion::APPLICATIONS);
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub fn text_for_new_release(text: &str) -> String {
 
     let mut released = format!("{text}\n{LIVE_MARK}\n");
     if written.overlaps_only_by_its_hook() {
-        // Released agents obey this key. Comments stay first, since they may say where the definition came from.
+        // Comments stay first, since they may say where the definition came from.
         let comments = text.split_inclusive('\n').take_while(|line| line.starts_with('#'));
         released.insert_str(comments.map(str::len).sum(), "switch = \"in_turn\"\n");
     }
@@ -94,10 +94,6 @@ impl Definition {
 }
 
 impl State {
-    pub(super) fn has_snapshot_options(&self) -> bool {
-        !self.exclude.is_empty() || self.freeze_max.is_some()
-    }
-
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let mut found = mistakes_if(&[(
             !self.exclude.iter().all(|path| self.has_inside(path)),
@@ -142,14 +138,12 @@ pub(super) fn without_dots(path: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::version::AgentVersion;
 
     use super::*;
 
     fn released(text: &str) -> Definition {
         let written = Definition::parse(text).unwrap();
         let released = Definition::parse(&text_for_new_release(text)).unwrap();
-        assert_eq!(released.min_agent(), written.min_agent());
         assert_eq!(released, written.for_new_release());
         released
     }
@@ -175,7 +169,7 @@ mod tests {
     #[test]
     fn a_replay_needs_a_log_that_snapshots_have() {
         let parse = |state: &str| Definition::parse(&format!("hooks.replay = ['r']\n[state]\n{state}"));
-        assert_eq!(parse("log = 'db/wal'").unwrap().min_agent(), AgentVersion::V0_5);
+        assert!(parse("log = 'db/wal'").is_ok());
         for state in ["", "log = '.'", "log = '../wal'", "log = 'db/wal'\nexclude = ['./db']"] {
             assert!(parse(state).is_err(), "{state}");
         }
@@ -185,7 +179,7 @@ mod tests {
     #[test]
     fn only_a_part_of_the_state_can_be_excluded() {
         let parse = |path: &str| Definition::parse(&format!("state.exclude = ['{path}']"));
-        assert_eq!(parse("volumes/data/photos").unwrap().min_agent(), AgentVersion::APPLICATIONS);
+        assert!(parse("volumes/data/photos").is_ok());
         for path in ["", ".", "../other", "/var/lib/photos", "*.jpg"] {
             assert!(parse(path).is_err(), "{path}");
         }

@@ -17,20 +17,18 @@ use crate::schedule::{Schedule, TASK_TIMEOUT, Times};
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct TaskTable {
-    /// The program and its arguments. Needs agent 0.4.0.
+    /// The program and its arguments.
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
-    /// When it runs automatically: minute, hour, day, month and weekday as in cron, such as `"0 3 * * *"`. Needs agent
-    /// 0.4.0.
+    /// When it runs automatically: minute, hour, day, month and weekday as in cron, such as `"0 3 * * *"`.
     schedule: Option<String>,
-    /// The time zone of `schedule`, such as `"Europe/Berlin"`. Default: `"UTC"`. Needs agent 0.4.0.
+    /// The time zone of `schedule`, such as `"Europe/Berlin"`. Default: `"UTC"`.
     time_zone: Option<String>,
     /// Runs it on every machine that has the component, instead of once for each environment. Default: `false`.
-    /// Needs agent 0.4.0.
     every_machine: bool,
-    /// Starts the latest run late if it could not start on time. Default: `true`. Needs agent 0.4.0.
+    /// Starts the latest run late if it could not start on time. Default: `true`.
     make_up: Option<bool>,
-    /// A run that takes longer is killed, and counts as failed. At most a day, which is the default. Needs agent 0.4.0.
+    /// A run that takes longer is killed, and counts as failed. At most a day, which is the default.
     timeout: Option<Time>,
 }
 
@@ -117,7 +115,6 @@ pub fn schedule_warnings(manifest: &Manifest) -> Vec<String> {
 impl TaskTable {
     fn to_schedule(&self, name: &str) -> Result<Schedule, Mistake> {
         let mistake = |key: &str, why: String| (format!("tasks.{name}{key}"), why);
-        // Released agents read no table here, and only a schedule tells that a release needs a later one.
         let Some(written) = &self.schedule else {
             let why = format!(
                 "the task {name} has no `schedule`: add one, or write {name} = {:?} in [tasks]",
@@ -155,7 +152,6 @@ impl TaskTable {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::version::AgentVersion;
 
     use crate::definition::Definition;
 
@@ -164,8 +160,6 @@ mod tests {
         let plain = Definition::parse("tasks.mail = ['./mail']").unwrap();
         let daily = Definition::parse("tasks.mail = { run = ['./mail'], schedule = '@daily' }").unwrap();
         assert_eq!(plain.tasks, daily.tasks);
-        assert_eq!(plain.min_agent(), AgentVersion::DEPLOY);
-        assert_eq!(daily.min_agent(), AgentVersion::APPLICATIONS);
         assert_eq!(daily.schedules["mail"].times.next_after(1), Some(86_400));
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use groundswell_protocol::trust::manifest::{Changes, ComponentKind};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
-use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use super::failover::Failover;
@@ -118,46 +117,6 @@ impl Definition {
     pub fn grace(&self) -> Duration {
         let for_clients = if self.proxied.is_empty() { Duration::ZERO } else { super::proxy::GRACE };
         self.grace.unwrap_or(self.runs.default_grace(self.state.is_some()).max(for_clients))
-    }
-
-    /// The first agent that reads it. Earlier ones would refuse a key that they do not know, so a definition with a new
-    /// key or value needs [`AgentVersion::UNRELEASED`].
-    pub fn min_agent(&self) -> AgentVersion {
-        let ships_runtime = self.build.as_ref().is_some_and(|build| build.runtime.is_some());
-        if self.has_project_state() || self.shares_state || ships_runtime {
-            return AgentVersion::V0_5;
-        }
-        if self.resources.gpus.is_some() || !self.clients.is_empty() || self.upgrade().is_some() {
-            return AgentVersion::V0_5;
-        }
-        if self.https.has_load_balancer() || self.failover().is_some() || self.replayed_log().is_some() {
-            return AgentVersion::V0_5;
-        }
-        if self.model().is_some_and(super::Model::has_newer_keys) || !self.needs_programs.is_empty() {
-            return AgentVersion::V0_5;
-        }
-        let has_headers =
-            self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
-        let has_processes = self.application.is_some() || !self.processes.is_empty();
-        if self.retries_on_old || has_headers || has_processes || !self.schedules.is_empty() {
-            return AgentVersion::APPLICATIONS;
-        }
-        // A host implies `trusted_proxies`.
-        if self.trusted_proxies.is_some() || self.fallback.is_some() {
-            return AgentVersion::APPLICATIONS;
-        }
-        if self.state.as_ref().is_some_and(State::has_snapshot_options) || self.is_on_each_machine {
-            return AgentVersion::APPLICATIONS;
-        }
-        let is_newer = self.name.is_some()
-            || self.build.is_some()
-            || !self.proxied.is_empty()
-            || !self.tasks.is_empty()
-            || self.migrates()
-            || self.has_replicas()
-            || self.container().is_some()
-            || self.is_removal();
-        if is_newer { AgentVersion::DEPLOY } else { AgentVersion::EXTENSIBLE }
     }
 
     pub fn migrates(&self) -> bool {

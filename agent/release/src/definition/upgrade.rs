@@ -12,15 +12,15 @@ use super::{Definition, Installs};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upgrade {
-    /// How many seconds load balancers get to turn away from a machine, and at most 900. Required. Needs agent 0.5.0.
+    /// How many seconds load balancers get to turn away from a machine, and at most 900. Required.
     pub drain_s: u32,
-    /// Only the machines whose ids begin with one of these take part. Default: all. Needs agent 0.5.0.
+    /// Only the machines whose ids begin with one of these take part. Default: all.
     #[serde(default)]
     pub machines: Vec<String>,
-    /// A machine reboots if its boot id begins with one of these. Needs agent 0.5.0.
+    /// A machine reboots if its boot id begins with one of these.
     #[serde(default)]
     pub reboot: Vec<String>,
-    /// For each distribution, architecture and set of repositories, the version of each package. Needs agent 0.5.0.
+    /// For each distribution, architecture and set of repositories, the version of each package.
     #[serde(default)]
     pub packages: BTreeMap<String, BTreeMap<String, String>>,
 }

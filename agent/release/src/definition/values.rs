@@ -63,7 +63,7 @@ pub struct ResourcesFile {
     /// The GPU memory that it requests, which is checked against all of the machine's GPUs together. A machine without
     /// a GPU refuses the release.
     gpu_memory: Option<Size>,
-    /// The number of [GPUs](../gpus.md) that it requests. It does not start on a machine with fewer. Needs agent 0.5.0.
+    /// The number of [GPUs](../gpus.md) that it requests. It does not start on a machine with fewer.
     gpus: Option<u16>,
 }
 
@@ -91,7 +91,7 @@ pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> O
     u64::try_from(read_scaled(&text_of(value), |unit| factor(unit).map(i128::from))?).ok()
 }
 
-/// The text, if it is one number with a unit that every agent knows. Older agents read signed definitions too, and the
+/// The text, if it is one number with a unit that every agent knows. The previous agent reads signed definitions too, and the
 /// configuration after a rollback, so the other spellings of [`parse`] stay out.
 fn known_to_all_agents(value: &Value) -> Option<String> {
     const NEWER: [&str; 8] = ["us", "µs", "μs", "secs", "mins", "hr", "hrs", "bytes"];

@@ -187,17 +187,7 @@ impl Checker<'_> {
         if let Some(budget) = budgets.fleet {
             self.check_budget("fleet", budget, "the fleet", fleet.census_size())?;
         }
-
-        if budgets.is_empty() || fleet.old_electors == 0 {
-            return Ok(());
-        }
-        let old = fleet.old_electors;
-        let electors = fleet.electors + old;
-        self.refuse(
-            Place::of("unavailable"),
-            format!("budgets need agent 0.2 on every voter, and {old} of {electors} run an older one"),
-            "update those agents first, or take `unavailable` out",
-        )
+        Ok(())
     }
 
     /// Refuses the budget `unavailable.KEY` if it allows no machine in a `group` of this `size`.

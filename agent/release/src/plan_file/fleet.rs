@@ -28,8 +28,6 @@ pub struct Fleet {
     pub(super) rings: Option<Vec<String>>,
     /// How many electors of the whole census take part.
     pub(super) electors: u32,
-    /// How many electors are left out because their agents are too old.
-    pub(super) old_electors: u32,
     /// How many of the chosen machines are electors.
     pub(super) chosen_electors: u32,
     pub(super) chosen_devices: u32,
@@ -53,16 +51,13 @@ impl Fleet {
         // Machines are counted by the indexes of their ring and zone, which get their names afterwards.
         let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
         let mut electors = 0;
-        let mut old_electors = 0;
         let mut chosen_electors = 0;
         let mut chosen_devices = 0;
         for (index, member) in census.members.iter().enumerate() {
             let is_old = left_out.contains(index);
             let has_replica = placement.is_none_or(|placement| placement.members.contains(index));
             let is_chosen = !is_old && has_replica && select.includes(census, member);
-            if member.elector && is_old {
-                old_electors += 1;
-            } else if member.elector {
+            if member.elector && !is_old {
                 electors += 1;
             }
             if is_chosen && member.elector {
@@ -86,7 +81,7 @@ impl Fleet {
 
         let rings = Some(census.rings.clone());
         let limits = limits.cloned().unwrap_or_default();
-        Self { chosen, zones, rings, electors, old_electors, chosen_electors, chosen_devices, limits }
+        Self { chosen, zones, rings, electors, chosen_electors, chosen_devices, limits }
     }
 
     /// Makes up a fleet of this many electors, whose rings and zones are unknown.
@@ -96,7 +91,6 @@ impl Fleet {
             zones: BTreeMap::from([(String::new(), machines)]),
             rings: None,
             electors: machines,
-            old_electors: 0,
             chosen_electors: machines,
             chosen_devices: 0,
             limits: ReleaseLimits::default(),

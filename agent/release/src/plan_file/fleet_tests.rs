@@ -111,17 +111,13 @@ fn what_could_never_finish_is_refused_with_its_line() {
 }
 
 #[test]
-fn selection_and_old_agents_are_taken_into_account() {
+fn selection_is_taken_into_account_and_a_voter_that_is_left_out_blocks_no_budget() {
     let staging = Select { rings: vec!["staging".to_owned()], ..Select::default() };
     let chosen = Fleet::of(&census(12), &staging, &LeftOut::default(), None);
     assert!(check(EXAMPLE, &chosen).unwrap()[0].contains("no machine of the environment \"production\""));
     assert_eq!(check("unavailable.fleet = '10%'", &chosen), Ok(Vec::new()), "budgets count the whole census");
     let old = Fleet::of(&census(12), &Select::default(), &vec![0, 5].into(), None);
-    assert!(
-        check(EXAMPLE, &old)
-            .unwrap_err()
-            .contains("line 6: budgets need agent 0.2 on every voter, and 2 of 12")
-    );
+    assert_eq!(check("unavailable.fleet = '10%'", &old), Ok(Vec::new()));
 }
 
 #[test]

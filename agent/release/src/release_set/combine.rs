@@ -11,15 +11,13 @@ use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{Manifest, Requirement};
 use groundswell_protocol::trust::schedule::DAY;
-use groundswell_protocol::version::AgentVersion;
 
 use super::order::{order_by_needs, settings_first};
 use super::{CANNOT_COMBINE, ReleaseSet, mismatch, name_of, part_path};
 use crate::directory::ReleaseDirectory;
 use crate::disk::NewDirectory;
-use crate::keys;
 use crate::problem::Problem;
-use crate::rollback;
+use crate::{keys, min_agent};
 
 /// A new bundle, with notes for its builder.
 #[derive(Debug)]
@@ -35,7 +33,7 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
     let mut notes = Vec::new();
     let releases = order_parts(given, &mut notes)?;
     let bundle = new_bundle(&releases)?;
-    let needs_agent = required_agent(given);
+    let needs_agent = min_agent::for_release(given.iter().map(|release| release.manifest().needs_agent));
     let expires = latest_expiry(given, &mut notes);
     let left_out = all_left_out(given, left_out)?;
 
@@ -48,9 +46,6 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
             left_out: left_out.clone(),
             ..release.manifest().as_ref().clone()
         };
-        if goes_back(given) {
-            manifest.plan.hold_s = rollback::HOLD_S;
-        }
         notes.extend(drop_requirements_on(&bundle.parts[..index], &mut manifest));
         write_part(release, manifest, pending.path())?;
     }
@@ -88,11 +83,6 @@ fn new_bundle(releases: &[&ReleaseDirectory]) -> Result<Bundle, Problem> {
         .map(|manifest| Part { component: manifest.component.clone(), order: manifest.order })
         .collect();
     Ok(Bundle { id: Bundle::id_for(id, &manifests), parts })
-}
-
-/// Returns the oldest agent version that can take the bundle and all its parts.
-fn required_agent(given: &[ReleaseDirectory]) -> AgentVersion {
-    given.iter().map(|release| release.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max)
 }
 
 /// Returns the expiry for all parts. An earlier one could revert the whole bundle while a part still waits to start.

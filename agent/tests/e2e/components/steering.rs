@@ -98,16 +98,20 @@ fn a_component_is_scaled_restarted_and_stopped_and_its_release_waits() {
 #[test]
 fn mistakes_have_a_message_and_an_exit_code() {
     let mut fleet = begin();
-    for line in ["stop weeb", "scale weeb 2", "logs weeb", "history weeb", "diff weeb 1 2", "clean weeb"] {
+    for line in ["stop weeb", "scale weeb 2", "history weeb", "diff weeb 1 2", "clean weeb"] {
         fleet.says(&format!("component {line}"), 4, &["did you mean web?"]);
     }
-    for line in ["logs ../web", "logs web -n 100001", "scale web many", "clean --age soon"] {
+    fleet.says("logs weeb", 4, &["did you mean web?"]);
+    for line in ["logs ../web", "logs web -n 100001"] {
+        fleet.exits(line, 2);
+    }
+    for line in ["scale web many", "clean --age soon"] {
         fleet.exits(&format!("component {line}"), 2);
     }
     fleet.says("component list", 0, &["web no version"]);
     fleet.says("component restart web", 6, &["cannot restart web"]);
     fleet.says("component diff web 1+a&b#ü 2", 4, &["no version 1+a&b#ü here"]);
-    assert_eq!(fleet.exits("component logs web", 0), "");
+    assert_eq!(fleet.exits("logs web", 0), "");
     fleet.kill(0);
     fleet.exits("component list", 5);
 }
@@ -115,8 +119,7 @@ fn mistakes_have_a_message_and_an_exit_code() {
 #[test]
 fn output_is_followed_across_restarts_and_switches_until_the_pipe_closes() {
     let fleet = begin();
-    let mut follower =
-        fleet.command("component logs web -f").stdout(Stdio::piped()).spawn().expect("swell runs");
+    let mut follower = fleet.command("logs web -f").stdout(Stdio::piped()).spawn().expect("swell runs");
     let mut lines = BufReader::new(follower.stdout.take().expect("piped")).lines();
     install(&fleet, 1);
     fleet.exits("component restart web", 0);
@@ -128,7 +131,7 @@ fn output_is_followed_across_restarts_and_switches_until_the_pipe_closes() {
     drop(lines);
     until("its end", || follower.try_wait().expect("a status"));
     assert!(follower.wait().expect("a status").success());
-    assert_eq!(fleet.json("component logs web -n 1")["text"], "\u{1b}[31mhello 2");
+    assert_eq!(fleet.json("logs web -n 1")["text"], "\u{1b}[31mhello 2");
 }
 
 #[test]
@@ -140,7 +143,7 @@ fn followers_cannot_lock_out_other_commands() {
     while let Ok(reader) = block_on(client.logs(&web, &LogRequest::last(0, true))) {
         readers.push(reader);
     }
-    fleet.says("component logs web", 6, &["32 others"]);
+    fleet.says("logs web", 6, &["32 others"]);
     fleet.exits("component list", 0);
     readers.pop();
     until("the place of a reader that left a silent stream", || {

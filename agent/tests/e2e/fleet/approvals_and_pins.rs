@@ -31,7 +31,7 @@ fn a_ring_waits_for_its_approval_and_a_machine_for_its_pin() {
         .until_prints("rollout explain web @b", "It waits until an operator approves environment production");
     fleet.says("rollout promote web --yes @b", 6, &["not approved"]);
     assert!(fleet.ok("rollout approve web --dry-run @b").contains("1 of 1 machine healthy"));
-    assert_eq!(fleet.json("rollout approve web --note change-7 @b")["news"], true);
+    assert_eq!(fleet.json("rollout approve web --reason change-7 @b")["news"], true);
     fleet.until_prints(
         "rollout explain web @canary",
         "done in the fleet, and this machine takes it when its wait ends",

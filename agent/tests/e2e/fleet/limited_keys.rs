@@ -20,7 +20,7 @@ fn add_key(fleet: &Fleet, options: &str) -> String {
 #[test]
 fn a_limit_outlasts_rotations_and_the_key_itself() {
     let fleet = Fleet::founded();
-    let key = add_key(&fleet, "--environment staging --application shop --force");
+    let key = add_key(&fleet, "--environment staging --application shop");
     fleet.ok("fleet rotate --no-limits");
     fleet.says(&format!("fleet rotate --add enrol={key}"), USAGE, &["only release and operator keys"]);
     fleet.says("fleet rotate --name ci --environment qa", REFUSED, &["--agent"]);

@@ -36,7 +36,7 @@ fn assert_started_with(fleet: &Fleet, name: &str, state: &str) {
 #[ignore = "long"]
 fn a_replacement_starts_with_the_state_even_after_a_failed_attempt() {
     let mut fleet = fleet_with_state();
-    fleet.ok("fleet enrol c --zone rack-7 @a");
+    fleet.ok("fleet enrol c --labels zone=rack-7 @a");
     fleet.prepare("d", "");
     fleet.machine("d").edit("'web'", "'wbe'");
     fleet.start("d");
@@ -64,7 +64,7 @@ fn a_replacement_starts_with_the_state_even_after_a_failed_attempt() {
             .any(|member| member.enrolment.node == status.node && member.enrolment.zone == "rack-7")
     );
 
-    let id = &fleet.json("snapshot fetch web --of c @b")["snapshot"];
+    let id = &fleet.json("snapshot fetch web --machine c @b")["snapshot"];
     assert_eq!(fleet.read("b/data/state/web/orders"), "b");
     fleet.ok(&format!("snapshot restore web {id} --yes @b"));
     assert_eq!(fleet.read("b/data/state/web/orders"), "c");
@@ -79,7 +79,7 @@ fn a_fleet_comes_back_from_one_machine() {
     }
     fleet.until_waiting(2);
     fleet.says("fleet restore --yes @a", 2, &["would start empty"]);
-    fleet.ok("fleet restore --replace c=d --yes @a");
+    fleet.ok("fleet restore --pair c=d --yes @a");
     assert_started_with(&fleet, "b", "b");
     assert_started_with(&fleet, "d", "c");
     release_web(&fleet, "2", SERVER, STATE);
@@ -104,7 +104,7 @@ fn a_fleet_comes_back_from_a_backup_and_its_keys() {
     assert_eq!(fs::read_dir(fleet.path("tmp")).unwrap().count(), 0);
     assert_eq!(fleet.json("fleet sync @a")["census"], 1);
     release_web(&fleet, "unsaved", SERVER, STATE);
-    fleet.ok("fleet enrol c --zone unsaved @a");
+    fleet.ok("fleet enrol c --labels zone=unsaved @a");
 
     for name in ["a", "b", "c"] {
         fleet.destroy(name);
@@ -165,7 +165,7 @@ fn a_machine_without_copies_is_restored_from_its_predecessor_or_refused() {
         fleet.destroy(name);
     }
     fleet.join("a", "");
-    fleet.says("fleet restore backup --replace e=a --dry-run @a", 2, &["lacks the state of web"]);
+    fleet.says("fleet restore backup --pair e=a --dry-run @a", 2, &["lacks the state of web"]);
 }
 
 #[test]

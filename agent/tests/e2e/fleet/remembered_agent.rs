@@ -46,7 +46,7 @@ fn a_change_waits_in_the_bundle_while_the_agent_is_off() {
         text.lines().last().is_some_and(|line| line.contains("send it with `swell fleet sync"))
     };
     assert!(says_how(fleet.ok("fleet enrol a --labels ring=test")));
-    assert!(says_how(fleet.ok("fleet rotate --new emergency --force")));
+    assert!(says_how(fleet.ok("fleet rotate --new emergency")));
     let mut in_script = fleet.command("fleet rotate");
     assert!(in_script.env("SWELL_SOCKET", "a/data/agent.sock").output().unwrap().status.success());
 

@@ -1,6 +1,7 @@
 //! Tests the offline commands with the real binary and real files. Bad input must give a clear error and the right exit
 //! code.
 
+use groundswell_protocol::version::AgentVersion;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -78,7 +79,7 @@ impl Workspace {
         let workspace = Self::new();
         workspace.json("fleet init --name shop");
         let node = workspace.json("identity --data node");
-        workspace.json(&format!("fleet enrol {} --zone rack-7", text(&node["node"])));
+        workspace.json(&format!("fleet enrol {} --labels zone=rack-7", text(&node["node"])));
         workspace.tree("one");
         workspace.tree("two");
         workspace
@@ -158,14 +159,14 @@ fn a_release_has_enough_signatures_only_with_its_approvals() {
         );
     };
     limit(&workspace.json("fleet key fleet/keys/release.key"));
-    let message = workspace.fails_clearly("fleet rotate --limits limits.toml --force", USAGE);
+    let message = workspace.fails_clearly("fleet rotate --limits limits.toml", USAGE);
     assert!(message.contains("one signature would count for both"), "{message}");
 
     let scanner = workspace.json("fleet key --new scan.key");
     assert!(!workspace.run("fleet key --new scan.key").status.success());
     assert_eq!(workspace.json("fleet key scan.key"), scanner, "it was not replaced");
     limit(&scanner);
-    workspace.json("fleet rotate --limits limits.toml --force");
+    workspace.json("fleet rotate --limits limits.toml");
     workspace.json("release build --component web --release-version 1 --tree one --out r");
     assert_eq!(workspace.json("release sign r --key fleet/keys/release.key")["enough"], false);
     assert_eq!(workspace.json("release sign r --key scan.key")["enough"], true);
@@ -227,7 +228,7 @@ fn nodes_can_be_enrolled_relabelled_and_retired() {
     let other = text(&workspace.json("identity --data other")["node"]);
     let same = workspace.json(&format!("fleet enrol {node}"));
     assert_eq!((&same["census"], &same["changed"]), (&1.into(), &0.into()), "omitted labels are kept");
-    let moved = workspace.json(&format!("fleet enrol {node} {other} --ring test --no-elector"));
+    let moved = workspace.json(&format!("fleet enrol {node} {other} --labels ring=test --no-elector"));
     assert_eq!((&moved["census"], &moved["added"], &moved["changed"]), (&2.into(), &1.into(), &1.into()));
     let shown = workspace.json("fleet show");
     let moved = shown["nodes"].as_array().expect("nodes").iter().find(|it| it["node"] == node.as_str());
@@ -435,7 +436,7 @@ fn the_default_plan_is_printed_and_checked() {
     let workspace = Workspace::new();
     let printed = workspace.run("release plan");
     write(&workspace.path("plan.toml"), printed.stdout);
-    let checked = workspace.json("release plan --check plan.toml --members 40");
+    let checked = workspace.json("release plan --check plan.toml --machines 40");
     assert_eq!(checked["targets"], serde_json::json!([1, 4, 16, 20, 40]));
 }
 
@@ -447,7 +448,7 @@ fn a_plan_is_checked_and_tried_on_the_fleets_census() {
         ["staging", "production", "production", "production", "production"].iter().enumerate()
     {
         let node = workspace.json(&format!("identity --data node-{number}"));
-        workspace.json(&format!("fleet enrol {} --ring {ring}", text(&node["node"])));
+        workspace.json(&format!("fleet enrol {} --labels ring={ring}", text(&node["node"])));
     }
     write(&workspace.path("plan.toml"), workspace.run("release plan").stdout);
     let default = workspace.json("release plan --check plan.toml");
@@ -467,7 +468,7 @@ fn a_plan_is_checked_and_tried_on_the_fleets_census() {
 }
 
 #[test]
-fn rules_need_the_second_agent_and_are_shown_to_signers() {
+fn rules_need_no_newer_agent_and_are_shown_to_signers() {
     let workspace = Workspace::ready();
     let build = "release build --component web --tree one --release-version";
     let judge_and_agent = |version: &str, more: &str| {
@@ -475,16 +476,16 @@ fn rules_need_the_second_agent_and_are_shown_to_signers() {
         let shown = workspace.json(&format!("release show web-{version}.release"));
         (shown["manifest"]["plan"]["judge"].as_u64(), text(&built["needs_agent"]).to_owned())
     };
-    assert_eq!(judge_and_agent("1", ""), (Some(1), "0.1.0".to_owned()));
+    assert_eq!(judge_and_agent("1", ""), (Some(1), AgentVersion::PREVIOUS.to_string()));
     write(&workspace.path("web.toml"), "run = ['/bin/true']");
-    assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(3), "0.2.0".to_owned()));
+    assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(3), AgentVersion::PREVIOUS.to_string()));
     write(&workspace.path("plan.toml"), "rules = [{ metric = 'backlog', command = ['./count'], above = 9 }]");
-    assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(3), "0.2.0".to_owned()));
+    assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(3), AgentVersion::PREVIOUS.to_string()));
     let shown = String::from_utf8(workspace.run("release show web-3.release").stdout).expect("text");
     assert!(shown.contains("runs [\"./count\"]") && shown.contains("error_ratio above 1 %"), "{shown}");
 
     write(&workspace.path("plan.toml"), "rules = [{ metric = 'cpu', compare = true }]");
-    for command in [&format!("{build} 4 --plan plan.toml"), "release plan --check plan.toml --members 2"] {
+    for command in [&format!("{build} 4 --plan plan.toml"), "release plan --check plan.toml --machines 2"] {
         assert!(workspace.fails_clearly(command, REFUSED).contains("instead of `compare`"));
     }
     write(&workspace.path("plan.toml"), "rules = [{ metric = 'jobs{state=~\"(\"}', above = 1 }]");

@@ -42,7 +42,7 @@ fn a_plan_that_sets_only_times_keeps_the_usual_rules() {
 fn a_service_ends_only_on_request() {
     let mut fleet = offline();
     let staging = fleet.machine(2).node();
-    fleet.says(&format!("fleet enrol {staging} --ring staging"), 0, &[]);
+    fleet.says(&format!("fleet enrol {staging} --labels ring=staging"), 0, &[]);
     fleet.write("web/version", "2");
     // Built before anything is known of the service, so only publishing can tell.
     fleet.says(&format!("{} --sequence 9", build("blind")), 0, &[]);

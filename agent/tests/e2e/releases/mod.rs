@@ -82,10 +82,7 @@ fn a_new_fleet_gets_the_emergency_role_on_request() {
     fleet.says("fleet init --name other --dir other --emergency", 0, &["other/keys/emergency.key"]);
     let shown = fleet.json("fleet show --dir other");
     let role = &shown["roles"][4];
-    assert_eq!(
-        (&role["role"], &role["here"], &shown["needs_agent"]),
-        (&"emergency".into(), &role["keys"], &"0.2.0".into())
-    );
+    assert_eq!((&role["role"], &role["here"]), (&"emergency".into(), &role["keys"]));
     let key = role["keys"][0].as_str().expect("a key");
     fleet.says(
         &format!("fleet rotate --dir other --remove emergency={key}"),
@@ -106,7 +103,7 @@ fn signers_see_the_gates_and_what_changed() {
     );
     fleet.write("plan.toml", format!("{QUICK_PLAN}{gates}"));
     let build = format!("{} --from web-1.release --lane high", building(&fleet, "web", "2", ""));
-    fleet.says(&format!("{build} --expires-days 30"), REFUSED, &["expire"]);
+    fleet.says(&format!("{build} --expires 30d"), REFUSED, &["expire"]);
     let expires = fleet.json(&format!("{build} --out elsewhere"))["expires"].as_i64().expect("a time");
     assert!(expires > start.as_second() + 7 * 24 * 3600);
     fleet.write("plan.toml", QUICK_PLAN);

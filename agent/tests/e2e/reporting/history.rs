@@ -31,7 +31,7 @@ fn the_history_has_each_step_once_and_verifies_without_the_fleet() {
     fleet.plan = "trial_s = 600".to_owned();
     publish(&fleet, "2", SLEEPS, "slow");
     fleet.until_rollout("2", |one| one.open > 0);
-    fleet.ok("rollout abort web --yes --note =cmd --key fleet/keys/operator.key");
+    fleet.ok("rollout abort web --yes --reason =cmd --key fleet/keys/operator.key");
     fleet.until_rollout("2", |one| one.ending.is_some());
     assert!(fleet.ok("status").contains("alarm   the history cannot be written"));
     fleet.kill(0);
@@ -62,19 +62,19 @@ fn the_history_has_each_step_once_and_verifies_without_the_fleet() {
     fleet.ok("history export --json --out export.jsonl");
     fleet.shut_down();
 
-    let head = json(&fleet.ok("history verify export.jsonl --bundle fleet --json"))["head"]
+    let head = json(&fleet.ok("history verify export.jsonl --dir fleet --json"))["head"]
         .as_str()
         .unwrap()
         .to_owned();
-    fleet.ok(&format!("history verify {} --bundle fleet --head {head}", log.display()));
-    let report = fleet.ok("history report --file export.jsonl --bundle fleet");
+    fleet.ok(&format!("history verify {} --dir fleet --head {head}", log.display()));
+    let report = fleet.ok("history report --file export.jsonl --dir fleet");
     assert!(
         report.contains("is intact") && report.contains("=1+1&lt;script&gt;") && !report.contains("<script"),
         "{report}"
     );
     write(fleet.path("changed.jsonl"), fleet.read("export.jsonl").replacen("=cmd", "=cnd", 1));
     for verb in ["verify", "report"] {
-        let found = fleet.run(&format!("history {verb} --file changed.jsonl --bundle fleet"));
+        let found = fleet.run(&format!("history {verb} --file changed.jsonl --dir fleet"));
         let line = format!("ine {}: its content does not match", command["number"]);
         assert!(
             found.status.code() == Some(1) && String::from_utf8_lossy(&found.stdout).contains(&line),
@@ -112,8 +112,9 @@ fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets() {
     fleet.kill(dead);
     let socket = fleet.machine(asked).socket().display().to_string();
     let nodes: Vec<String> = fleet.machines().iter().map(|machine| machine.node().short()).collect();
-    let made =
-        json(&fleet.ok(&format!("incident web --socket {socket} --on {} --json", nodes.join(" --on "))));
+    let made = json(
+        &fleet.ok(&format!("incident web --socket {socket} --machine {} --json", nodes.join(" --machine "))),
+    );
     // The stop may come before the machine that is asked has fetched the release.
     let missing = made["missing"].as_array().expect("a list").iter().filter_map(|item| item.as_str());
     let missing: Vec<&str> = missing.filter(|item| !item.starts_with("the files that differ")).collect();

@@ -70,6 +70,6 @@ fn each_ring_gets_and_leaves_its_own_releases() {
 
     let node = fleet.machine(0).node();
     let socket = fleet.machine(0).socket();
-    fleet.exits(&format!("fleet enrol {node} --ring production --socket {}", socket.display()), 0);
+    fleet.exits(&format!("fleet enrol {node} --labels ring=production --socket {}", socket.display()), 0);
     fleet.until_installed(first, STAGING);
 }

@@ -62,8 +62,8 @@ fn invalid_arguments_are_refused_before_anything_is_created() {
     let deep = directory.path().join("d".repeat(100)).display().to_string();
     let cases: [(&[&str], i32, &str); 4] = [
         (&["--nodes", "0"], 2, "0"),
-        (&["--keep", "/"], 2, "exists"),
-        (&["--keep", &deep], 2, "shorter"),
+        (&["--out", "/"], 2, "exists"),
+        (&["--out", &deep], 2, "shorter"),
         (&["--old", "/nowhere", "--new", "/tmp", "--trial", "true"], 4, "/nowhere"),
     ];
     for (arguments, code, word) in cases {

@@ -83,7 +83,7 @@ fn a_command_reports_who_signed_the_release() {
         .output()
         .expect("swell runs");
     assert!(other.status.success());
-    let refused = run_command(elsewhere.path(), "pause", &["--key", "operator.key", "--bundle", "fleet"]);
+    let refused = run_command(elsewhere.path(), "pause", &["--key", "operator.key", "--dir", "fleet"]);
     let stderr = String::from_utf8_lossy(&refused.stderr);
     assert!(refused.status.code() == Some(3) && stderr.contains("belongs to fleet"), "{stderr}");
 }

@@ -2,7 +2,6 @@
 
 use groundswell_lab::demo::publisher::Draft;
 use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::version::AgentVersion;
 
 use super::drafts::begin;
 use super::trees::{self, BAD_FILE};
@@ -14,8 +13,7 @@ fn a_release_published_to_any_agent_reaches_every_node() {
     let first = fleet.publish_tree("1.0", 1, &[], trees::plan());
     fleet.until_installed("1.0", &fleet.all());
 
-    let needs_agent = AgentVersion::EXTENSIBLE;
-    let draft = Draft { from: vec![first.path().to_owned()], needs_agent, ..fleet.draft("2.0", 2) };
+    let draft = Draft { from: vec![first.path().to_owned()], ..fleet.draft("2.0", 2) };
     let second = fleet.signed(&draft);
     let delta = second.manifest().deltas.first().expect("a delta").bytes;
     assert!(delta < second.manifest().bytes / 2, "{delta} of {}", second.manifest().bytes);

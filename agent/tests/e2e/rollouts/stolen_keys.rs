@@ -49,6 +49,23 @@ fn deploy(fleet: &Fleet, version: &str, options: &str) {
 }
 
 #[test]
+fn the_first_removal_voids_a_key_without_an_agent_too() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.write("web/component.toml", "name = 'web'\nrun = ['sleep', '600']");
+    fleet.write("plan.toml", "bake_s = 0\ntrial_s = 1");
+    deploy(&fleet, "1", "");
+    let ended = || fleet.directory().read_bundle().expect("a bundle").newest_policy().ended.clone();
+
+    replace_key(&fleet, "release", 1, "--agent none");
+    assert_eq!(ended(), Some(Vec::new()));
+    fleet.says("fleet sync @a", 6, &["web 1 is done", "swell fleet rotate"]);
+
+    fleet.ok("fleet rotate @a");
+    assert!(ended().expect("a list").iter().any(|rollout| rollout.done));
+    assert!(!fleet.ok("status @a").contains("new machines refuse it"));
+}
+
+#[test]
 fn a_policy_that_was_signed_without_an_agent_undoes_no_outcome_unless_forced() {
     let fleet = Fleet::joined(&["a"]);
     let ending = |version: &str| {

@@ -40,7 +40,7 @@ fn bad_input_and_a_second_operator_change_nothing_unseen() {
     assert!(fleet.exits("config check --tree site", 1).contains("more.yaml: line 2"));
     assert_eq!(served(), "# kept\npool: 2\nname: \"b\"\n");
     let shown =
-        fleet.ok(&format!("config show app.yaml --tree copy --for {}", fleet.machine(0).node().short()));
+        fleet.ok(&format!("config show app.yaml --tree copy --machine {}", fleet.machine(0).node().short()));
     assert_eq!(shown, "# kept\npool: 2\nname: a\n");
 }
 
@@ -49,7 +49,7 @@ fn each_folder_keeps_its_audience_and_none_is_guessed() {
     let fleet = begin(2);
 
     let node = fleet.machine(0).node();
-    fleet.change_census(&format!("enrol {node} --ring staging"));
+    fleet.change_census(&format!("enrol {node} --labels ring=staging"));
     for folder in ["site", "staging"] {
         fleet.write(&format!("{folder}/component.toml"), "kind = 'config'");
         fleet.write(&format!("{folder}/app.yaml"), format!("name: {folder}\n"));

@@ -12,7 +12,7 @@ use crate::support::{Fleet, block_on, component, read, until};
 fn only_its_audience_reads_an_encrypted_release() {
     let mut fleet = Fleet::running(4, &component("web"));
     let audience: Vec<String> = fleet.machines()[1..].iter().map(|one| one.node().to_string()).collect();
-    fleet.change_census(&format!("enrol {} --class vault", audience.join(" ")));
+    fleet.change_census(&format!("enrol {} --labels class=vault", audience.join(" ")));
     let filler: String = (0..200_000_u32).map(|line| format!("{line}\n")).collect();
     fleet.write("web/component.toml", "run = ['sh', 'server']");
     fleet.write("web/server", "exec sleep 600");
@@ -47,7 +47,7 @@ fn only_its_audience_reads_an_encrypted_release() {
         built.split_once(" % of full").and_then(|(before, _)| before.rsplit('(').next()?.parse::<u32>().ok());
     assert!(percent.is_some_and(|percent| percent < 25), "{built}");
 
-    let late = fleet.enrol_late(" --class vault", &component("web"));
+    let late = fleet.enrol_late(" --labels class=vault", &component("web"));
     let has_it = || read(fleet.current(late, "web").join("hidden-name")).ends_with("words 2");
     until("a late member has decrypted it", has_it);
 }

@@ -57,7 +57,7 @@ fn encrypted_settings_stay_so_through_an_agent_that_lacks_them() {
             2,
             |machine| if machine.name() == "n01" { component("web") } else { web_and_site() },
         );
-    fleet.change_census(&format!("enrol {} --class vault", fleet.machine(1).node()));
+    fleet.change_census(&format!("enrol {} --labels class=vault", fleet.machine(1).node()));
     write_settings(&fleet);
     let build = "release build --component site --tree site --class vault --plan plan.toml";
     fleet.ok(&format!("{build} --release-version 1 --encrypt"));

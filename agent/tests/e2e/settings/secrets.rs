@@ -79,7 +79,7 @@ fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
         read(fleet.machine(machine).data("cache/web/seen")).trim().chars().rev().collect()
     };
     assert_eq!(seen(&fleet, 0), "db://first-value@host");
-    assert!(fleet.ok("component logs web").contains("url db://[secret]@host, file [secret]"));
+    assert!(fleet.ok("logs web").contains("url db://[secret]@host, file [secret]"));
     let leaks = files_with(fleet.machine(0).folder(), "first-value");
     assert!(
         leaks.iter().all(|path| path.parent().is_some_and(|folder| folder.ends_with("output"))),
@@ -94,7 +94,7 @@ fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     std::fs::remove_file(data.join("cache/web/seen")).expect("removed");
     fleet.start(1);
     fleet.until_ready();
-    let late = fleet.enrol_late(" --ring production", &web_and_site());
+    let late = fleet.enrol_late(" --labels ring=production", &web_and_site());
     for machine in [1, late] {
         until("it has the secret", || seen(&fleet, machine) == "db://first-value@host");
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::Client;
 use groundswell_api::calls::permit::{Order, Permit};
-use groundswell_api::calls::{AnswerStream, CallError, Caller, Incompatibility, REACH_WITHIN, request};
-use groundswell_api::logs::{LogLine, LogRequest, pattern};
+use groundswell_api::calls::{AnswerStream, CallError, Caller, REACH_WITHIN, request};
+use groundswell_api::logs::{LogLine, LogRequest};
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -17,8 +17,8 @@ use groundswell_terminal::failure::CliError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
+use super::LINES_SINCE;
 use super::source::SourceId;
-use super::{LINES_SINCE, note_old_agent};
 use crate::orders::LogOrder;
 
 /// How long to wait for a batch of past lines. A machine may search for 20 s.
@@ -113,30 +113,12 @@ impl MachineReader<'_> {
         let mut answers = self.send(search, challenge).await?;
         let mut batch = next_batch(&mut answers, SEARCH_TIMEOUT).await;
 
-        // An agent before 0.3.0 does not search, and does not say where the past ends.
-        let mut local_grep = None;
-        if batch.as_ref().is_err_and(is_unknown_permit) {
-            let order = Order::Logs {
-                component: self.component.clone(),
-                lines: request.lines,
-                follow: request.follow,
-            };
-            let challenge = self.challenge().await?;
-            answers = self.send(order, challenge).await?;
-            batch = Ok(Some(Vec::new()));
-            local_grep = pattern(&request.grep).ok();
-            note_old_agent(request);
-        }
-
         let mut time_limit = SEARCH_TIMEOUT;
-        while let Some(mut lines) = batch? {
+        while let Some(lines) = batch? {
             // An empty batch marks the end of the past.
             if lines.is_empty() && request.follow {
                 time_limit = Duration::MAX;
                 let _ = self.events.send(Event::CaughtUp(self.id)).await;
-            }
-            if let Some(pattern) = &local_grep {
-                lines.retain(|line| line.matches(pattern));
             }
             let _ = self.events.send(Event::Lines(self.id, lines)).await;
             batch = next_batch(&mut answers, time_limit).await;
@@ -163,10 +145,6 @@ async fn next_batch(answers: &mut AnswerStream<Batch>, time_limit: Duration) -> 
 
 fn seconds(time: Duration) -> u32 {
     time.as_secs().try_into().unwrap_or(u32::MAX)
-}
-
-fn is_unknown_permit(error: &CallError) -> bool {
-    error.incompatibility() == Some(Incompatibility::Permit)
 }
 
 pub(super) fn no_answer() -> CallError {

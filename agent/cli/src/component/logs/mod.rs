@@ -11,14 +11,12 @@ mod source;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::process::ExitCode;
-use std::sync::Once;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 use groundswell_api::Client;
 use groundswell_api::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest, pattern};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_terminal::clock::local_time;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_labelled_note;
@@ -29,7 +27,6 @@ use tokio::net::unix::pipe;
 use crate::catalog::Agent;
 use crate::catalog::model::resolve;
 use crate::context::Context;
-use crate::daemon::is_older_than;
 use crate::members::Machine;
 use crate::options::{AudienceArgs, parse_time};
 
@@ -91,18 +88,6 @@ impl LogsArgs {
             ));
         }
     }
-}
-
-/// Says what an old agent cannot do. The note is printed once, however many old agents there are.
-fn note_old_agent(request: &LogRequest) {
-    static SAID: Once = Once::new();
-    SAID.call_once(|| {
-        print_labelled_note(&format!(
-            "an agent before 0.3.0 sends its last {} lines (-n), whatever --since says, and --grep searches only those; \
-             lines without a time come first",
-            request.lines
-        ));
-    });
 }
 
 pub(crate) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
@@ -189,20 +174,9 @@ async fn print_local(
         error
     })?;
 
-    // An agent before 0.3.0 does not search, so its lines are filtered here.
-    let is_search = !request.grep.is_empty() || request.since_s.is_some();
-    let mut local_grep = None;
-    if is_search && is_older_than(&client.status().await?, AgentVersion::DEPLOY) {
-        note_old_agent(&request);
-        local_grep = pattern(&request.grep).ok();
-    }
-
     let mut shown = 0;
     while let Some(line) = reader.next().await? {
         shown += 1;
-        if local_grep.as_ref().is_some_and(|pattern| !line.matches(pattern)) {
-            continue;
-        }
         if print_line(&line, None, screen)? == Output::Closed {
             return Ok(ExitCode::SUCCESS);
         }

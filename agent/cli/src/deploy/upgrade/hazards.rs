@@ -31,12 +31,6 @@ pub(super) fn check(
 ) -> Result<(), CliError> {
     let refuse = |why: String, todo: &str| Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
     let voters = voters(status);
-    if let Some(old) = voters.iter().find(|node| survey.outdated.contains(node)) {
-        return refuse(
-            format!("{} votes, and its agent is too old for upgrades", wording.machine(old)),
-            "update it",
-        );
-    }
 
     let harmed = harmed_machines(survey);
     let others = Vec::from_iter(work.machines.iter().filter(|node| !harmed.contains(node)));

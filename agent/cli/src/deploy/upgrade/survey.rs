@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_api::calls::{CallErrorKind, request};
+use groundswell_api::calls::request;
 use groundswell_api::upgrades::{PackageUpdate, UpgradeOffer};
 use groundswell_explain::Wording;
 use groundswell_protocol::identity::NodeId;
@@ -48,7 +48,6 @@ pub(super) struct Survey {
     chosen: Vec<NodeId>,
     /// The answers of the chosen machines, and of the voters.
     pub(super) offers: BTreeMap<NodeId, UpgradeOffer>,
-    pub(super) outdated: BTreeSet<NodeId>,
 }
 
 #[derive(Default, Serialize)]
@@ -97,19 +96,8 @@ impl Survey {
             session.daemon.survey(&asked, &request::Upgrades { with_packages }, session.context.screen);
         replies.extend(session.daemon.ask_each(&other_voters, &request::Upgrades { with_packages: false }));
 
-        let mut survey = Self { wanted, named, chosen, offers: BTreeMap::new(), outdated: BTreeSet::new() };
-        for (node, reply) in replies {
-            match reply {
-                Ok(offer) => {
-                    survey.offers.insert(node, offer);
-                }
-                Err(error) if error.kind() == CallErrorKind::TooOld => {
-                    survey.outdated.insert(node);
-                }
-                Err(_) => {}
-            }
-        }
-        Ok(survey)
+        let offers = replies.into_iter().filter_map(|(node, reply)| Some((node, reply.ok()?))).collect();
+        Ok(Self { wanted, named, chosen, offers })
     }
 
     /// Returns the chosen machines that allow upgrades.
@@ -141,9 +129,6 @@ impl Survey {
         let mut groups: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for node in &self.chosen {
             let text = match self.offers.get(node) {
-                None if self.outdated.contains(node) => {
-                    "the agent is too old for upgrades: update it".to_owned()
-                }
                 None => "there is no answer, so what is pending there is not known".to_owned(),
                 Some(offer) if !offer.is_allowed => {
                     "upgrades are not allowed: run `swell join --allow upgrades` there".to_owned()
@@ -275,7 +260,7 @@ mod tests {
     fn survey(offers: Vec<UpgradeOffer>) -> Survey {
         let offers = BTreeMap::from_iter((1..).map(node).zip(offers));
         let chosen = offers.keys().copied().collect();
-        Survey { wanted: Wanted::Security, named: Vec::new(), chosen, offers, outdated: BTreeSet::new() }
+        Survey { wanted: Wanted::Security, named: Vec::new(), chosen, offers }
     }
 
     #[test]

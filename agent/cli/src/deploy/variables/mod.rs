@@ -99,7 +99,7 @@ pub struct ListArgs {
     #[arg(value_parser = ComponentName::new)]
     application: ComponentName,
     /// Only the variables of this environment; may be repeated
-    #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
+    #[arg(long, visible_alias = "environment", value_name = "RING")]
     ring: Vec<String>,
 }
 
@@ -107,7 +107,7 @@ pub struct ListArgs {
 #[derive(Args, Debug)]
 struct ScopeArgs {
     /// Only in this environment; may be repeated
-    #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
+    #[arg(long, visible_alias = "environment", value_name = "RING")]
     ring: Vec<String>,
     /// In all environments
     #[arg(long, conflicts_with = "ring")]

@@ -6,13 +6,9 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_application::Fleet;
 use groundswell_application::variables::{Current, Goal, Plan, Request, Step, StepKind, Value, Values, plan};
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::to_note;
-use groundswell_protocol::version::AgentVersion;
-use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
 use groundswell_release::restores::next_sequence;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -25,7 +21,6 @@ use serde::Serialize;
 use super::UNCHANGED;
 use super::files::Files;
 use super::targets::Target;
-use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::variables::Record;
 use crate::catalog::{Agent, orders_to_exceed, rollouts_of, tracked_rollout};
 use crate::context::path_word;
@@ -117,11 +112,10 @@ impl<'a> Releaser<'a> {
         }
 
         let record = Record::read(component, Agent { daemon, node: &node }, fleet)?;
-        let has_old_agents = !agents_before(AgentVersion::V0_5, environment, &node).is_empty();
         let plan_for = |values| {
             let current =
                 record.current(environment).map(|release| Current { manifest: &release.manifest, values });
-            plan(self.model, &Request { application, environment, current, goal, has_old_agents })
+            plan(self.model, &Request { application, environment, current, goal })
         };
         // Most deployments move nothing even if there are secrets, and must not depend on a machine that has the files.
         let any_secret = Values::from([(String::new(), Value::Sealed)]);
@@ -138,7 +132,7 @@ impl<'a> Releaser<'a> {
         };
 
         self.refuse_advancing(unfinished.iter().copied())?;
-        self.check_machines(target, &first.audience, &node)?;
+        self.check_machines(target, &node)?;
         if first.kind == StepKind::Begin {
             // Only later releases of the application require its variables, which keeps their trials apart.
             self.refuse_advancing(plan.restarts.iter().filter_map(|id| tracked_rollout(&node, *id)))?;
@@ -230,17 +224,10 @@ impl<'a> Releaser<'a> {
     }
 
     /// Refuses a change that would be done although the application has not got it.
-    fn check_machines(&self, target: &Target, audience: &Select, node: &Status) -> Result<(), CliError> {
+    fn check_machines(&self, target: &Target, node: &Status) -> Result<(), CliError> {
         if self.args.force {
             return Ok(());
         }
-        let older = agents_before(AgentVersion::VARIABLES, audience, node);
-        if !older.is_empty() {
-            let machines = describe_members(&older, &self.session.context.names());
-            let why = format!("they need agent {}, and {machines} run an older one", AgentVersion::VARIABLES);
-            return Err(CliError::new(Code::Refused, UNCHANGED, why, "update those agents"));
-        }
-
         let listed: Vec<_> = node.components.iter().map(|local| &local.component).collect();
         if !node.takes_all && listed.contains(&&target.application) && !listed.contains(&&target.component) {
             let why = "the agent takes only the components that its agent.toml lists";
@@ -274,8 +261,6 @@ impl<'a> Releaser<'a> {
             sequence,
             audience: AudienceArgs::of(step.audience.clone()),
             out: Some(tree.with_extension("release")),
-            // An older agent would install them, give them to nobody, and vote for them.
-            needs_agent: Some(AgentVersion::VARIABLES),
             force: self.args.force,
             allow_refusals: self.args.allow_refusals,
             purpose,
@@ -315,7 +300,7 @@ impl<'a> Releaser<'a> {
         }
         let is_worth_telling = kind != StepKind::Move || !matches!(followed.outcome, Outcome::Done);
         if is_worth_telling && !context.screen.json {
-            followed.print(String::new(), &(), context)?;
+            context.screen.show(&CommandOutput::new(followed.describe(context), &()))?;
         }
         let progress = match followed.outcome {
             Outcome::Done => Progress::Done,
@@ -330,7 +315,7 @@ impl<'a> Releaser<'a> {
     fn say(&self, text: String) -> Result<(), CliError> {
         let screen = self.session.context.screen;
         if !screen.json {
-            screen.print(&CommandOutput::new(text, &()))?;
+            screen.show(&CommandOutput::new(text, &()))?;
         }
         Ok(())
     }
@@ -342,13 +327,6 @@ fn values_of(variables: Variables) -> Values {
         variables::Value::Secret(_) => Value::Sealed,
     };
     variables.into_iter().map(|(name, value)| (name, value_of(value))).collect()
-}
-
-/// Returns the machines of the audience that are known to run an older agent.
-fn agents_before(version: AgentVersion, audience: &Select, node: &Status) -> Vec<NodeId> {
-    let mut older = OutdatedAgents::of(node, version).older;
-    older.retain(|id| audiences::members(node, audience).any(|member| member.node == *id));
-    older
 }
 
 fn is_unfinished(rollout: &RolloutStatus) -> bool {

@@ -3,19 +3,16 @@
 use clap::Args;
 use groundswell_application::ReissueStep;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::describe;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 use serde_json::json;
 
 use super::reissue::Reissuer;
 use super::{Survey, refusal};
-use crate::agents::{OutdatedAgents, check_declared, describe_members};
 use crate::catalog::title_of;
 use crate::context::Context;
-use crate::daemon::Daemon;
 use crate::secrets_key::SecretsKeyArgs;
 
 const UNCONFINED: &str = "not everything was confined";
@@ -50,7 +47,6 @@ pub(in crate::fleet) fn run(args: &ConfineArgs, context: &Context) -> Result<Com
     if steps.is_empty() {
         return Ok(output("there is nothing to confine\n".to_owned(), &steps, &[]));
     }
-    require_current_agents(&daemon, UNCONFINED, context)?;
 
     let reissuer = Reissuer {
         survey: &survey,
@@ -81,17 +77,4 @@ fn output(mut text: String, steps: &[ReissueStep<'_>], notes: &[String]) -> Comm
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     CommandOutput::new(text, &json!({ "releases": releases, "notes": notes }))
-}
-
-/// An older agent would keep the earlier releases, and hand them to machines that join.
-pub(super) fn require_current_agents(daemon: &Daemon, what: &str, context: &Context) -> Result<(), CliError> {
-    let needs = AgentVersion::V0_5;
-    let node = daemon.member_status(context.screen)?.node;
-    check_declared(what, &node, needs, daemon.bundle()?.newest_policy().needs_agent)?;
-    let older = OutdatedAgents::of(&node, needs).older;
-    if older.is_empty() {
-        return Ok(());
-    }
-    let why = format!("the agent is older than {needs} on {}", describe_members(&older, &context.names()));
-    Err(CliError::new(Code::Refused, what, why, "update those agents first"))
 }

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use groundswell_application::{Inheritance, Release};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::truncated_list;
 
 use super::{COMPONENTS_SHOWN, Survey};
-use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::title_of;
+use crate::members::describe_members;
 
 impl Survey<'_> {
     /// Returns the notes on these new or changed entries of the census. A fleet with one environment gets none.
@@ -46,7 +45,6 @@ impl Survey<'_> {
             }
             if !lost.is_empty() {
                 notes.push(format!("{who} will lose {}", titles(&lost)));
-                notes.extend(self.describe_old_agents(&machines, names));
             }
             if !existing.contains(ring) && !self.model.has_release_for(&machines) {
                 notes.push(format!(
@@ -55,19 +53,6 @@ impl Survey<'_> {
             }
         }
         notes
-    }
-
-    fn describe_old_agents(&self, machines: &[Enrolment], names: &Admitted) -> Option<String> {
-        let mut older = OutdatedAgents::of(&self.node, AgentVersion::V0_5).older;
-        older.retain(|node| machines.iter().any(|machine| machine.node == *node));
-        if older.is_empty() {
-            return None;
-        }
-        Some(format!(
-            "agents before {} keep running what they lose, with its secrets: update {}, or use `swell component stop` there",
-            AgentVersion::V0_5,
-            describe_members(&older, names)
-        ))
     }
 }
 

@@ -26,7 +26,7 @@ use groundswell_terminal::clock;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::Survey;
-use crate::catalog::{check_agent_knows_all_releases, orders_to_exceed, tracked_rollout};
+use crate::catalog::{orders_to_exceed, tracked_rollout};
 use crate::context::{Context, other_fleet, path_word};
 use crate::following::Outcome;
 use crate::local_bundle::LocalBundleArgs;
@@ -65,7 +65,6 @@ impl Reissuer<'_> {
             return Ok(Vec::new());
         }
         let Self { survey, context, what, .. } = *self;
-        check_agent_knows_all_releases(&survey.daemon.status()?, what)?;
         // The directory may have the new labels already, which must not arrive before these releases.
         let fleet = survey.daemon.bundle()?;
         if fleet.fleet() != context.directory.read_bundle()?.fleet() {
@@ -186,7 +185,8 @@ impl Reissuer<'_> {
             placement: self.placement(draft)?,
         };
         let what = format!("{}: cannot sign {component} again", self.what);
-        reissue.write(out).map_err(|problem| Problem { what, ..problem }.into())
+        let left_out = self.survey.node.too_old_for(reissue.needs_agent());
+        reissue.write(&left_out, out).map_err(|problem| Problem { what, ..problem }.into())
     }
 
     /// Keeps each replica where it is.

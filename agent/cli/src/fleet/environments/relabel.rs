@@ -11,7 +11,6 @@ use groundswell_release::rollback::Renaming;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::{self, print_note};
 
-use super::confine::require_current_agents;
 use super::inheritance::titles;
 use super::reissue::Reissuer;
 use super::{Survey, refusal};
@@ -83,10 +82,6 @@ impl RelabelArgs {
         let mut notes = vec![format!(
             "the environment {from} gets the name {to}, and keeps its applications, variables and state"
         )];
-        if steps.iter().any(|step| step.release.definition.is_exclusive) {
-            // An older agent ends an exclusive replica whose audience changes.
-            require_current_agents(survey.daemon, UNCHANGED, context)?;
-        }
         notes.extend(reissuer.describe_restarts(&steps));
         notes.extend(key_notes);
         self.confirm(&notes, context)?;
@@ -193,7 +188,6 @@ impl RelabelArgs {
         if components.is_empty() {
             return Ok(Vec::new());
         }
-        require_current_agents(daemon, what, context)?;
         let steps = survey.model.plan_confinement(&components).map_err(|error| refusal(what, &error))?;
         let reissuer =
             Reissuer { survey: &survey, renaming: None, secrets_key: &self.secrets_key, context, what };

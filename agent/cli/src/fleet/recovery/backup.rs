@@ -16,7 +16,6 @@ use groundswell_protocol::facts::{Fact, SignedFact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
@@ -37,12 +36,11 @@ use groundswell_units::clock::{unix_ms, unix_seconds};
 use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
-use crate::agents::describe_members;
 use crate::backups::{Place, backup_error, copy_error, temporary_folder, unlock};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, newest};
 use crate::daemon::Daemon;
-use crate::members::{Machine, members_of};
+use crate::members::{Machine, describe_members, members_of};
 
 /// Backs up everything that is needed to restore the fleet, except keys
 #[derive(Args, Debug)]
@@ -102,7 +100,6 @@ type Views = BTreeMap<NodeId, Vec<CopyView>>;
 struct Backup<'a> {
     daemon: &'a Daemon,
     status: Status,
-    agent_version: Option<AgentVersion>,
     folder: BackupFolder,
     /// With this, files and state go to a bucket, and the folder holds only documents.
     writer: Option<Writer<'a>>,
@@ -204,7 +201,6 @@ pub(super) fn make<'a>(
     let backup = Backup {
         daemon,
         status: agent.node,
-        agent_version: agent.version.parse().ok(),
         folder: BackupFolder::for_writing(path).map_err(backup_error)?,
         writer,
         progress: ProgressDisplay::new(screen),
@@ -563,8 +559,7 @@ impl Backup<'_> {
         let owner = match views.get(&head.owner) {
             Some(own) => {
                 let view = own.iter().find(|view| view.component == head.component);
-                let is_own_agent = head.owner == self.status.node;
-                Owner::Answers { view, agent: if is_own_agent { self.agent_version } else { member.agent } }
+                Owner::Answers { view }
             }
             None => Owner::Silent { is_device: member.enrolment.is_device() },
         };

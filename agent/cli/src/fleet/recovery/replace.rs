@@ -18,12 +18,11 @@ use groundswell_terminal::screen::CommandOutput;
 use super::heirs::{check_movable, member_as_heir};
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
-use crate::agents::describe_members;
 use crate::backups::{Place, backup_error, parse_at};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey};
 use crate::fleet::editor::Editor;
-use crate::members::{find, list};
+use crate::members::{describe_members, find, list};
 use crate::secrets_key::SecretsKeyArgs;
 
 /// How many members are asked for copies. A machine offers them to the first few, but the census may have grown since.

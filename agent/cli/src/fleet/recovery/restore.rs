@@ -56,7 +56,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     scratch: PathBuf,
     /// Which new machine replaces which lost one, if their names differ
-    #[arg(long, alias = "replace", value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
+    #[arg(long, value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
     pair: Vec<(String, String)>,
     /// Continue even if some service would start empty
     #[arg(long)]

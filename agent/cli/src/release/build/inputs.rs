@@ -17,7 +17,7 @@ use groundswell_terminal::failure::{CliError, Code};
 
 use super::UNBUILT;
 use crate::catalog::surroundings::Surroundings;
-use crate::catalog::{Agent, check_agent_knows_all_releases, file_stem, orders_to_exceed};
+use crate::catalog::{Agent, file_stem, orders_to_exceed};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::publishing::component_checks::{
@@ -116,16 +116,12 @@ impl<'a> Inputs<'a> {
     }
 }
 
-/// Refuses an agent that cannot number the release, and names that look like typos. Returns warnings.
+/// Refuses names that look like typos. Returns warnings.
 fn check_against_agent(
     args: &BuildArgs,
     definition: Option<&Definition>,
     status: &AgentStatus,
 ) -> Result<Vec<String>, CliError> {
-    if args.sequence.is_none() {
-        check_agent_knows_all_releases(status, "cannot number the release")?;
-    }
-
     let mut warnings = Vec::new();
     let is_name_meant = args.force || is_named_by(definition, &args.component, &status.node);
     warnings.extend(check_component(&status.node, &args.component, UNBUILT, is_name_meant)?);

@@ -10,16 +10,16 @@ pub(crate) mod report;
 mod rollout_plan;
 mod sealed;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Requirement;
 use groundswell_protocol::trust::placement::Placement;
-use groundswell_protocol::version::AgentVersion;
-use groundswell_release::build::{BuildRequest, BuiltRelease, build};
+use groundswell_release::build::{BuildRequest, BuiltRelease, PlatformTree, build, reject_release_as_tree};
 use groundswell_release::{losses, plan_file};
-use groundswell_terminal::failure::CliError;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::CommandOutput;
 
@@ -28,7 +28,6 @@ use self::participants::Participants;
 use self::report::{build_output, report_progress};
 use self::rollout_plan::ChosenPlan;
 use super::build_args::{BuildArgs, Purpose, Required};
-use crate::agents::OutdatedAgents;
 use crate::catalog::surroundings::Surroundings;
 use crate::catalog::variables;
 use crate::context::{AgentSource, Context};
@@ -42,7 +41,6 @@ const UNBUILT: &str = "the release was not built";
 pub(crate) struct Built {
     pub(crate) output: BuiltRelease,
     pub(crate) warnings: Vec<String>,
-    agents: Option<OutdatedAgents>,
     /// These paths stayed out of the tree.
     ignored: Vec<String>,
 }
@@ -70,10 +68,11 @@ pub(crate) fn build_release(
     }
     let known_sequence = inputs.highest_sequence()?;
 
+    check_trees(&args.trees)?;
+
     // Decide who takes part, and at what pace.
-    let Participants { needs_agent, left_out, agents } = participants::choose(&inputs, &requires)?;
+    let Participants { needs_agent, left_out } = participants::choose(&inputs, &requires)?;
     let placement = place_replicas(&inputs, &left_out, &mut warnings)?;
-    let needs_agent = if placement.is_some() { needs_agent.max(AgentVersion::DEPLOY) } else { needs_agent };
     let ChosenPlan { plan, expires } =
         rollout_plan::choose(&inputs, &surroundings, &left_out, placement.as_ref(), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
@@ -124,7 +123,21 @@ pub(crate) fn build_release(
     {
         warnings.push(format!("signers may not see what changed: {problem}"));
     }
-    Ok(Built { output, warnings, agents, ignored: precautions.ignored })
+    Ok(Built { output, warnings, ignored: precautions.ignored })
+}
+
+/// Refuses trees that do not go together, and a release in the place of a tree, before any is encrypted.
+fn check_trees(trees: &[PlatformTree]) -> Result<(), CliError> {
+    let platforms: BTreeSet<_> = trees.iter().map(|tree| tree.platform.as_str()).collect();
+    if trees.len() > 1 && (platforms.len() < trees.len() || platforms.contains("")) {
+        let why = "several trees must each be for another platform";
+        let todo = "write --tree amd64=DIR --tree arm64=DIR";
+        return Err(CliError::new(Code::Usage, "cannot build the release", why, todo));
+    }
+    for tree in trees {
+        reject_release_as_tree(&tree.path)?;
+    }
+    Ok(())
 }
 
 /// Turns each `--requires` into a sequence number.

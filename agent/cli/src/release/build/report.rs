@@ -33,8 +33,6 @@ struct BuildReport {
     deltas: Vec<DeltaReport>,
     needs_agent: AgentVersion,
     left_out: usize,
-    /// How many members have an unknown agent version. It is `None` if no agent was queried.
-    unknown_agents: Option<usize>,
     lane: Lane,
     expires: u64,
     /// What stayed out of the tree.
@@ -67,7 +65,6 @@ impl BuildReport {
             deltas: deltas.collect(),
             needs_agent: manifest.needs_agent,
             left_out: manifest.left_out.indexes().count(),
-            unknown_agents: built.agents.as_ref().map(|agents| agents.unknown.len()),
             lane: manifest.plan.lane,
             expires: manifest.expires,
             ignored: built.ignored.clone(),
@@ -121,8 +118,8 @@ pub(super) fn build_output(built: &Built, args: &BuildArgs, context: &Context) -
         let paths = count(built.output.private as u64, "path");
         let _ = writeln!(text, "private {paths} that others may not read");
     }
-    if report.left_out > 0 || args.needs_agent.is_some_and(|needs| !needs.is_first()) {
-        text += &describe_min_agent(report.needs_agent, report.left_out, built.agents.as_ref(), context);
+    if report.left_out > 0 || args.needs_agent.is_some() {
+        text += &describe_min_agent(report.needs_agent, report.left_out);
     }
 
     let emergency = if lane == Lane::Critical { " --key FILE --key EMERGENCY_KEY_FILE" } else { "" };

@@ -72,7 +72,7 @@ pub(super) fn choose(
 
 fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
     let definition = inputs.definition();
-    // The usual rules alone are no reason to leave out old agents.
+    // Without a definition, the usual rules apply only in a faster lane, or if the plan asks for them.
     let is_measured = definition.is_some() || inputs.args.lane.is_some_and(|lane| !lane.is_normal());
 
     if let Some(file) = &inputs.plan_file {

@@ -102,7 +102,7 @@ pub(super) fn whereabouts(
     from: NodeId,
     to: NodeId,
 ) -> Whereabouts {
-    if datasets.is_owner(&from) || datasets.makes_no_claims(&from) {
+    if datasets.is_owner(&from) {
         return Whereabouts::Source;
     }
     if idle.contains(&to) {
@@ -157,17 +157,15 @@ mod tests {
 
     #[test]
     fn data_is_taken_only_from_its_owner() {
-        let find = |owners: &[u8], old_agents: &[u8]| {
+        let find = |owners: &[u8]| {
             let claims = owners.iter().copied().map(claim_of).collect();
-            let datasets = Datasets::new(claims, old_agents.iter().copied().map(node).collect());
+            let datasets = Datasets::new(claims);
             let idle = owners.iter().copied().filter(|owner| *owner != 1).map(node).collect();
             whereabouts(&datasets, &idle, node(1), node(2))
         };
-        assert_eq!(find(&[1, 2], &[]), Whereabouts::Source);
-        assert_eq!(find(&[2], &[]), Whereabouts::Target);
-        assert_eq!(find(&[3], &[]), Whereabouts::Elsewhere(node(3)));
-        assert_eq!(find(&[], &[]), Whereabouts::Source);
-        // An old agent that has taken the data over leaves the claim with the former owner.
-        assert_eq!(find(&[2], &[1]), Whereabouts::Source);
+        assert_eq!(find(&[1, 2]), Whereabouts::Source);
+        assert_eq!(find(&[2]), Whereabouts::Target);
+        assert_eq!(find(&[3]), Whereabouts::Elsewhere(node(3)));
+        assert_eq!(find(&[]), Whereabouts::Source);
     }
 }

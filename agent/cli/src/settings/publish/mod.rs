@@ -211,7 +211,6 @@ impl BuildPlanner<'_> {
         if newest.is_none() {
             return self.in_present_environments(&noted);
         }
-        // Older agents report no audience in their status.
         let Some(manifest) = newest.and_then(|rollout| manifest_of(self.agent, rollout)) else {
             return Ok(noted);
         };

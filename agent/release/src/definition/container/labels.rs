@@ -1,7 +1,4 @@
 //! The labels in a container's `options` that the agent acts on.
-//!
-//! They are labels and not keys, because every Compose deployment has some. An agent before 0.4.0 runs the container
-//! without heeding them, where it would refuse a key.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 

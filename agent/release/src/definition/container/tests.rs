@@ -101,7 +101,6 @@ fn ports_get_a_second_socket_for_ipv6_only_where_a_label_asks() {
         direct = { address = 83, opened_by = 'program' }
         other = 84";
     let mut web = named(text).unwrap();
-    assert_eq!(web.min_agent(), named("").unwrap().min_agent());
     web.add_ipv6_ports(4);
     assert_eq!(web.ports.len(), 4);
 

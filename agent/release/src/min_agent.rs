@@ -1,0 +1,24 @@
+//! Decides which agent version a release needs.
+
+use groundswell_protocol::version::AgentVersion;
+
+/// Returns the version that a new manifest states. `floors` are the versions that its builder asks for, and those of the
+/// documents and releases that it rests on.
+///
+/// No older agent than [`AgentVersion::PREVIOUS`] shares a fleet with this one, so what that reads raises nothing. A
+/// release that uses a newer key or value must bring [`AgentVersion::UNRELEASED`] as a floor.
+pub fn for_release(floors: impl IntoIterator<Item = AgentVersion>) -> AgentVersion {
+    floors.into_iter().fold(AgentVersion::PREVIOUS, Ord::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_needs_the_previous_agent_unless_something_asks_for_more() {
+        assert_eq!(for_release([]), AgentVersion::PREVIOUS);
+        assert_eq!(for_release([AgentVersion::FIRST]), AgentVersion::PREVIOUS);
+        assert_eq!(for_release([AgentVersion::OWN, AgentVersion::FIRST]), AgentVersion::OWN);
+    }
+}
