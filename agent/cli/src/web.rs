@@ -179,7 +179,7 @@ pub fn run(args: &WebArgs, context: &Context) -> Result<ExitCode, CliError> {
     let listener = runtime.block_on(args.bind(config.listen))?;
 
     let url = page_url(&listener, &config, token.as_deref());
-    screen.print(&greeting(&fleet_name, &url, &keys, screen))?;
+    screen.show(&greeting(&fleet_name, &url, &keys, screen))?;
     let _ = logging::init(if screen.json { LogFormat::Json } else { LogFormat::Text }, "info");
     let _link_file = if args.open { open_browser(&url) } else { None };
 

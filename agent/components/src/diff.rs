@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::diff::{Change, Diff, Omitted, Side};
 use groundswell_delta::{Entry, EntryKind, Tree};
 use groundswell_protocol::digest::Digest;
-use groundswell_release::text;
+use groundswell_units::text;
 use similar::TextDiff;
 
 /// Larger files are not compared by lines.
@@ -156,10 +156,7 @@ fn text_of(entry: Option<&Entry>, read: ReadChunk<'_>) -> Result<String, Omitted
         bytes.extend(read(&digest).ok_or(Omitted::Altered)?);
     }
 
-    let text = text::decode(bytes).map_err(|_| Omitted::Binary)?;
-    if text.contains('\0') {
-        return Err(Omitted::Binary);
-    }
+    let text = text::decode(&bytes).map_err(|_| Omitted::Binary)?;
     Ok(text.replace("\r\n", "\n"))
 }
 

@@ -53,7 +53,7 @@ pub use transfer::TransferConfig;
 use groundswell_http::post::Endpoint;
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
+use groundswell_units::text;
 
 use crate::addresses::Multiaddr;
 use crate::file::ConfigFile;
@@ -165,7 +165,7 @@ impl Config {
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let bytes = read_bounded(path, FILE_BYTES_MAX).map_err(ConfigError::Unreadable)?;
         let invalid = |mistakes| ConfigError::Invalid { path: path.to_owned(), mistakes };
-        let text = text::decode(bytes)
+        let text = text::decode(&bytes)
             .map_err(|error| invalid(vec![Diagnostic { line: None, what: error.to_string() }]))?;
         // A bare file name has an empty parent, so make the path absolute first.
         let whole = std::path::absolute(path)

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use groundswell_units::text;
 use ignore::gitignore::{Gitignore, GitignoreBuilder, Glob};
 
 use crate::directory::is_built;
 use crate::disk::read_bounded;
-use crate::{text, unfinished};
+use crate::unfinished;
 
 pub const IGNORE_FILE: &str = ".swellignore";
 const FILE_BYTES_MAX: usize = 1 << 20;
@@ -54,7 +55,7 @@ impl Ignoring {
             io::Error::new(io::ErrorKind::InvalidData, format!("its {} is unusable: {why}", self.file_name))
         };
         let bytes = read_bounded(&path, FILE_BYTES_MAX).map_err(|problem| bad(problem.why))?;
-        let text = text::decode(bytes).map_err(|why| bad(why.to_string()))?;
+        let text = text::decode(&bytes).map_err(|why| bad(why.to_string()))?;
         let mut builder = GitignoreBuilder::new(".");
         for (line, number) in text.replace("\r\n", "\n").split(['\n', '\r']).zip(1..) {
             builder.add_line(None, line).map_err(|why| bad(format!("line {number}: {why}")))?;

@@ -17,6 +17,7 @@ use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_units::text;
 use toml::Table;
 
 use crate::audiences::members_of_release;
@@ -25,7 +26,6 @@ use crate::disk::read_bounded;
 use crate::fields::check_fields;
 use crate::plan_file::{check_ladder_fields, one_line};
 use crate::problem::Problem;
-use crate::text;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 /// Total keys over all approvals and the emergency role. Leaves space in the policy for what later rotations add.
@@ -43,7 +43,7 @@ pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
         )
     };
     let bytes = read_bounded(path, FILE_BYTES_MAX)?;
-    let text = text::decode(bytes).map_err(|why| refuse(why.to_string()))?;
+    let text = text::decode(&bytes).map_err(|why| refuse(why.to_string()))?;
     parse(&text).map_err(refuse)
 }
 

@@ -24,13 +24,13 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::WrittenPlan;
 use groundswell_protocol::trust::schedule::written::read_fixed_zone;
+use groundswell_units::text;
 use toml::Table;
 
 use self::place::{Mistake, Place};
 use crate::diagnostics::describe_type_mismatch;
 use crate::disk::read_bounded;
 use crate::problem::Problem;
-use crate::text;
 
 pub use defaults::{
     default_boot_plan, default_deploy_plan, default_plan, default_removal_plan, default_settings_plan,
@@ -57,7 +57,7 @@ impl PlanFile {
         let what = || format!("cannot use the plan {}", path.display());
         let todo = "see every field and its default with `swell release plan`";
         let bytes = read_bounded(path, PLAN_FILE_BYTES_MAX)?;
-        let text = text::decode(bytes).map_err(|why| Problem::bad_input(what(), why.to_string(), todo))?;
+        let text = text::decode(&bytes).map_err(|why| Problem::bad_input(what(), why.to_string(), todo))?;
         let plan = parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))?;
         Ok(Self { plan, path: path.to_owned(), text })
     }

@@ -9,7 +9,7 @@ use groundswell_config::{Config, ConfigError};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::{parent, write_atomic, write_new};
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
+use groundswell_units::text;
 
 pub(crate) const DEFAULT: &str = include_str!("agent.toml");
 pub(crate) const SYSTEM_PATH: &str = "/etc/groundswell/agent.toml";
@@ -125,7 +125,7 @@ pub(super) fn edit(
 
     let failed =
         |why| Problem::bad_input(format!("cannot add to {}", path.display()), why, "edit it by hand");
-    let old = text::decode(bytes).map_err(|why| failed(why.to_string()))?;
+    let old = text::decode(&bytes).map_err(|why| failed(why.to_string()))?;
     let text = change(&old).map_err(failed)?;
     if text == old {
         return Ok(false);

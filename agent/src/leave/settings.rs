@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use groundswell_config::Dns;
 use groundswell_release::disk::{parent, read_bounded};
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
 use groundswell_storage::leaving::{MARK, has_left};
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_units::text;
 use rustix::process::geteuid;
 
 use super::REFUSED;
@@ -52,7 +52,7 @@ impl Settings {
         };
         let exists = path.try_exists().map_err(|error| Problem::reading(&path, &error))?;
         let bytes = if exists { read_bounded(&path, FILE_BYTES_MAX)? } else { Vec::new() };
-        let text = text::decode(bytes).map_err(|why| invalid(why.to_string()))?;
+        let text = text::decode(&bytes).map_err(|why| invalid(why.to_string()))?;
         let table = text.parse::<toml::Table>().map_err(|error| invalid(error.message().to_owned()))?;
 
         let named = |key: &str| Some(parent(&path).join(table.get(key)?.as_str()?));

@@ -214,10 +214,11 @@ async fn write_frames(mut writer: FrameWriter, mut frames: mpsc::UnboundedReceiv
         let queued = timeout(PING_AFTER, frames.recv()).await.ok().flatten();
         let frame = queued.unwrap_or_else(|| encode(PING, 0, &[]));
         if writer.send(&frame).await.is_err() {
-            // The reader reports the cut, after the other end's last words.
-            return std::future::pending().await;
+            break;
         }
     }
+    // The reader reports the cut, after the other end's last words.
+    std::future::pending().await
 }
 
 /// Sends one pipe's frames, and closes it once both its halves are dropped.

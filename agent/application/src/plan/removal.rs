@@ -243,9 +243,13 @@ impl Request<'_> {
             }
         }
 
+        if self.name.as_str() == "swell" {
+            let todo = "`swell rollback swell installed` returns to each machine's installed program";
+            return Err(self.refused("it is the agent", todo));
+        }
         let mut installs = named.iter().map(|release| &release.definition.installs);
         let changes_machine = installs.any(|installs| installs.needs_reboot() || installs.is_machine_wide());
-        if changes_machine || self.name.as_str() == "swell" {
+        if changes_machine {
             let todo = "remove it with each machine's own tools";
             return Err(self.refused("it is installed outside its own directories", todo));
         }

@@ -54,7 +54,7 @@ async fn forward(args: &ForwardArgs, target: &Target, screen: Screen) -> Result<
     let listener = listen(args.local_port, usual.unwrap_or(0)).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
     let report = serde_json::json!({ "address": address, "machine": target.machine });
-    screen.print(&CommandOutput::new(format!("{address} leads to {far_end}, until Ctrl-C\n"), &report))?;
+    screen.show(&CommandOutput::new(format!("{address} leads to {far_end}, until Ctrl-C\n"), &report))?;
 
     let mut connections: JoinSet<io::Result<()>> = JoinSet::new();
     loop {

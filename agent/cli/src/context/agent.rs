@@ -11,9 +11,9 @@ use groundswell_api::Client;
 use groundswell_protocol::node::status::{Signing, Status};
 use groundswell_release::disk::{read_bounded, write_atomic};
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_labelled_note;
+use groundswell_units::text;
 
 use super::{Context, variable};
 use crate::daemon::Daemon;
@@ -318,7 +318,7 @@ impl Context {
         if !path.exists() {
             return Ok(None);
         }
-        let text = text::decode(read_bounded(&path, ADDRESS_BYTES_MAX)?).map_err(|why| {
+        let text = text::decode(&read_bounded(&path, ADDRESS_BYTES_MAX)?).map_err(|why| {
             let todo = "set it again with `swell fleet agent AGENT`";
             Problem::bad_input(format!("cannot read {}", path.display()), why.to_string(), todo)
         })?;

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::keys::{self, AnySigner, PassphrasePrompt, Passphrases, ProgramSigner};
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::text;
 use groundswell_terminal::prompt;
+use groundswell_units::text;
 
 use super::{Context, variable};
 
@@ -185,7 +185,7 @@ pub fn read_passphrase(path: &Path) -> Result<String, Problem> {
 
 /// Strips the trailing newline that editors add.
 fn parse_passphrase(bytes: Vec<u8>) -> Result<String, String> {
-    let text = text::decode(bytes).map_err(|why| why.to_string())?;
+    let text = text::decode(&bytes).map_err(|why| why.to_string())?;
     let line = text.strip_suffix('\n').unwrap_or(&text);
     let line = line.strip_suffix('\r').unwrap_or(line);
     match line {

@@ -63,7 +63,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
         return screen.print(&CommandOutput::new(text, &report));
     }
     if !screen.json {
-        screen.print(&CommandOutput::new(overview, &()))?;
+        screen.show(&CommandOutput::new(overview, &()))?;
     }
     if !args.yes {
         prompt::confirm("Sign it and roll it out?", UNDEPLOYED)?;
@@ -154,7 +154,7 @@ fn follow_and_report(
 
     if !screen.json {
         text += &screen.faint("rolling out; Ctrl-C leaves it running");
-        screen.print(&CommandOutput::new(text + "\n", &()))?;
+        screen.show(&CommandOutput::new(text + "\n", &()))?;
     }
     let mut followed = publisher.follow(context.daemon()?, rollouts)?;
     if !parts.built.iter().any(has_process) && parts.built.iter().any(serves_nothing) {
@@ -176,13 +176,13 @@ fn follow_and_report(
 fn report_hosts(parts: &Parts<'_>, text: String, mut report: Report<'_>) -> Result<ExitCode, CliError> {
     let context = &parts.session.context;
     if !context.screen.json {
-        context.screen.print(&CommandOutput::new(text, &()))?;
+        context.screen.show(&CommandOutput::new(text, &()))?;
     }
     report.hosts = hosts::wait_until_served(parts).map_err(|error| CliError {
         what: "it is deployed, but whether it is served is not known".to_owned(),
         ..error
     })?;
-    context.screen.print(&CommandOutput::new(hosts::describe(&report.hosts, context), &report))?;
+    context.screen.show(&CommandOutput::new(hosts::describe(&report.hosts, context), &report))?;
     if report.hosts.iter().all(|address| address.is_served) {
         return Ok(ExitCode::SUCCESS);
     }
@@ -208,7 +208,7 @@ fn save_for_signers(
     let (path, text) = leave_for_signers(set, signatures)?;
     report.state = State::Unsigned;
     report.directory = Some(path);
-    screen.print(&CommandOutput::new(text, &report))?;
+    screen.show(&CommandOutput::new(text, &report))?;
     Ok(ExitCode::from(Code::Waiting as u8))
 }
 

@@ -263,7 +263,7 @@ impl Followed {
         report: &impl Serialize,
         context: &Context,
     ) -> Result<ExitCode, CliError> {
-        context.screen.print(&CommandOutput::new(text + &self.describe(context), report))?;
+        context.screen.show(&CommandOutput::new(text + &self.describe(context), report))?;
         Ok(ExitCode::from(match self.outcome {
             Outcome::Done => 0,
             _ if self.is_final => Code::Bad as u8,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use groundswell_release::disk::read_bounded;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
+use groundswell_units::text;
 
 use super::Address;
 
@@ -44,7 +44,7 @@ fn parse(text: &str) -> Result<Address, Problem> {
 fn look_up(name: &str, file: &Path) -> Result<Vec<Address>, Problem> {
     let bad = |why: String| Problem::bad_input(format!("cannot use {}", file.display()), why, EXAMPLE);
     let bytes = if file.exists() { read_bounded(file, FILE_BYTES_MAX)? } else { Vec::new() };
-    let text = text::decode(bytes).map_err(|why| bad(why.to_string()))?;
+    let text = text::decode(&bytes).map_err(|why| bad(why.to_string()))?;
     let table = text.parse::<toml::Table>().map_err(|why| bad(why.to_string().trim().to_owned()))?;
 
     let values = match table.get(name) {

@@ -77,7 +77,7 @@ pub(crate) fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutp
             step.to = carry_out(step, &daemon, context)?;
         }
         if !context.screen.json {
-            context.screen.print(&CommandOutput::new(describe_move(step, args, &wording), &()))?;
+            context.screen.show(&CommandOutput::new(describe_move(step, args, &wording), &()))?;
         }
     }
     Ok(CommandOutput::new(summary(&moves, &busy, args), &moves))

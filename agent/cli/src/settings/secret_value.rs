@@ -7,12 +7,9 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
 use groundswell_settings::secrets::{self, VALUE_BYTES_MAX};
 use groundswell_terminal::prompt;
-
-/// The byte order marks of UTF-8, and of UTF-16 in both orders.
-const BYTE_ORDER_MARKS: [&[u8]; 3] = [&[0xEF, 0xBB, 0xBF], &[0xFF, 0xFE], &[0xFE, 0xFF]];
+use groundswell_units::text;
 
 #[derive(Args, Debug)]
 #[group(multiple = false)]
@@ -109,9 +106,7 @@ fn trimmed(bytes: Vec<u8>) -> Vec<u8> {
 }
 
 fn as_text(bytes: &[u8]) -> Option<String> {
-    let has_mark = BYTE_ORDER_MARKS.iter().any(|mark| bytes.starts_with(mark));
-    let text =
-        if has_mark { text::decode(bytes.to_vec()).ok()? } else { String::from_utf8(bytes.to_vec()).ok()? };
+    let text = text::decode(bytes).ok()?;
     let is_binary = text.contains(|letter: char| letter.is_control() && !"\r\n\t".contains(letter));
     if is_binary { None } else { Some(text) }
 }

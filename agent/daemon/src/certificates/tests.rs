@@ -224,7 +224,7 @@ async fn a_key_reaches_only_fronts_that_take_part_and_is_sealed_on_disk() {
     let [first, second, declining] = [0, 1, 2].map(|number| open(&members, number));
     let wanted = wanted(&members, 3, 0);
     let made = rcgen::generate_simple_self_signed(vec![HOST.to_owned()]).unwrap();
-    let certificate = keys::certificate(HOST, &made.cert.pem(), &made.key_pair.serialize_pem()).unwrap();
+    let certificate = keys::certificate(HOST, &made.cert.pem(), &made.signing_key.serialize_pem()).unwrap();
     let name = want(&first, &wanted);
     name.with_record(&wanted.directory, |record| record.succeed(certificate, &wanted.fronts, 1));
     want(&second, &wanted);

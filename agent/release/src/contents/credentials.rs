@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use groundswell_units::text;
+
 use super::package_logins;
 
 const BYTES_MAX: u64 = 64 << 10;
@@ -63,7 +65,8 @@ pub fn is_of_installed_package(path: &Path) -> bool {
 pub(super) fn looks_like_credentials(path: &str, content: &[u8], is_settings: bool) -> bool {
     let lower = path.to_lowercase();
     let path = Path::new(&lower);
-    let text = crate::text::decode(content.to_vec()).unwrap_or_default();
+    // An archive of text files has zeros, and so is not text, but it is still UTF-8.
+    let text = text::decode(content).or_else(|_| String::from_utf8(content.to_vec())).unwrap_or_default();
     if package_logins::has_index_password(path, &text) {
         return true;
     }

@@ -65,10 +65,11 @@ pub use tasks::schedule_warnings;
 pub use types::*;
 pub use upgrade::{Upgrade, check_upgrade_name};
 
+use groundswell_units::text;
+
 use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::disk::read_bounded;
 use crate::problem::Problem;
-use crate::text;
 
 /// Half of what a manifest may hold.
 pub const BYTES_MAX: usize = 32 << 10;
@@ -185,7 +186,7 @@ impl DefinitionSource {
 }
 
 pub fn read_text(path: &Path) -> Result<String, Problem> {
-    text::decode(read_bounded(path, BYTES_MAX)?).map_err(|error| unusable(path, error.to_string()))
+    text::decode(&read_bounded(path, BYTES_MAX)?).map_err(|error| unusable(path, error.to_string()))
 }
 
 /// Whether the file is TOML with none of a definition's keys, as another tool's may be.

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use groundswell_protocol::measure::ONE;
+use groundswell_units::text;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::ai_model::{Answers, is_path};
 use crate::disk::read_bounded;
-use crate::text;
 
 const BYTES_MAX: usize = 32 << 20;
 const LINES_MAX: usize = 10_000;
@@ -35,7 +35,7 @@ pub struct Case {
 /// Reads a validation set. The errors name their lines.
 pub fn read_cases(file: &Path, answers: &Answers) -> Result<Vec<Case>, Vec<String>> {
     let bytes = read_bounded(file, BYTES_MAX).map_err(|problem| vec![problem.why])?;
-    parse_cases(&text::decode(bytes).map_err(|error| vec![error.to_string()])?, answers)
+    parse_cases(&text::decode(&bytes).map_err(|error| vec![error.to_string()])?, answers)
 }
 
 fn parse_cases(text: &str, answers: &Answers) -> Result<Vec<Case>, Vec<String>> {
@@ -45,7 +45,8 @@ fn parse_cases(text: &str, answers: &Answers) -> Result<Vec<Case>, Vec<String>> 
     let mut cases = Vec::new();
     let mut mistakes = Vec::new();
     for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
-        match parse_case(text.trim_start_matches('\u{feff}'), answers) {
+        // Files that were joined with `cat` each bring their byte-order mark.
+        match parse_case(&text::decode_lossy(text.as_bytes()), answers) {
             Ok(case) => cases.push(Case { line, ..case }),
             Err(why) => mistakes.push(format!("line {line}: {why}")),
         }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use groundswell_config::web::WebConfig;
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
+use groundswell_units::text;
 
 use self::throttle::Throttle;
 use self::tls::Tls;
@@ -219,7 +219,7 @@ pub(crate) fn host_name(host: &str) -> String {
 fn read(path: &Path) -> Result<String, Problem> {
     let todo = "save it as text; certificates and keys as PEM";
     let unreadable = |why| Problem::bad_input(format!("cannot read {}", path.display()), why, todo);
-    text::decode(read_bounded(path, FILE_BYTES_MAX)?).map_err(|error| unreadable(error.to_string()))
+    text::decode(&read_bounded(path, FILE_BYTES_MAX)?).map_err(|error| unreadable(error.to_string()))
 }
 
 /// Returns the names and tokens in a file. Each line is a token, or a name and a token.

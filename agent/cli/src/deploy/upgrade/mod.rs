@@ -211,7 +211,7 @@ fn publish(
             .print(&CommandOutput::new(overview + "nothing was signed, since this is a dry run\n", &report));
     }
     if !screen.json {
-        screen.print(&CommandOutput::new(overview, &()))?;
+        screen.show(&CommandOutput::new(overview, &()))?;
     }
     if !args.yes {
         prompt::confirm("This cannot be undone. Sign it and roll it out?", UNCHANGED)?;
@@ -221,7 +221,7 @@ fn publish(
     report.rollout = Some(rollout);
     if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
         let (path, text) = leave_for_signers(publication.set(), &signatures)?;
-        screen.print(&CommandOutput::new(
+        screen.show(&CommandOutput::new(
             text,
             &Report { state: State::Unsigned, directory: Some(path), ..report },
         ))?;
@@ -235,7 +235,7 @@ fn publish(
     }
     if !screen.json {
         screen
-            .print(&CommandOutput::new(screen.faint("rolling out; Ctrl-C leaves it running") + "\n", &()))?;
+            .show(&CommandOutput::new(screen.faint("rolling out; Ctrl-C leaves it running") + "\n", &()))?;
     }
     let followed = publisher.follow(context.daemon()?, &[rollout])?;
     let mut failovers = Vec::new();

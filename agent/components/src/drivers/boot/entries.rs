@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::BootEntry;
 use groundswell_release::disk::sync_file_system;
+use groundswell_units::text;
 
 use super::disk::{MIB, file_bytes, free_bytes, names_in};
 use super::host::Host;
@@ -98,12 +99,8 @@ fn has_fallback_in(folder: &Path, extension: &str) -> bool {
 
 /// Whether a `loader.conf` has a line `default`.
 fn sets_default(file: &Path) -> bool {
-    const BYTE_ORDER_MARK: char = '\u{feff}';
     let bytes = fs::read(file).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).lines().any(|line| {
-        let key = line.trim_start_matches(BYTE_ORDER_MARK).split_whitespace().next();
-        key == Some("default")
-    })
+    text::decode_lossy(&bytes).lines().any(|line| line.split_whitespace().next() == Some("default"))
 }
 
 /// The boot partition, as one component uses it.
