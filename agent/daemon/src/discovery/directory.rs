@@ -27,6 +27,12 @@ const WATCHED_FOR: Duration = Duration::from_secs(600);
 const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(800);
 /// A machine whose message is this late counts as serving nothing.
 const LATENESS_MAX: Duration = Duration::from_secs(3);
+/// For so long after contact with a machine broke off, a name that leads nowhere else still leads there.
+const UNHEARD_COUNTS_FOR: Duration = Duration::from_secs(20);
+/// For so long after this agent's start, a name without addresses may only mean that it has yet to hear of them.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// How long a query waits for addresses in that time. Resolvers give up after five seconds.
+const SETTLING_WAIT_MAX: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const TUNNEL_PAUSE_MAX: Duration = Duration::from_secs(8);
@@ -52,6 +58,32 @@ struct Peer {
     served: Served,
     /// The components that it has answered for, or failed to.
     heard_of: Arc<Vec<ComponentName>>,
+    /// What was ready there when contact broke off and has not been listed since, and when that was.
+    unheard: Option<(Served, Instant)>,
+}
+
+impl Peer {
+    fn note_break(&mut self) {
+        let mut ready = self.served.clone();
+        ready.components.retain(|served| !served.is_leaving);
+        if !ready.components.is_empty() {
+            self.unheard = Some((ready, Instant::now()));
+        }
+    }
+
+    fn set_served(&mut self, served: Served) {
+        if let Some((unheard, _)) = &mut self.unheard {
+            let is_listed =
+                |name: &ComponentName| served.components.iter().any(|listed| listed.component == *name);
+            unheard.components.retain(|before| !is_listed(&before.component));
+        }
+        self.served = served;
+    }
+
+    fn lately_unheard(&self) -> Option<&Served> {
+        let (served, since) = self.unheard.as_ref()?;
+        (since.elapsed() < UNHEARD_COUNTS_FOR).then_some(served)
+    }
 }
 
 #[derive(Default)]
@@ -67,11 +99,18 @@ pub(super) struct Directory {
     new_lookup: Arc<Notify>,
     peers: Peers,
     mailbox: Mailbox,
+    started_at: Instant,
 }
 
 impl Directory {
     pub(super) fn new(peers: Peers, mailbox: Mailbox) -> Self {
-        Self { state: watch::Sender::default(), new_lookup: Arc::default(), peers, mailbox }
+        Self {
+            state: watch::Sender::default(),
+            new_lookup: Arc::default(),
+            peers,
+            mailbox,
+            started_at: Instant::now(),
+        }
     }
 
     /// Returns a component's instances, the nearest first, or `None` if the fleet has no such component or ring.
@@ -84,14 +123,37 @@ impl Directory {
         let _ =
             timeout_at(first_at + FIRST_ANSWER_WITHIN, self.state.subscribe().wait_for(have_all_answered))
                 .await;
+        self.find(component, ring, |peer| Some(&peer.served))
+    }
 
+    /// Like [`Self::look_up`], for DNS. Services outlive a restart of their agent or of this one, and a program that gets no
+    /// address fails for certain. So silence alone does not empty a name at once.
+    pub(super) async fn resolve(&self, component: &ComponentName, ring: Option<&str>) -> Option<Instances> {
+        let found = self.look_up(component, ring).await?;
+        if !found.instances.is_empty() {
+            return Some(found);
+        }
+        let unheard = self.find(component, ring, Peer::lately_unheard)?;
+        if !unheard.instances.is_empty() {
+            return Some(unheard);
+        }
+        let deadline = (self.started_at + SETTLED_AFTER).min(Instant::now() + SETTLING_WAIT_MAX);
+        timeout_at(deadline, self.next_change(component, ring, Some(&found))).await.unwrap_or(Some(found))
+    }
+
+    fn find(
+        &self,
+        component: &ComponentName,
+        ring: Option<&str>,
+        served_by: fn(&Peer) -> Option<&Served>,
+    ) -> Option<Instances> {
         let census = self.peers.census()?;
         let rings = match ring {
             Some(ring) if has_ring(&census.rings, ring) => vec![ring.to_owned()],
             Some(_) => return None,
             None => self.state.borrow().lookups.get(component)?.rings.clone(),
         };
-        let mut instances = self.instances(&census, component, &rings);
+        let mut instances = self.instances(&census, component, &rings, served_by);
         instances.sort_by_key(|instance| instance.distance);
         Some(Instances { instances })
     }
@@ -114,13 +176,19 @@ impl Directory {
     }
 
     /// Returns the ready instances in `rings`, or if there are none, those that are leaving.
-    fn instances(&self, census: &Census, component: &ComponentName, rings: &[String]) -> Vec<Instance> {
+    fn instances(
+        &self,
+        census: &Census,
+        component: &ComponentName,
+        rings: &[String],
+        served_by: fn(&Peer) -> Option<&Served>,
+    ) -> Vec<Instance> {
         let routes = self.peers.routes();
         let mut ready = Vec::new();
         let mut leaving = Vec::new();
         for (node, peer) in &self.state.borrow().peers {
-            let Some(served) = peer.served.components.iter().find(|served| served.component == *component)
-            else {
+            let Some(all) = served_by(peer) else { continue };
+            let Some(served) = all.components.iter().find(|served| served.component == *component) else {
                 continue;
             };
             let Some(member) = census.member(node).and_then(|member| census.enrolment(member)) else {
@@ -132,9 +200,9 @@ impl Directory {
                 Distance::Machine => own_address(&routes),
                 _ => link_address(&routes, node),
             };
-            let ports = reachable(&served.ports, &peer.served.addresses, link_ip, distance);
-            let is_in_ring = has_ring(rings, &member.ring)
-                && has_ring(rings, serving_ring(&peer.served, &member.ring, census));
+            let ports = reachable(&served.ports, &all.addresses, link_ip, distance);
+            let is_in_ring =
+                has_ring(rings, &member.ring) && has_ring(rings, serving_ring(all, &member.ring, census));
             if !is_in_ring || ports.is_empty() {
                 continue;
             }
@@ -265,6 +333,7 @@ impl Directory {
         let mut valid_until = Instant::now() + LATENESS_MAX;
         let mut pause = RETRY_PAUSE;
         loop {
+            let mut has_answered = false;
             let subscription = async {
                 let mut due = valid_until.max(Instant::now() + LATENESS_MAX);
                 let mut answers = timeout_at(due, self.peers.subscribe(node, &request)).await??;
@@ -273,11 +342,15 @@ impl Directory {
                     due = Instant::now() + announcer::period(&served) + LATENESS_MAX;
                     valid_until = due;
                     pause = RETRY_PAUSE;
+                    has_answered = true;
                     self.record(node, &components, Some(served));
                 }
             };
             let ended: io::Result<()> = subscription.await;
             tracing::debug!(node = node.short(), ?ended, "It no longer tells what it serves.");
+            if has_answered {
+                self.note_break(node);
+            }
 
             let is_lost = Instant::now() + RETRY_PAUSE >= valid_until;
             self.record(node, &components, is_lost.then(Served::default));
@@ -288,6 +361,15 @@ impl Directory {
         }
     }
 
+    fn note_break(&self, node: NodeId) {
+        self.state.send_if_modified(|state| {
+            if let Some(peer) = state.peers.get_mut(&node) {
+                peer.note_break();
+            }
+            false
+        });
+    }
+
     /// Notes that a machine has answered for `components`, or failed to. Without `served`, its last answer stays.
     fn record(&self, node: NodeId, components: &Arc<Vec<ComponentName>>, served: Option<Served>) {
         self.state.send_if_modified(|state| {
@@ -296,7 +378,7 @@ impl Directory {
             peer.heard_of = Arc::clone(components);
             if let Some(served) = served {
                 has_changed |= peer.served != served;
-                peer.served = served;
+                peer.set_served(served);
             }
             has_changed
         });

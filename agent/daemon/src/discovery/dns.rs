@@ -159,7 +159,7 @@ impl Server {
         };
         match meaning {
             Meaning::Component { component, ring, port } => {
-                let found = self.directory.look_up(&component, ring.as_deref()).await?;
+                let found = self.directory.resolve(&component, ring.as_deref()).await?;
                 if port.as_ref().is_some_and(|port| found.lack_port(port)) {
                     return None;
                 }

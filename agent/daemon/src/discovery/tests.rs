@@ -1,6 +1,7 @@
 //! Lookups on one member, while the test plays the others.
 
 use std::future::ready;
+use std::time::Duration;
 
 use groundswell_api::calls::{Request as _, request};
 use groundswell_api::discovery::{NamedPort, Served, ServedComponent};
@@ -52,6 +53,32 @@ async fn an_instance_that_is_leaving_is_listed_only_once_the_ready_one_is_lost()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_name_outlasts_a_slow_restart_of_the_only_instances_agent_but_not_its_loss() {
+    let members = TestMembers::new(2);
+    serve_web(&members, 1, false);
+    let directory = start(&members).directory;
+    let addresses = async || directory.resolve(&web(), None).await.unwrap().instances.len();
+    assert_eq!(addresses().await, 1);
+
+    members.network.disconnect(members.node(1));
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    assert_eq!(directory.look_up(&web(), None).await.unwrap().instances, []);
+    assert_eq!(addresses().await, 1);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(addresses().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_has_just_started_waits_for_addresses_before_it_says_that_there_are_none() {
+    let members = TestMembers::new(2);
+    let directory = start(&members).directory;
+    let answer = tokio::spawn(async move { directory.resolve(&web(), None).await.unwrap().instances.len() });
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    serve_web(&members, 1, false);
+    assert_eq!(answer.await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unknown_component_or_ring_has_no_answer() {
     let members = TestMembers::new(2);
     let discovery = start(&members);
@@ -67,7 +94,7 @@ async fn the_few_instances_of_a_large_fleet_are_found_without_any_link() {
     }
     let mut changes = start(&members).follow(web(), None);
     let all_found = async { while changes.next().await.unwrap().instances.len() < 3 {} };
-    tokio::time::timeout(std::time::Duration::from_secs(60), all_found).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), all_found).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
