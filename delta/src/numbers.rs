@@ -61,6 +61,8 @@ pub(crate) fn take_at_most(bytes: &mut &[u8], limit: u64, what: &'static str) ->
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use proptest::prelude::*;
 
@@ -94,6 +96,6 @@ mod tests {
         put(&mut bytes, 9);
         assert_eq!(take_at_most(&mut &bytes[..], 9, "things").unwrap(), 9);
         let error = take_at_most(&mut &bytes[..], 8, "things").unwrap_err();
-        assert!(matches!(error, Reason::Limit { found: 9, limit: 8, .. }), "{error}");
+        assert_matches!(error, Reason::Limit { found: 9, limit: 8, .. });
     }
 }

@@ -129,6 +129,8 @@ impl Fleet {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::environment;
     use crate::testing::{fleet, name, release};
@@ -162,6 +164,6 @@ mod tests {
         };
         assert_eq!(next(&[]), Ok(true));
         assert_eq!(next(&[UNNAMED]), Ok(true));
-        assert!(matches!(next(&["production"]), Err(UnclearAudience::Spreads { .. })));
+        assert_matches!(next(&["production"]), Err(UnclearAudience::Spreads { .. }));
     }
 }

@@ -150,6 +150,8 @@ fn rivalry(claim: &Claim, other: &Claim) -> Option<Objection> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use groundswell_release::sample::status;
 
     use super::*;
@@ -173,8 +175,8 @@ mod tests {
         let of = |component, ring, host| review_of(component, ring, host).objections;
         assert_eq!(of("shop", "production", "shop.org"), []);
         assert_eq!(of("api", "production", "shop.org/api"), []);
-        assert!(matches!(of("api", "production", "shop.org")[..], [Objection::Taken(..)]));
-        assert!(matches!(of("api", "staging", "shop.org/api")[..], [Objection::OtherEnvironment { .. }]));
+        assert_matches!(of("api", "production", "shop.org")[..], [Objection::Taken(..)]);
+        assert_matches!(of("api", "staging", "shop.org/api")[..], [Objection::OtherEnvironment { .. }]);
     }
 
     #[test]

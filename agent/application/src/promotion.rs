@@ -32,6 +32,8 @@ pub fn original_rollout(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use groundswell_release::sample::{rollout, status};
 
     use super::*;
@@ -42,6 +44,6 @@ mod tests {
         let of =
             |rollouts| original_rollout(&status(rollouts), &done.component, &Select::default(), |_| false);
         assert_eq!(of(vec![done.clone()]), Ok(done.rollout));
-        assert!(matches!(of(vec![done.clone(), rollout("web", 2)]), Err(NoOriginal::NotDone { .. })));
+        assert_matches!(of(vec![done.clone(), rollout("web", 2)]), Err(NoOriginal::NotDone { .. }));
     }
 }

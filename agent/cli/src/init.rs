@@ -110,14 +110,13 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     };
     let file = write_definition(&args.folder, &text)?;
 
-    let mut lines =
-        format!("found   {what}\nwrote   {}\n", file.strip_prefix(".").unwrap_or(&file).display());
+    let mut lines = format!("found   {what}\nwrote   {}\n", file.trim_prefix(".").display());
     for companion in companions {
         let path = args.folder.join(companion.path);
         // One from an earlier run may have been edited.
         if path.symlink_metadata().is_err() {
             write_new(&path, companion.text.as_bytes(), 0o644)?;
-            lines += &format!("wrote   {}\n", path.strip_prefix(".").unwrap_or(&path).display());
+            lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
         }
     }
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));

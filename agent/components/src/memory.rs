@@ -166,6 +166,8 @@ fn fit(new: Footprint, old: Footprint, free_memory_mib: Option<u64>, gpus: &[Gpu
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -173,19 +175,19 @@ mod tests {
         let none = Footprint::default();
         let weights = Footprint { memory_mib: 13_000, ..none };
         assert_eq!(fit(weights, weights, Some(13_000), &[]), Fit::BesideOld);
-        assert!(matches!(fit(weights, weights, Some(2000), &[]), Fit::InPlaceOfOld(_)));
-        assert!(matches!(fit(weights, none, Some(2000), &[]), Fit::NotNow(_)));
+        assert_matches!(fit(weights, weights, Some(2000), &[]), Fit::InPlaceOfOld(_));
+        assert_matches!(fit(weights, none, Some(2000), &[]), Fit::NotNow(_));
 
         let card = Gpu { memory: Some((16 << 30, 24 << 30)), millidegrees: None };
         let whole = Footprint { gpus: 1, ..none };
         assert_eq!(fit(whole, whole, None, &[card, card]), Fit::BesideOld);
-        assert!(matches!(fit(whole, whole, None, &[card]), Fit::InPlaceOfOld(_)));
-        assert!(matches!(fit(Footprint { gpus: 2, ..none }, none, None, &[card]), Fit::Never(_)));
+        assert_matches!(fit(whole, whole, None, &[card]), Fit::InPlaceOfOld(_));
+        assert_matches!(fit(Footprint { gpus: 2, ..none }, none, None, &[card]), Fit::Never(_));
 
         let part = |gib: u64| Footprint { gpu_mib: gib << 10, ..whole };
         assert_eq!(fit(part(8), part(16), None, &[card]), Fit::BesideOld);
-        assert!(matches!(fit(part(16), part(16), None, &[card]), Fit::InPlaceOfOld(_)));
-        assert!(matches!(fit(part(16), part(4), None, &[card]), Fit::NotNow(_)));
-        assert!(matches!(fit(part(25), part(16), None, &[card]), Fit::Never(_)));
+        assert_matches!(fit(part(16), part(16), None, &[card]), Fit::InPlaceOfOld(_));
+        assert_matches!(fit(part(16), part(4), None, &[card]), Fit::NotNow(_));
+        assert_matches!(fit(part(25), part(16), None, &[card]), Fit::Never(_));
     }
 }

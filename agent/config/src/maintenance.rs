@@ -375,6 +375,8 @@ fn component(written: &str, known: Option<&BTreeSet<ComponentName>>) -> Result<C
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use jiff::tz::TimeZone;
 
     use super::*;
@@ -398,7 +400,7 @@ mod tests {
         assert_eq!(names, ["rotate-logs", "vacuum", "check-disks"]);
         let zones: Vec<_> = jobs[0].timetable.windows.iter().map(|window| window.time_zone.clone()).collect();
         assert_eq!(zones, [Some(TimeZone::fixed(jiff::tz::offset(2))), None]);
-        assert!(matches!(&jobs[1].kind, JobKind::Command(command) if command.run == ["/etc/g/vacuum", "-a"]));
+        assert_matches!(&jobs[1].kind, JobKind::Command(command) if command.run == ["/etc/g/vacuum", "-a"]);
         assert_eq!(
             jobs[2].kind,
             JobKind::CheckDisks { paths: vec!["/srv".into()], free: Some(FreeSpace::Percent(15)) }
@@ -409,7 +411,7 @@ mod tests {
     fn a_command_with_arguments_in_one_string_is_one_mistake() {
         let text = "data = 'd'\nfleet = 'f'\n[[maintenance]]\nname = 'x'\nrun = '/bin/true -x'";
         let mistakes = Config::parse(text, Path::new("/")).unwrap_err();
-        assert!(matches!(&mistakes[..], [one] if one.what.contains("write a list")), "{mistakes:?}");
+        assert_matches!(&mistakes[..], [one] if one.what.contains("write a list"), "{mistakes:?}");
     }
 
     #[test]

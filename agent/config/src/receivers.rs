@@ -540,6 +540,8 @@ impl ReceiverFile {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::Config;
 
@@ -558,7 +560,7 @@ mod tests {
             events = 'Rolled back, machine-lost'\ncomponents = ['WEB']\nquiet = '22:00-07:00 UTC+1'",
         )
         .unwrap();
-        assert!(matches!(&mail.channel, Channel::Email(mail) if mail.to.len() == 2));
+        assert_matches!(&mail.channel, Channel::Email(mail) if mail.to.len() == 2);
         assert_eq!(
             mail.describe(),
             "warning and critical; only rolled_back, machine_lost; components web; quiet 22:00-07:00 UTC+1"

@@ -85,7 +85,7 @@ impl WebConfig {
 pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     let lower = text.trim().to_lowercase();
     let bare = lower.split_once("://").map_or(&*lower, |(_, rest)| rest).trim_end_matches('/');
-    let port = bare.strip_prefix("localhost:").unwrap_or(bare).parse::<u16>();
+    let port = bare.trim_prefix("localhost:").parse::<u16>();
     let address = port.map(|port| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| bare.parse());
     address.map_err(|_| format!("{text:?} is not an IP address with a port, such as 127.0.0.1:9747"))
 }

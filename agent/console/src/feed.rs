@@ -189,6 +189,8 @@ fn burst(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use groundswell_daemon::control::testing::{TEST_TIMEOUT, TestServer};
     use groundswell_protocol::node::Event;
 
@@ -219,7 +221,7 @@ mod tests {
             agent.fake.log.push(Event::Policy { version });
         }
         let mut news = follow(agent.client.clone());
-        assert!(matches!(next(&mut news).await, FeedUpdate::Status(..)));
+        assert_matches!(next(&mut news).await, FeedUpdate::Status(..));
         assert_eq!(numbers_up_to(&mut news, 3).await, [1, 2, 3]);
         agent.fake.log.push(Event::PersistFailed);
         assert_eq!(numbers_up_to(&mut news, 4).await, [4]);

@@ -215,6 +215,7 @@ impl Job for MigrationJob {
 
 #[cfg(test)]
 mod tests {
+
     use groundswell_api::calls::{Call, Request as _};
     use groundswell_protocol::digest::Digest;
     use tokio::time::timeout;

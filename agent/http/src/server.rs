@@ -3,7 +3,6 @@
 //! [`serve`] does it all. A server that has more to do with each connection, such as TLS, calls the two halves itself:
 //! [`accept`] and [`serve_connection`].
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -63,7 +62,7 @@ impl Handler {
     /// Takes an axum router, which is always ready.
     pub fn of_router<R>(router: R) -> Self
     where
-        R: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send>,
+        R: Service<Request<Incoming>, Response = Response<Body>, Error = !, Future: Send>,
         R: Clone + Send + Sync + 'static,
     {
         Self::new(move |request| router.clone().call(request).map(|Ok(response)| response))
@@ -159,7 +158,7 @@ pub fn serve_connection(
     closing: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let service = service_fn(move |request| handler.answer(request).map(Ok::<_, Infallible>));
+        let service = service_fn(move |request| handler.answer(request).map(Ok::<_, !>));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(limits.head_time).max_buf_size(limits.buffer);
         let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
@@ -191,7 +190,7 @@ pub fn serve_http2_streams(
     closing: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let service = service_fn(move |request| handler.answer(request).map(Ok::<_, Infallible>));
+        let service = service_fn(move |request| handler.answer(request).map(Ok::<_, !>));
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_EVERY);
         builder.max_concurrent_streams(streams_max).max_send_buf_size(limits.buffer);

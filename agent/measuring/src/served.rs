@@ -124,7 +124,7 @@ impl ServedLog {
     pub(super) async fn open(path: PathBuf) -> Self {
         let file = path.clone();
         let bytes = tokio::task::spawn_blocking(move || read_bounded(&file, FILE_BYTES_MAX).ok()).await;
-        let text = String::from_utf8_lossy(&bytes.ok().flatten().unwrap_or_default()).into_owned();
+        let text = String::from_utf8_lossy_owned(bytes.ok().flatten().unwrap_or_default());
         let spans = Spans::from_text(&text, unix_seconds());
         Self { path, opened: Instant::now(), spans, saved_at: 0, is_changed: false, saving: None }
     }

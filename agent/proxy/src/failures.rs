@@ -59,7 +59,7 @@ impl EventReader {
     /// Returns whether it has seen an event named `error`, or an object that begins with an `error`, as those of
     /// OpenAI's and Ollama's APIs do.
     pub(crate) fn has_error(&self) -> bool {
-        let json = self.line.strip_prefix(b"data:").unwrap_or(&self.line);
+        let json = self.line.trim_prefix(b"data:");
         let is_set =
             |value: &[u8]| ![&b"null"[..], b"false", b"\"\"", b"0"].iter().any(|no| value.starts_with(no));
         self.has_error || self.line == b"event:error" || json.strip_prefix(b"{\"error\":").is_some_and(is_set)

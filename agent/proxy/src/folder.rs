@@ -153,7 +153,7 @@ impl Site {
         let mut headers = HeaderMap::new();
         let kind = mime_guess::from_path(path).first_raw().unwrap_or("application/octet-stream");
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-        let inside = path.strip_prefix(&self.folder).unwrap_or(path);
+        let inside = path.trim_prefix(&self.folder);
         headers.insert(CACHE_CONTROL, hashed::cache_control(&format!("/{}", inside.display())));
 
         let mut chosen = path.to_owned();

@@ -289,6 +289,8 @@ fn warn_of_census(pinned: Option<&Census>, bundle: &FleetBundle, warnings: &mut 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -299,6 +301,6 @@ mod tests {
         let [paris, tokyo] = ["Europe/Paris", "Asia/Tokyo"].map(|name| time_zones::find(name).unwrap());
         manifest.plan.schedule.time_zones = vec![paris.clone(), TimeZone { offsets: paris.offsets, ..tokyo }];
         let warnings: Vec<String> = warn_of_time_zones(&manifest, 1_800_000_000).collect();
-        assert!(matches!(&warnings[..], [one] if one.contains("Asia/Tokyo")), "{warnings:?}");
+        assert_matches!(&warnings[..], [one] if one.contains("Asia/Tokyo"), "{warnings:?}");
     }
 }

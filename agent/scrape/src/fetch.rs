@@ -41,7 +41,7 @@ pub(super) async fn page(
     reader: Reader,
     timeout: Duration,
 ) -> Result<(Page, Option<Process>), Failure> {
-    let path = endpoint.path.strip_prefix('/').unwrap_or(&endpoint.path);
+    let path = endpoint.path.trim_prefix('/');
     // Without the IPv6 scope, which a URL cannot hold.
     let url = format!("http://{}/{path}", SocketAddr::new(endpoint.address.ip(), endpoint.address.port()));
     let fetch = async {

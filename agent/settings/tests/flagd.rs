@@ -75,9 +75,7 @@ fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
     let mut metadata = Default::default();
     for step in steps {
         let quoted: Vec<&str> = step.split('"').skip(1).step_by(2).collect();
-        let last = |before: &str| {
-            step.split_once(before).map_or("", |(_, rest)| rest.strip_suffix('"').unwrap_or(rest))
-        };
+        let last = |before: &str| step.split_once(before).map_or("", |(_, rest)| rest.trim_suffix('"'));
         let holds = match step {
             _ if step.contains("-flag with key") => {
                 kind = step.split([' ', '-']).nth(2).unwrap_or_default();

@@ -151,7 +151,7 @@ impl DatasetRecord {
                 setxattr(folder.path(), self.attribute(), &number.to_le_bytes(), XattrFlags::empty()).is_ok()
                     && folder.open().and_then(|file| file.sync_all()).is_ok();
             marks.push(Mark {
-                path: path.strip_prefix(&directories.data).unwrap_or(&path).to_owned(),
+                path: path.trim_prefix(&directories.data).to_owned(),
                 inode: found.ino(),
                 born: found.created().ok(),
                 number: if is_set { number } else { before },

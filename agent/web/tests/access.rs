@@ -100,7 +100,7 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, line: &str, b
     let mut answer = Vec::new();
     let _ = stream.write_all(request.as_bytes()).await.and(stream.flush().await);
     let _ = stream.read_to_end(&mut answer).await;
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy_owned(answer)
 }
 
 fn between<'a>(text: &'a str, before: &str, after: char) -> &'a str {

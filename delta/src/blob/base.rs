@@ -142,6 +142,8 @@ impl<F: ReadAt> ReadAt for Concatenated<F> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::memory::MemoryTree;
     use crate::scan;
@@ -176,7 +178,7 @@ mod tests {
             let changed = files.with("b", vec![3; bytes]);
             let opened = Base::open(&tree, &changed, &[1, 0]);
             let outcome = opened.and_then(|base| base.verify_sources(&tree, &[1, 0]));
-            assert!(matches!(outcome, Err(Reason::OldChanged)));
+            assert_matches!(outcome, Err(Reason::OldChanged));
             assert!(Base::open(&tree, &changed, &[0; 9]).is_err());
         }
     }

@@ -1,5 +1,6 @@
 //! Tests of tree deltas: round trips, source selection and malformed input.
 
+use std::assert_matches;
 use std::io;
 
 use proptest::prelude::*;
@@ -16,7 +17,7 @@ use super::plan::{self, GroupKind, PlannedGroup};
 use super::{DELTA_MAGIC, body, files, framing};
 
 /// Encodes a body with an empty base.
-fn compress(bytes: &[u8]) -> Result<Vec<u8>, std::convert::Infallible> {
+fn compress(bytes: &[u8]) -> Result<Vec<u8>, !> {
     let old: &[u8] = &[];
     Ok(body::make(&old, &bytes, &Options::default(), &mut |_| {}).unwrap())
 }
@@ -169,13 +170,13 @@ fn another_old_or_new_tree_is_refused_before_writing() {
         begun += output.created;
         result.unwrap_err().reason
     };
-    assert!(matches!(apply(&release.new_tree, &digest, &limits), Reason::OtherOld { .. }));
+    assert_matches!(apply(&release.new_tree, &digest, &limits), Reason::OtherOld { .. });
     let other = release.old_tree.digest();
-    assert!(matches!(apply(&release.old_tree, &other, &limits), Reason::OtherNew { .. }));
+    assert_matches!(apply(&release.old_tree, &other, &limits), Reason::OtherNew { .. });
     let few = Limits { new_bytes: release.new_tree.bytes() - 1, ..limits };
-    assert!(matches!(apply(&release.old_tree, &digest, &few), Reason::Limit { .. }));
+    assert_matches!(apply(&release.old_tree, &digest, &few), Reason::Limit { .. });
     let few = Limits { entries: 2, ..limits };
-    assert!(matches!(apply(&release.old_tree, &digest, &few), Reason::Limit { .. }));
+    assert_matches!(apply(&release.old_tree, &digest, &few), Reason::Limit { .. });
     assert_eq!(begun, 0);
 }
 
@@ -188,7 +189,7 @@ fn a_delta_beyond_its_limit_is_refused() {
     let mut output = MemoryTree::default();
     let result =
         apply_tree(old, &release.old, &release.delta[..], &digest, &mut output, &ScratchMemory, &few);
-    assert!(matches!(result.unwrap_err().reason, Reason::Limit { what: "bytes of delta", .. }));
+    assert_matches!(result.unwrap_err().reason, Reason::Limit { what: "bytes of delta", .. });
 }
 
 #[test]
@@ -202,7 +203,7 @@ fn a_changed_old_file_is_this_disks_fault() {
     ] {
         let old = release.old.clone().with(file, content);
         let error = DeltaFixture { old, ..sample() }.refused(&release.delta);
-        assert!(matches!(error.reason, Reason::OldChanged), "{error}");
+        assert_matches!(error.reason, Reason::OldChanged, "{error}");
         assert_eq!(error.fault(), Fault::Old);
         assert!(error.file.is_some());
     }
@@ -232,7 +233,7 @@ fn files_that_change_while_a_delta_is_made_are_noticed() {
         let trees = (&release.old_tree, &release.new_tree);
         let error = diff_trees(trees.0, &old, trees.1, &new, &Options::default(), io::sink(), &mut |_| {})
             .unwrap_err();
-        assert!(matches!(&error, DiffError::Changed { file: found } if *found == path(file)), "{error}");
+        assert_matches!(&error, DiffError::Changed { file: found } if *found == path(file));
     }
 }
 
@@ -293,7 +294,7 @@ fn a_delta_over_the_work_budget_is_refused_up_front() {
     };
     let mut output = MemoryTree::default();
     let error = release.apply(&release.forged((0..FILES).map(group).collect()), &mut output).unwrap_err();
-    assert!(matches!(error.reason, Reason::Limit { what: "bytes of work", .. }), "{error}");
+    assert_matches!(error.reason, Reason::Limit { what: "bytes of work", .. }, "{error}");
     assert_eq!((error.fault(), output.created), (Fault::Delta, 0));
     // A few of them are within the budget.
     let whole = |file: u32| (GroupKind::Whole, vec![file], group(file).2);
@@ -341,12 +342,12 @@ fn a_tree_is_built_from_chunks_and_a_wrong_chunk_is_named() {
             Ok(bytes)
         };
         let error = build_from_chunks(&tree, &mut lie, &mut MemoryTree::default()).unwrap_err();
-        assert!(matches!(error.reason, Reason::ChunkOther { .. }), "{error}");
+        assert_matches!(error.reason, Reason::ChunkOther { .. }, "{error}");
         assert_eq!(error.file, Some(path("bin/tool-1.3")));
     }
     let mut none = |_: &crate::ChunkRef| Err(io::ErrorKind::NotFound.into());
     let error = build_from_chunks(&tree, &mut none, &mut MemoryTree::default()).unwrap_err();
-    assert!(matches!(error.reason, Reason::ChunkMissing { .. }), "{error}");
+    assert_matches!(error.reason, Reason::ChunkMissing { .. }, "{error}");
 }
 
 /// Golden vector.

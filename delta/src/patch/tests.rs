@@ -1,5 +1,7 @@
 //! Tests of single-file patches: round trips, limits and malformed input.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -124,7 +126,7 @@ fn every_truncation_is_refused() {
         assert_eq!(error.fault(), Fault::Delta, "at {length}: {error}");
     }
     let error = applied(&old, &[&patch[..], b"x"].concat()).unwrap_err();
-    assert!(matches!(error.reason, Reason::Malformed(_)));
+    assert_matches!(error.reason, Reason::Malformed(_));
 }
 
 #[test]
@@ -136,7 +138,7 @@ fn a_wrong_old_file_is_reported() {
     other.reverse();
     for old in [shorter, &other] {
         let error = applied(old, &patch).unwrap_err();
-        assert!(matches!(error.reason, Reason::OtherOldFile { .. }), "{error}");
+        assert_matches!(error.reason, Reason::OtherOldFile { .. }, "{error}");
     }
 }
 
@@ -146,9 +148,9 @@ fn limits_are_enforced() {
     let mut new = Vec::new();
     let mut try_with = |limits: Limits| apply(&&b"old"[..], &patch, &mut new, &ScratchMemory, &limits);
     let few = Limits { new_bytes: 999, ..Limits::default() };
-    assert!(matches!(try_with(few).unwrap_err().reason, Reason::Limit { found: 1000, .. }));
+    assert_matches!(try_with(few).unwrap_err().reason, Reason::Limit { found: 1000, .. });
     let few = Limits { delta_bytes: patch.len() as u64 - 1, ..Limits::default() };
-    assert!(matches!(try_with(few).unwrap_err().reason, Reason::Limit { .. }));
+    assert_matches!(try_with(few).unwrap_err().reason, Reason::Limit { .. });
     assert!(new.is_empty());
 }
 

@@ -1,5 +1,6 @@
 //! Tests of applying chains of deltas.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::io;
 
@@ -149,7 +150,7 @@ fn a_chain_needs_one_to_eight_deltas() {
     let many = vec![history.deltas[0].clone(); 9];
     history.versions = vec![history.versions[0].clone(); 10];
     let error = history.apply(&many, &mut output, &CountingScratch::default()).unwrap_err();
-    assert!(matches!(error.reason, Reason::Limit { what: "chained deltas", .. }));
+    assert_matches!(error.reason, Reason::Limit { what: "chained deltas", .. });
     assert_eq!(output.created, 0);
 }
 

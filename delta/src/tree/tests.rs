@@ -1,5 +1,7 @@
 //! Tests of tree encoding, validation and verification, and a generator of random trees.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use crate::memory::{MemoryTree, path};
@@ -175,7 +177,7 @@ fn impossible_counts_sizes_and_headers_are_refused() {
     many.extend_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(Tree::decode(&many), Err(TreeError::Truncated { entry: 0 }));
     let huge = vec![0; crate::TREE_ENCODING_BYTES_MAX + 1];
-    assert!(matches!(Tree::decode(&huge), Err(TreeError::TooLarge { .. })));
+    assert_matches!(Tree::decode(&huge), Err(TreeError::TooLarge { .. }));
     assert_eq!(Tree::decode(b"GSTREE\x03\x00"), Err(TreeError::Version(3)));
     assert_eq!(Tree::decode(b"nothing"), Err(TreeError::NotATree));
     // More files than a disk holds, each within bounds.

@@ -1,5 +1,6 @@
 //! Each format, with its feature on and off, against a patch that a released `swell` made (`tests/released/`).
 
+use std::assert_matches;
 use std::fs;
 
 use groundswell_delta::{Limits, Options, Reason, ScratchMemory, apply, diff};
@@ -23,7 +24,7 @@ fn check(name: &str, is_built: bool, missing: &str) {
         assert!(patch.len() <= released.len() + 8, "the patch has grown to {} bytes", patch.len());
     } else {
         let error = applied(&released).unwrap_err();
-        assert!(matches!(error.reason, Reason::MissingFeature(_)), "{error}");
+        assert_matches!(error.reason, Reason::MissingFeature(_), "{error}");
         assert!(error.to_string().contains(&format!("`{missing}`")), "{error}");
     }
 }

@@ -371,6 +371,8 @@ fn bytes_of(bytes: u64, pieces: &PieceSet) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::identity::PublicKey;
     use crate::transfer::PIECE_BYTES;
@@ -491,7 +493,7 @@ mod tests {
         );
         assert_eq!(upload.request(Time(0), peer(20), wanted(1, &[])), UploadDecision::Queued);
         let referred = upload.request(Time(0), peer(20), wanted(2, &[]));
-        assert!(matches!(referred, UploadDecision::Refer(peers) if peers.len() == PEERS_NAMED_MAX));
+        assert_matches!(referred, UploadDecision::Refer(peers) if peers.len() == PEERS_NAMED_MAX);
         assert_eq!(
             upload.request(Time(0), peer(20), wanted(3, &insisting)),
             UploadDecision::Queued,

@@ -174,6 +174,8 @@ fn default_failure_threshold() -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn http(path: &str) -> Probe {
@@ -218,7 +220,7 @@ mod tests {
             Probe { success_threshold: 0, ..http("/") },
             Probe { failure_threshold: PROBE_THRESHOLD_MAX + 1, ..http("/") },
         ] {
-            assert!(matches!(probe.check(), Err(ProbeFault::OutOfBounds { .. })), "{probe:?}");
+            assert_matches!(probe.check(), Err(ProbeFault::OutOfBounds { .. }), "{probe:?}");
         }
         assert_eq!(
             check_probes(&vec![http("/"); PROBES_MAX + 1]),

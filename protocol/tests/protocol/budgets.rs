@@ -1,5 +1,7 @@
 //! Budgets of unavailable machines, and the leases behind them.
 
+use std::assert_matches;
+
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::status::gates::Wait;
 use groundswell_protocol::time::Span;
@@ -63,7 +65,7 @@ fn a_machine_that_is_down_uses_up_its_zones_budget() {
     fleet.advance(MINUTE.times(2));
     assert_eq!(Vec::from_iter(fleet.tried(rollout)), [1, 2, 4, 5]);
     let gates = fleet.rollout(3, rollout).unwrap().gates;
-    assert!(matches!(gates.my_wait, Some(Wait::Lease { refused: true, .. })), "{gates:?}");
+    assert_matches!(gates.my_wait, Some(Wait::Lease { refused: true, .. }), "{gates:?}");
     assert_eq!(
         (gates.full[0].zone.as_deref(), &gates.full[0].silent[..]),
         (Some("a"), &[fleet.machines[0].id][..])

@@ -1,5 +1,6 @@
 //! Nodes converge under any reordering, loss or duplication of messages, even with sync alone.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -230,7 +231,7 @@ fn an_idle_fleet_syncs_rarely_and_writes_nothing() {
     let writes: Vec<u64> = fleet.machines.iter().map(|m| m.disk.write_count).collect();
     fleet.advance(MINUTE.times(10));
     for (_, _, event) in &fleet.events[before..] {
-        assert!(matches!(event, Event::Synced { learned: 0, .. }), "{event:?}");
+        assert_matches!(event, Event::Synced { learned: 0, .. });
     }
     assert!(fleet.events.len() - before < 4 * 10 * 4, "about one sync per node per minute");
     assert_eq!(writes, fleet.machines.iter().map(|m| m.disk.write_count).collect::<Vec<_>>());

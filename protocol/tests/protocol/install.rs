@@ -1,5 +1,6 @@
 //! Installing a release on one node: fetch, stage, trial, confirm and revert.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use groundswell_protocol::digest::Digest;
@@ -324,8 +325,9 @@ fn a_stopped_release_is_neither_fetched_nor_staged() {
     fleet.command(0, rollout, Instruction::Stop);
     fleet.advance(MINUTE);
     for node in 0..3 {
-        assert!(
-            matches!(fleet.stage(node, rollout), Some(Stage::Known | Stage::Staged | Stage::Reverted)),
+        assert_matches!(
+            fleet.stage(node, rollout),
+            Some(Stage::Known | Stage::Staged | Stage::Reverted),
             "{node}"
         );
     }

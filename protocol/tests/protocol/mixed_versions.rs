@@ -1,5 +1,6 @@
 //! Fleets in which some agents are older than a release needs.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
@@ -183,7 +184,7 @@ fn an_agent_too_old_for_a_release_reports_it_and_keeps_its_version() {
     let named = fleet.status(0).needs_agent;
     let [newer] = named.as_slice() else { panic!("{named:?}") };
     assert_eq!((newer.needs, newer.name.to_string()), (needs, "web 2.0".to_owned()));
-    assert!(matches!(&newer.name, DocumentName::Release { version, .. } if version == "2.0"));
+    assert_matches!(&newer.name, DocumentName::Release { version, .. } if version == "2.0");
     let needs_agent = |_: usize, event: &Event| matches!(event, Event::NeedsAgent { .. });
     assert_eq!(fleet.count_events(needs_agent), 1, "it is reported once");
     assert!(fleet.status(0).rollouts.is_empty() && runs(&fleet, 0) == Some(tree(FIRST)));

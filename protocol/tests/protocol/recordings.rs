@@ -1,5 +1,6 @@
 //! Replaying a recording reproduces a node's effects without its key. Also covers damaged recordings.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
@@ -209,5 +210,5 @@ fn invalid_recordings_are_refused_with_a_specific_error() {
         opening(Recording::open(&RecordedNode::release(&Fixtures::new(1))).expect("one").head().clone());
     let at = bytes.len();
     append(&mut bytes, &Block::Effects(Effects::default()));
-    assert!(matches!(error(&bytes), Unreadable::Strange { at: found } if found >= at));
+    assert_matches!(error(&bytes), Unreadable::Strange { at: found } if found >= at);
 }

@@ -1,5 +1,6 @@
 //! Replicas beside drains, other components, reboots and the time of day. The simulator has their safety properties.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
@@ -177,7 +178,7 @@ fn a_replica_that_fails_moves_unless_all_do() {
     assert_eq!((fleet.holders("web-1"), fleet.replicas_ended()), (vec![0, 1], 0));
     [0, 2, 3, 4].into_iter().for_each(|node| fleet.set_unhealthy(node, "web-1", false));
     fleet.advance(MINUTE.times(3));
-    assert!(matches!(fleet.holders("web-1")[..], [0, 2..=4]), "{:?}", fleet.group("web"));
+    assert_matches!(fleet.holders("web-1")[..], [0, 2..=4], "{:?}", fleet.group("web"));
 }
 
 #[test]
@@ -215,7 +216,7 @@ fn a_removed_component_is_not_ready_keeps_nothing_apart_and_can_come_back() {
     assert_eq!(fleet.holders("db-3"), [2]);
     fleet.crash(2);
     fleet.advance(MINUTE);
-    assert!(matches!(fleet.holders("db-3")[..], [0 | 3]), "{:?}", fleet.group("db"));
+    assert_matches!(fleet.holders("db-3")[..], [0 | 3], "{:?}", fleet.group("db"));
     assert!(fleet.group("db").unwrap().is_settled());
 }
 
@@ -252,7 +253,7 @@ fn without_most_grantors_replicas_stay_as_they_are() {
     fleet.start(4);
     fleet.input(4, Input::Capacity(Capacity::default()));
     fleet.advance(MINUTE);
-    assert!(matches!(fleet.holders("web-1")[..], [0, 1 | 4]), "{:?}", fleet.group("web"));
+    assert_matches!(fleet.holders("web-1")[..], [0, 1 | 4], "{:?}", fleet.group("web"));
 }
 
 #[test]

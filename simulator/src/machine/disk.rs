@@ -200,6 +200,7 @@ impl Disk {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn boot(id: WriteId, number: u32) -> Write {

@@ -106,6 +106,8 @@ impl Records {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -122,7 +124,7 @@ mod tests {
         assert!(names.is_sorted_by(|one, other| one < other));
         assert_eq!(names[3], RecordKey::Fact(255));
         for odd in ["fact/7", "fact/00000000000000FF", "fact/+000000000000007"] {
-            assert!(matches!(RecordKey::from(odd.as_bytes().to_vec()), RecordKey::Other(_)), "{odd}");
+            assert_matches!(RecordKey::from(odd.as_bytes().to_vec()), RecordKey::Other(_), "{odd}");
         }
     }
 

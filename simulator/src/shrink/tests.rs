@@ -1,5 +1,6 @@
 //! Tests that artificial failures shrink to exactly their cause.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::{Failing, Reproduces, Settings, Shrinker, has_same_failure, shrink};
@@ -56,8 +57,9 @@ fn liveness_failure_keeps_its_heal_and_publish_steps() {
     let splits = |s: &Scenario| s.steps.iter().any(|step| matches!(step.act, Act::Split { .. }));
     let small = shrunk(big(), true, &|f| splits(&f.scenario)).scenario;
     let acts: Vec<&Act> = small.steps.iter().map(|step| &step.act).collect();
-    assert!(
-        matches!(acts.as_slice(), [Act::Publish { release: 1, .. }, Act::Split { .. }, Act::Heal]),
+    assert_matches!(
+        acts.as_slice(),
+        [Act::Publish { release: 1, .. }, Act::Split { .. }, Act::Heal],
         "{acts:?}"
     );
     assert_eq!((small.nodes, small.liars.len()), (1, 0));
@@ -104,7 +106,7 @@ fn an_impossible_goal_shrinks_to_one_machine_and_the_release() {
     scenario.releases[1].health = crate::scenario::releases::HealthModel::Good;
     scenario.goal = Goal::Stops(1);
     let (end, _) = swarm::play(&scenario, 3, false);
-    assert!(matches!(end, RunResult::Breached { property: Property::L3, .. }), "{end}");
+    assert_matches!(end, RunResult::Breached { property: Property::L3, .. });
     let small = shrink(Failing { scenario, seed: 3 }, &end, SETTINGS, &mut |_, _| {});
     assert!(has_same_failure(&end, &swarm::play(&small.scenario, small.seed, false)));
     assert_eq!((small.scenario.nodes, small.scenario.steps.len()), (1, 1), "{:?}", small.scenario);

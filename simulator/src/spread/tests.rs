@@ -1,5 +1,7 @@
 //! Tests determinism, traffic, sites and churn on small fleets.
 
+use std::assert_matches;
+
 use super::*;
 
 fn small() -> Plan {
@@ -100,7 +102,7 @@ fn invalid_plans_are_rejected() {
         Plan { sites: 9, ..small() },
         Plan { site_line: Some(0), ..small() },
     ] {
-        assert!(matches!(play(&plan, &mut |_| {}), Err(SpreadError::InvalidPlan(_))), "{plan:?}");
+        assert_matches!(play(&plan, &mut |_| {}), Err(SpreadError::InvalidPlan(_)), "{plan:?}");
     }
 }
 

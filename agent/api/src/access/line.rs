@@ -4,7 +4,6 @@
 //! nor a Ctrl-C, and silence means that the other end is gone, never that it is slow.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -200,7 +199,7 @@ async fn read_frames(
     mut reader: FrameReader,
     shared: &Arc<Shared>,
     events: &mpsc::Sender<io::Result<Event>>,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     loop {
         let frame = reader.receive(SILENCE_MAX).await?;
         if let Some(event) = shared.handle(&frame)? {
@@ -209,7 +208,7 @@ async fn read_frames(
     }
 }
 
-async fn write_frames(mut writer: FrameWriter, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) -> Infallible {
+async fn write_frames(mut writer: FrameWriter, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) -> ! {
     loop {
         let queued = timeout(PING_AFTER, frames.recv()).await.ok().flatten();
         let frame = queued.unwrap_or_else(|| encode(PING, 0, &[]));

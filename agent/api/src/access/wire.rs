@@ -1,6 +1,5 @@
 //! Frames on a stream, each after its length as two bytes, and their encryption between an operator and a machine.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,11 +135,7 @@ pub(super) fn cut() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was lost")
 }
 
-async fn pass_on(
-    from: &mut FrameReader,
-    to: &mut FrameWriter,
-    silence_max: Duration,
-) -> io::Result<Infallible> {
+async fn pass_on(from: &mut FrameReader, to: &mut FrameWriter, silence_max: Duration) -> io::Result<!> {
     loop {
         let frame = from.receive(silence_max).await?;
         to.send(&frame).await?;

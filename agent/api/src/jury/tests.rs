@@ -1,5 +1,6 @@
 //! Tests a member outside the jury against jurors on a network in memory.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ async fn unchanged_votes_travel_once_and_an_outdated_view_is_dropped() {
         tokio::time::advance(Duration::from_secs(pause_s)).await;
     }
     let sizes = jury.answer_sizes.lock().unwrap().clone();
-    assert!(matches!(sizes[..], [first, second] if second < first), "{sizes:?}");
+    assert_matches!(sizes[..], [first, second] if second < first, "{sizes:?}");
 
     jury.network.disconnect(node(0));
     assert!(lacks_votes(&at_member(), &jury.show(at_member()).await));

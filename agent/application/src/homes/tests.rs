@@ -1,5 +1,7 @@
 //! Homes are chosen from answers that the tests make up.
 
+use std::assert_matches;
+
 use groundswell_release::sample::{large_status, node};
 use proptest::prelude::*;
 
@@ -92,6 +94,6 @@ fn a_new_project_with_failover_begins_on_one_machine() {
     let mut project = ProjectHomes::find(&services);
     project.settle_around(&services[0].0, &services);
     let [db, web] = services.map(|(service, _)| project.home(&service, false, &[audience]));
-    assert!(matches!(db, Home::Machine(_)));
+    assert_matches!(db, Home::Machine(_));
     assert_eq!(db, web);
 }

@@ -186,8 +186,8 @@ pub fn read_passphrase(path: &Path) -> Result<String, Problem> {
 /// Strips the trailing newline that editors add.
 fn parse_passphrase(bytes: Vec<u8>) -> Result<String, String> {
     let text = text::decode(&bytes).map_err(|why| why.to_string())?;
-    let line = text.strip_suffix('\n').unwrap_or(&text);
-    let line = line.strip_suffix('\r').unwrap_or(line);
+    let line = text.trim_suffix('\n');
+    let line = line.trim_suffix('\r');
     match line {
         "" => Err("it is empty".to_owned()),
         line if line.contains('\n') => Err("it has several lines".to_owned()),

@@ -52,7 +52,7 @@ pub struct PublishArgs {
 
 /// Reads `1.05x`, or `1.05`, as thousandths.
 fn parse_multiple(text: &str) -> Result<u32, String> {
-    let number = text.strip_suffix('x').unwrap_or(text);
+    let number = text.trim_suffix('x');
     let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if !digits(whole) || !digits(part) || part.len() > 3 {

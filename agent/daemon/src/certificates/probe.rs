@@ -230,15 +230,17 @@ fn judge(host: &str, answers: Vec<Result<(), Miss>>) -> Leads {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn a_front_with_another_account_is_neither_proof_nor_a_stranger() {
         let verdict = |body: &str| check_answer(body.as_bytes(), "token", "new");
-        assert!(matches!(
+        assert_matches!(
             ["token.new\n", "token.old", "<html>"].map(verdict),
             [Ok(()), Err(Fault::OtherAccount), Err(Fault::Stranger(_))]
-        ));
+        );
     }
 
     #[test]
@@ -248,8 +250,8 @@ mod tests {
         let silent = || miss(io::Error::other("down").into());
         let stranger = || miss(Fault::Stranger(StatusCode::NOT_FOUND));
         assert_eq!(judge("shop.test", vec![Ok(()), Ok(())]), Leads::Here);
-        assert!(matches!(judge("shop.test", vec![Ok(()), silent()]), Leads::Partly(_)));
-        assert!(matches!(judge("shop.test", vec![Ok(()), silent(), stranger()]), Leads::Elsewhere(_)));
-        assert!(matches!(judge("shop.test", vec![silent(), silent()]), Leads::Elsewhere(_)));
+        assert_matches!(judge("shop.test", vec![Ok(()), silent()]), Leads::Partly(_));
+        assert_matches!(judge("shop.test", vec![Ok(()), silent(), stranger()]), Leads::Elsewhere(_));
+        assert_matches!(judge("shop.test", vec![silent(), silent()]), Leads::Elsewhere(_));
     }
 }

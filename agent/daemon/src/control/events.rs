@@ -123,6 +123,8 @@ impl EventStream {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn event(version: u32) -> Event {
@@ -182,6 +184,6 @@ mod tests {
             log.push(event(version));
         }
         let first = log.subscribe(0).next().await;
-        assert!(matches!(first[0], StreamLine::Event(_)), "a new reader was promised nothing older");
+        assert_matches!(first[0], StreamLine::Event(_), "a new reader was promised nothing older");
     }
 }

@@ -31,7 +31,7 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8
     let _ = stream.write_all(request).await;
     let mut answer = Vec::new();
     let _ = timeout(TEST_TIMEOUT, stream.read_to_end(&mut answer)).await.unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy_owned(answer)
 }
 
 #[tokio::test]

@@ -71,6 +71,8 @@ fn beyond_budget(needs: u64, left: u64) -> DriverError {
 #[cfg(test)]
 mod tests {
 
+    use std::assert_matches;
+
     use groundswell_release::sample::node;
 
     use super::*;
@@ -98,7 +100,7 @@ mod tests {
         let left = budget.bytes_left().unwrap();
         assert_eq!(budget.restrict(left, vec![hub, neighbour]), Ok(vec![hub, neighbour]));
         assert_eq!(budget.restrict(left + 1, vec![hub, neighbour]), Ok(vec![neighbour]));
-        assert!(matches!(budget.restrict(left + 1, vec![hub]), Err(DriverError::Refused(_))));
+        assert_matches!(budget.restrict(left + 1, vec![hub]), Err(DriverError::Refused(_)));
 
         budget.line = line(false, 1_000);
         assert_eq!(budget.restrict(left + 1, vec![hub]), Ok(vec![hub]));

@@ -52,7 +52,7 @@ pub(super) fn meaning(name: &Name) -> Meaning {
         [labels @ .., ring, "ring"] if !labels.is_empty() => (labels, Some((*ring).to_owned())),
         _ => (labels, None),
     };
-    let plain = |label: &str| label.strip_prefix('_').unwrap_or(label).to_owned();
+    let plain = |label: &str| label.trim_prefix('_').to_owned();
     let (component, port) = match labels {
         [component, "_tcp"] => (plain(component), None),
         [port, "_tcp", component @ ..] => (component.join("."), Some(plain(port))),

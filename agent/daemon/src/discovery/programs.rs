@@ -10,7 +10,7 @@ pub(super) async fn run(program: &str, arguments: &[&str]) -> io::Result<String>
     let output = output.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
     let said = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        Ok(String::from_utf8_lossy_owned(output.stdout))
     } else {
         Err(io::Error::other(format!("`{program}` says: {}", said.trim())))
     }

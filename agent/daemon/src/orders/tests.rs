@@ -121,7 +121,7 @@ async fn answers(orders: &Orders, members: &TestMembers, caller: NodeId, order: 
     let mut bytes = Vec::new();
     far.read_to_end(&mut bytes).await.unwrap();
     bytes.extend(last.unwrap_or_else(|error| message::failure(&error)));
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 #[tokio::test]

@@ -112,7 +112,7 @@ fn read_text(path: &Path) -> io::Result<String> {
     };
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy_owned(bytes))
 }
 
 fn ends_with_newline(file: &mut File) -> io::Result<bool> {

@@ -130,7 +130,7 @@ async fn request(service: SocketAddr) -> io::Result<String> {
     stream.write_all(REQUEST).await?;
     let mut answer = Vec::new();
     stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    Ok(String::from_utf8_lossy_owned(answer))
 }
 
 #[cfg(test)]

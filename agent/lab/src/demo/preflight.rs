@@ -139,7 +139,7 @@ fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
             if meta.is_dir() {
                 pending.push(path);
             } else if meta.is_file() && meta.len() > 0 {
-                let inside = path.strip_prefix(tree).unwrap_or(&path).to_owned();
+                let inside = path.trim_prefix(tree).to_owned();
                 let is_mentioned = trial.contains(&*entry.file_name().to_string_lossy());
                 let likelihood = (is_mentioned, meta.len());
                 files.push((Reverse(likelihood), inside));

@@ -229,6 +229,8 @@ impl Service {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -237,7 +239,7 @@ mod tests {
         assert!(run(directory.path()).unwrap_err().to_string().contains("service.toml"));
         for text in ["", "version = 1", "version = \"1\"\nfails = true"] {
             std::fs::write(directory.path().join(SETTINGS_FILE), text).expect("write");
-            assert!(matches!(run(directory.path()), Err(DemoServiceError::Settings { .. })), "{text:?}");
+            assert_matches!(run(directory.path()), Err(DemoServiceError::Settings { .. }), "{text:?}");
         }
     }
 }

@@ -326,6 +326,8 @@ pub(super) fn seconds(from: u64, to: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use groundswell_protocol::facts::Failure;
     use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
@@ -392,7 +394,7 @@ mod tests {
             numbers: HealthNumbers::default(),
             note: "500".to_owned(),
         };
-        assert!(matches!(record(&mut timeline, 0, 2_000, vote), Some(Milestone::Failed(_, _))));
+        assert_matches!(record(&mut timeline, 0, 2_000, vote), Some(Milestone::Failed(_, _)));
         record(&mut timeline, 0, 2_100, opened(2));
         record(&mut timeline, 0, 4_000, Event::Stopped { rollout: ROLLOUT, why: String::new() });
         assert_eq!(timeline.waves(), [Wave { nodes: 2, seconds: 3.0 }]);

@@ -1,5 +1,6 @@
 //! Tests of requests and their answers.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,7 +82,7 @@ impl Peer {
 fn only_admitted_machines_are_introduced_to_each_other() {
     let peer = Peer::new();
     peer.ask(1);
-    assert!(matches!(peer.ask(9), Answer::Waiting { .. }));
+    assert_matches!(peer.ask(9), Answer::Waiting { .. });
     let Answer::Admitted { contacts, bundle } = peer.ask(2) else { panic!("not admitted") };
     assert_eq!(contacts, [contact(1)]);
 
@@ -95,7 +96,7 @@ fn a_crowd_is_asked_to_pause_and_cannot_exceed_its_token() {
     let answers = Vec::from_iter((10..140).map(|seed| peer.ask(seed)));
     assert_eq!(answers[0], Answer::Waiting { is_member: true, pause: Duration::ZERO });
     assert_eq!(answers[100], Answer::Waiting { is_member: true, pause: Duration::from_secs(1) });
-    assert!(matches!(answers[116], Answer::Refused(_)));
+    assert_matches!(answers[116], Answer::Refused(_));
     assert_eq!(peer.hearing.waiting_count(), 116);
 }
 

@@ -100,6 +100,8 @@ fn is_state_of(event: &LinkEvent, wanted: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use groundswell_protocol::identity::PublicKey;
     use groundswell_protocol::version::AgentVersion;
@@ -151,8 +153,8 @@ mod tests {
             backlog.push(LinkEvent::Down { node: NODE });
         }
         backlog.push(LinkEvent::Up { node: NODE });
-        assert!(matches!(backlog.pop(), Some(LinkEvent::Down { .. })));
-        assert!(matches!(backlog.pop(), Some(LinkEvent::Up { .. })));
+        assert_matches!(backlog.pop(), Some(LinkEvent::Down { .. }));
+        assert_matches!(backlog.pop(), Some(LinkEvent::Up { .. }));
         assert!(backlog.is_empty());
     }
 }

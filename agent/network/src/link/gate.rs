@@ -4,7 +4,6 @@
 //! decides by key and direction only; the swarm task closes connections that are no longer allowed.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -124,7 +123,7 @@ impl std::error::Error for NotAdmitted {}
 
 impl NetworkBehaviour for Gate {
     type ConnectionHandler = dummy::ConnectionHandler;
-    type ToSwarm = Infallible;
+    type ToSwarm = !;
 
     fn handle_established_inbound_connection(
         &mut self,

@@ -1,7 +1,6 @@
 //! Limits concurrent inbound handshakes per IP address, so that a stalling client cannot lock others out.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv6Addr};
 use std::task::{Context, Poll};
 
@@ -53,7 +52,7 @@ pub(super) fn network_of(ip: IpAddr) -> IpAddr {
 
 impl NetworkBehaviour for HandshakeLimit {
     type ConnectionHandler = dummy::ConnectionHandler;
-    type ToSwarm = Infallible;
+    type ToSwarm = !;
 
     fn handle_pending_inbound_connection(
         &mut self,

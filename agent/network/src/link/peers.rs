@@ -205,6 +205,8 @@ fn encode(mut entries: Vec<NodeAddresses>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures::io::Cursor;
     use proptest::prelude::*;
 
@@ -257,21 +259,21 @@ mod tests {
     #[test]
     fn lengths_outside_the_range_are_refused_before_anything_is_read() {
         for length in [0, u32::try_from(ANSWER_BYTES_MAX + 1).unwrap(), u32::MAX] {
-            assert!(matches!(read(&length.to_be_bytes()), Err(QueryError::Length { .. })));
+            assert_matches!(read(&length.to_be_bytes()), Err(QueryError::Length { .. }));
         }
         let longest = u32::try_from(ANSWER_BYTES_MAX).unwrap();
-        assert!(matches!(read(&longest.to_be_bytes()), Err(QueryError::Stream(_))), "truncated");
+        assert_matches!(read(&longest.to_be_bytes()), Err(QueryError::Stream(_)), "truncated");
     }
 
     #[test]
     fn too_many_nodes_or_addresses_are_refused() {
         for entries in [sample_entries(ANSWER_NODES_MAX + 1, 1, 8), sample_entries(1, ADDRESSES_MAX + 1, 8)] {
-            assert!(matches!(read(&framed(&entries)), Err(QueryError::Malformed)));
+            assert_matches!(read(&framed(&entries)), Err(QueryError::Malformed));
         }
         let mut trailing = framed(&sample_entries(1, 1, 8));
         trailing[3] += 1;
         trailing.push(0);
-        assert!(matches!(read(&trailing), Err(QueryError::Malformed)));
+        assert_matches!(read(&trailing), Err(QueryError::Malformed));
     }
 
     #[test]

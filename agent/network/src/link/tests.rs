@@ -5,6 +5,7 @@ mod overlay;
 mod peer_exchange;
 mod starting;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
@@ -404,27 +405,27 @@ async fn a_port_in_use_is_a_clear_error() {
         let mut settings = settings(1);
         settings.listen = vec![taken.parse().unwrap()];
         let error = Link::start(settings).await.err().expect("the port is in use");
-        assert!(matches!(error, LinkError::AddressInUse { .. }), "{error:?}");
+        assert_matches!(error, LinkError::AddressInUse { .. });
         assert!(error.to_string().contains(&taken), "{error}");
     }
     // Not even another agent's port is shared.
     let first = start_over_tcp(2, &nodes([2])).await;
     let mut settings = settings(1);
     settings.listen = vec![first.link.own_addresses()[0].parse().unwrap()];
-    assert!(matches!(Link::start(settings).await.err(), Some(LinkError::AddressInUse { .. })));
+    assert_matches!(Link::start(settings).await.err(), Some(LinkError::AddressInUse { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_listen_and_bootstrap_addresses_are_rejected() {
     let mut with_listen = settings(1);
     with_listen.listen = vec!["/ip4/127.0.0.1/udp/1".parse().unwrap()];
-    assert!(matches!(Link::start(with_listen).await.err(), Some(LinkError::NotListenable { .. })));
+    assert_matches!(Link::start(with_listen).await.err(), Some(LinkError::NotListenable { .. }));
     let mut with_bootstrap = settings(1);
     with_bootstrap.bootstrap = vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()];
-    assert!(matches!(
+    assert_matches!(
         Link::start(with_bootstrap).await.err(),
         Some(LinkError::Address(AddressError::BootstrapWithoutKey { .. }))
-    ));
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

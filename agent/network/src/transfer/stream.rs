@@ -112,6 +112,8 @@ pub(super) async fn with_write_timeout(step: impl Future<Output = io::Result<()>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use groundswell_protocol::digest::Digest;
     use groundswell_protocol::transfer::wire::{Answer, Ask};
 
@@ -153,7 +155,7 @@ mod tests {
         assert_eq!(offence_of(&read.unwrap_err()), Some(Offence::Slow));
         assert!(took < 90, "{took} s");
         let (read, took) = read_at_rate(1_000).await;
-        assert!(matches!(read, Ok(Some(Answer::Piece { piece: 3, .. }))), "after {took} s: {read:?}");
+        assert_matches!(read, Ok(Some(Answer::Piece { piece: 3, .. })), "after {took} s: {read:?}");
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! Tests swarms in one process, over in-memory streams and real folders.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
@@ -376,7 +377,7 @@ async fn a_corrupt_peer_is_reported_and_the_blob_completes() {
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&blob), vec![id(9)]).unwrap();
     let event = timeout(TIMEOUT, receiver.events.recv()).await.unwrap();
-    assert!(matches!(event, Some(TransferEvent::Corrupt { peer, .. }) if peer == id(9)));
+    assert_matches!(event, Some(TransferEvent::Corrupt { peer, .. }) if peer == id(9));
     receiver.transfer.add_holders(Digest::of(&blob), vec![id(9), publisher.id]).unwrap();
     assert!(receiver.stored(&[want(&blob)]).await.is_empty(), "named once");
     assert_eq!(receiver.store.read(&Digest::of(&blob)).unwrap(), Some(blob));

@@ -410,10 +410,8 @@ impl Compose {
     fn lines(&self, remarks: &Remarks) -> Vec<String> {
         let mut lines = Vec::new();
         for Remark { path, why } in remarks.borrow().iter() {
-            let place = self
-                .source_files
-                .place_of(path)
-                .map(|(file, line)| (file.strip_prefix(&self.folder).unwrap_or(file), line));
+            let place =
+                self.source_files.place_of(path).map(|(file, line)| (file.trim_prefix(&self.folder), line));
             let prefix = match place {
                 Some((file, line)) => format!("{}:{line}: ", file.display()),
                 None => String::new(),

@@ -34,7 +34,7 @@ impl<'a> Location<'a> {
     fn new(project: &'a Path, path: &'a Path) -> Self {
         let (levels_up, root) =
             project.ancestors().enumerate().find(|(_, root)| path.starts_with(root)).unwrap_or((0, project));
-        Self { root, levels_up, relative: path.strip_prefix(root).unwrap_or(path) }
+        Self { root, levels_up, relative: path.trim_prefix(root) }
     }
 
     /// Returns the folder of a release that stands for `root`.

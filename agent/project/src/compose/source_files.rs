@@ -136,7 +136,7 @@ impl SourceFiles {
 
     /// If `value` is a mount like `./data:/data`, or the `target` of one, makes that target a key of `volumes`.
     fn add_mount_target(&mut self, key: &Key, value: &str) {
-        let item = key.path.strip_suffix(&["target".to_owned()]).unwrap_or(&key.path);
+        let item = key.path.trim_suffix(&["target".to_owned()]);
         let Some((_, list)) = item.split_last() else { return };
         if list.last().is_none_or(|name| name != "volumes") {
             return;

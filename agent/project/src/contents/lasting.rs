@@ -164,7 +164,7 @@ impl Linker<'_> {
         let original = self.context.project.join(path);
         // Whoever names `public` does not mean the local files in `public/uploads`.
         let is_named = self.context.build.files.iter().flatten().any(|named| {
-            let named = named.strip_prefix(".").unwrap_or(named);
+            let named = named.trim_prefix(".");
             path.starts_with(named)
                 && self.context.definition.project_state().any(|state| named.starts_with(state))
         });

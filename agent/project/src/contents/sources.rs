@@ -150,7 +150,7 @@ impl Sources {
     }
 
     fn is_excused(&self, gap: &Gap) -> bool {
-        let mut file = gap.path.strip_prefix(&self.root).unwrap_or(&gap.path).to_owned();
+        let mut file = gap.path.trim_prefix(&self.root).to_owned();
         if gap.kind == GapKind::Submodule {
             // A pattern like `theme/` matches only a folder, so a file in it is asked for.
             file.push("file");

@@ -97,7 +97,7 @@ impl Manager {
     fn lock_text(&self) -> Result<String, Problem> {
         let Some(path) = &self.lock else { return Ok(String::new()) };
         let bytes = std::fs::read(path).map_err(|error| Problem::reading(path, &error))?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(String::from_utf8_lossy_owned(bytes))
     }
 
     pub(super) fn how_to_lock(&self) -> String {

@@ -98,7 +98,7 @@ impl Exporter {
         if let Some(check) = self.check {
             run(check)?;
         }
-        Ok(String::from_utf8_lossy(&run(self.export)?).into_owned())
+        Ok(String::from_utf8_lossy_owned(run(self.export)?))
     }
 
     fn run(&self, listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, CliError> {

@@ -159,7 +159,7 @@ impl Listing {
 fn locked_workspace(project: &Path) -> Result<Option<&Path>, CliError> {
     let Some(top) = project.ancestors().find(|folder| Kind::Uv.is_in(folder)) else { return Ok(None) };
     let manifest = read_table(&top.join(PYPROJECT))?;
-    let member = project.strip_prefix(top).unwrap_or(project);
+    let member = project.trim_prefix(top);
     let is_named_in = |list: &str| {
         entries(&manifest, list).iter().filter_map(Value::as_str).any(|pattern| matches_glob(pattern, member))
     };

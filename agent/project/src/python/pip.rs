@@ -75,7 +75,7 @@ fn applicable(installer: &Installer<'_>, list: &Requirements, processor: &str) -
     let mut python = programs::command(&programs.python.path, scratch.path());
     python.args(["-c", include_str!("markers.py")]).arg(target.full_version()).arg(processor).arg(file);
     let printed = programs.tools.output(LABEL, &mut python, "see whether `python3 -m pip` works")?;
-    Ok(String::from_utf8_lossy(&printed).into_owned())
+    Ok(String::from_utf8_lossy_owned(printed))
 }
 
 /// Installs ready-made wheels if there are any, and else builds them.

@@ -316,7 +316,7 @@ fn host_of(request: &Request<Body>) -> Option<(String, bool)> {
     let written = written_host(request)?;
     let (name, port) = written.split_once(':').unwrap_or((written, "80"));
     let port: u16 = port.parse().ok()?;
-    Some((name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase(), port != 80))
+    Some((name.trim_suffix('.').to_ascii_lowercase(), port != 80))
 }
 
 /// Returns the longest of a name's paths with which `path` begins, and its service.
@@ -337,7 +337,7 @@ fn rewrite_target(request: &mut Request<Body>, prefix: &str) -> Option<()> {
     }
     if !prefix.is_empty() {
         let rest = parts.path_and_query.as_ref()?.as_str().strip_prefix(prefix)?;
-        let target = format!("/{}", rest.strip_prefix('/').unwrap_or(rest));
+        let target = format!("/{}", rest.trim_prefix('/'));
         parts.path_and_query = Some(PathAndQuery::try_from(target).ok()?);
 
         // Only a trusted proxy's is left.

@@ -1,5 +1,6 @@
 //! Fronts before small servers, over loopback.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -213,7 +214,7 @@ async fn until(stream: &mut impl Stream, end: &str) -> String {
 async fn rest_of(stream: &mut impl Stream) -> String {
     let mut read = Vec::new();
     let _ = timeout(PATIENCE, stream.read_to_end(&mut read)).await.expect("it is closed");
-    String::from_utf8_lossy(&read).into_owned()
+    String::from_utf8_lossy_owned(read)
 }
 
 async fn wait_for(condition: impl Fn() -> bool) {
@@ -333,7 +334,7 @@ async fn a_handshake_for_an_unknown_name_or_for_none_gets_no_certificate() {
     for name in ["other.test", "127.0.0.1"] {
         let Err(error) = machine.secure(name, "h2").await else { panic!("{name} was served") };
         let cause = error.get_ref().unwrap().downcast_ref::<rustls::Error>();
-        assert!(matches!(cause, Some(rustls::Error::AlertReceived(_))), "{error}");
+        assert_matches!(cause, Some(rustls::Error::AlertReceived(_)), "{error}");
     }
     assert_eq!(machine.ask(get("/")).await.status(), 503);
 }

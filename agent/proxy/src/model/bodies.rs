@@ -39,6 +39,7 @@ pub(super) async fn read_if_small(body: Body) -> io::Result<Upload> {
 
 #[cfg(test)]
 mod tests {
+
     use http_body_util::BodyExt;
 
     use super::*;

@@ -99,7 +99,7 @@ pub fn check_file(tree: &Path, file: &Path) -> Result<(), Problem> {
     if !holds_key(open_regular(file)?).map_err(|error| Problem::reading(file, &error))? {
         return Ok(());
     }
-    refuse_keys(tree, vec![file.strip_prefix(tree).unwrap_or(file).display().to_string()])
+    refuse_keys(tree, vec![file.trim_prefix(tree).display().to_string()])
 }
 
 /// Refuses a release with key files, as an older program may have built. What cannot be read is left to others.

@@ -120,7 +120,7 @@ fn sets_key(line: &str, end: &str) -> bool {
             return false;
         }
         let value = rest.trim_start_matches(['=', ':', ' ', '\t']);
-        let value = value.strip_prefix(QUOTES).unwrap_or(value);
+        let value = value.trim_prefix(QUOTES);
         is_literal(value.split(QUOTES).next().unwrap_or_default())
     })
 }

@@ -49,7 +49,7 @@ impl Host {
             return Err("leave the port out, since [front] in each machine's agent.toml sets that");
         }
         let name = url.domain().ok_or("a certificate needs a name, and this is an IP address")?;
-        let name = name.strip_suffix('.').unwrap_or(name);
+        let name = name.trim_suffix('.');
         if name.len() > NAME_BYTES_MAX || !name.split('.').all(is_dns_label) {
             return Err("each part of a name has 1 to 63 letters, digits and inner dashes");
         }

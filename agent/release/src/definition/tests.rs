@@ -1,5 +1,6 @@
 //! Tests the reading and checking of definitions.
 
+use std::assert_matches;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
 use groundswell_protocol::trust::plan::Plan;
@@ -138,10 +139,8 @@ fn each_mistake_has_its_line_and_a_way_out() {
         ("scaling.queue = { command = [], target = 1 }", "must name a program"),
     ] {
         let found = Definition::parse(&format!("run = 's'\n{line}")).unwrap_err();
-        assert!(
-            matches!(&found[..], [Diagnostic { line: Some(2), what }] if what.contains(expected)),
-            "{line}: {found:?}"
-        );
+        assert_matches!(&found[..], [Diagnostic { line: Some(2), what }] if what.contains(expected),
+            "{line}: {found:?}");
     }
     assert_eq!(Definition::parse("rnu = 's'\ngrace = 'x'\n[ports]\na = 0\nb = 'x'").unwrap_err().len(), 4);
 }
@@ -245,6 +244,6 @@ fn keys_that_exclude_each_other_are_one_mistake() {
         ("packages = ['a.deb']\nrun = 's'\nboot.kernel = 'k'", "has its own hooks"),
     ] {
         let found = Definition::parse(text).unwrap_err();
-        assert!(matches!(&found[..], [one] if one.what.contains(expected)), "{text}: {found:?}");
+        assert_matches!(&found[..], [one] if one.what.contains(expected), "{text}: {found:?}");
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn keep_untracked(key: &Path) -> io::Result<()> {
     let folder = parent(key).canonicalize()?;
     let name = key.file_name().unwrap_or_default();
     let Some(top) = folder.ancestors().find(|top| top.join(".git").exists()) else { return Ok(()) };
-    let within = folder.strip_prefix(top).unwrap_or(&folder).join(name);
+    let within = folder.trim_prefix(top).join(name);
     if Ignoring::by_files(top, FILE).hides(&within) {
         return Ok(());
     }

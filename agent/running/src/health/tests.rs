@@ -1,5 +1,7 @@
 //! Probes against real sockets. Those that run commands need the `swell` binary: `tests/e2e/service/probes.rs`.
 
+use std::assert_matches;
+
 use super::{Monitor, ProbeTarget};
 use crate::service::runner::Program;
 use crate::service::{ServiceState, ServiceStatus};
@@ -302,7 +304,7 @@ async fn a_probe_out_of_bounds_is_refused() {
     let (reports, _receiver) = mpsc::channel(1);
     let probe = Probe { period_ms: 0, ..get(0) };
     let refused = Monitor::start(vec![probe], bare_target(Path::new("/")), reports);
-    assert!(matches!(refused, Err(ProbeFault::OutOfBounds { field: "period_ms", .. })));
+    assert_matches!(refused, Err(ProbeFault::OutOfBounds { field: "period_ms", .. }));
 }
 
 #[tokio::test(start_paused = true)]

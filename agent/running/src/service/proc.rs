@@ -174,7 +174,7 @@ pub fn read_bounded(path: &Path) -> io::Result<String> {
     // Such a file does not tell its size, and a buffer that grows takes a system call for each step.
     let mut bytes = Vec::with_capacity(FILE_USUAL_BYTES);
     fs::File::open(path)?.take(FILE_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy_owned(bytes))
 }
 
 #[cfg(test)]

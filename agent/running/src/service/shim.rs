@@ -12,7 +12,6 @@ use super::sandbox::Confinement;
 use super::{attached, freeze, image, lease, package, watcher};
 use groundswell_storage::access::OWN_COPY;
 use rustix::process::{Signal, set_parent_process_death_signal};
-use std::convert::Infallible;
 use std::ffi::{CStr, OsStr, OsString};
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -133,7 +132,7 @@ fn install(files: &[OsString]) -> u8 {
 }
 
 /// Confines this process, and execs the program. Returns only on failure.
-fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infallible> {
+fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<!> {
     let mut confinement = Confinement::inherited()?;
     confinement.fill_in_secrets()?;
     confinement.enter(Rights::inherited()?.as_ref(), agent_files(Path::new(program), arguments))?;

@@ -107,7 +107,7 @@ impl Server {
                 while !head.ends_with(b"\r\n\r\n")
                     && stream.read_buf(&mut head).await.is_ok_and(|read| read > 0)
                 {}
-                seen.lock().expect("lock").push(String::from_utf8_lossy(&head).into_owned());
+                seen.lock().expect("lock").push(String::from_utf8_lossy_owned(head));
                 let answered = answer(stream, number);
                 answered.await;
             }

@@ -76,7 +76,7 @@ fn read_entry(text: &str, start: usize, format: Format) -> Result<(&str, Entry),
     }
     let mut key = line[..separator.unwrap_or(line.len())].trim();
     if format == Format::Env {
-        key = key.strip_prefix("export ").unwrap_or(key).trim();
+        key = key.trim_prefix("export ").trim();
         if separator.is_none() || key.is_empty() || key.contains(char::is_whitespace) {
             return Err("write NAME=value");
         }

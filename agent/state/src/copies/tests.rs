@@ -1,5 +1,6 @@
 //! Sends snapshots to stores in this process, and fetches them into another data folder.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
@@ -261,9 +262,7 @@ async fn a_full_holder_drops_older_copies_but_never_the_newest() {
         assert_eq!(fleet.copy(&noise(time, 100_000), time.into()).await.1.holders, HOLDERS);
     }
     let failure = fleet.copy(&noise(4, 200_000), 4).await.1.failure;
-    assert!(
-        matches!(failure, Some((_, TransferError::Target(error))) if error.to_string().contains("copies_bytes_max"))
-    );
+    assert_matches!(failure, Some((_, TransferError::Target(error))) if error.to_string().contains("copies_bytes_max"));
     assert!(fleet.restore(&fleet.stores[0].list().pop().unwrap()).await == noise(3, 100_000));
 }
 

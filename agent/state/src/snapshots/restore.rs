@@ -406,15 +406,17 @@ fn create_private(folder: &Handle) -> io::Result<Handle> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn a_restore_that_cannot_be_undone_says_so() {
         let folder = tempfile::tempdir().unwrap();
         let moves = [(folder.path().join("rows"), folder.path().join("aside"))];
-        assert!(matches!(abandon(&[], &moves, SnapshotError::Interrupted), SnapshotError::HalfRestored(_)));
+        assert_matches!(abandon(&[], &moves, SnapshotError::Interrupted), SnapshotError::HalfRestored(_));
 
         fs::write(folder.path().join("aside"), "").unwrap();
-        assert!(matches!(abandon(&[], &moves, SnapshotError::Interrupted), SnapshotError::Interrupted));
+        assert_matches!(abandon(&[], &moves, SnapshotError::Interrupted), SnapshotError::Interrupted);
     }
 }

@@ -1,5 +1,6 @@
 //! Snapshots of real folders. With `TMPDIR` on XFS or btrfs they use reflinks.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
@@ -150,8 +151,8 @@ fn damage_is_found_changes_no_state_and_is_not_inherited() {
         File::options().write(true).open(path).unwrap().write_all_at(b"rot", 20).unwrap();
         machine.write("newer", "data");
         let before = picture(&machine.state);
-        assert!(matches!(machine.snapshots.restore(1), Err(SnapshotError::Damaged { .. })));
-        assert!(matches!(machine.snapshots.verify(1), Err(SnapshotError::Damaged { .. })));
+        assert_matches!(machine.snapshots.restore(1), Err(SnapshotError::Damaged { .. }));
+        assert_matches!(machine.snapshots.verify(1), Err(SnapshotError::Damaged { .. }));
         assert_eq!(picture(&machine.state), before);
         machine.snapshots.verify(machine.snapshot().id).unwrap();
     }
@@ -169,7 +170,7 @@ fn pruning_spares_new_pinned_and_manual_ones_and_ids_do_not_repeat() {
     assert_eq!(machine.snapshots.prune(1, &[3]).unwrap(), [4, 2]);
     assert_eq!(machine.chunks(), 4, "a chunk and a piece of the index for each");
     machine.snapshots.remove(5).unwrap();
-    assert!(matches!(machine.snapshots.verify(5), Err(SnapshotError::NotFound { id: 5 })));
+    assert_matches!(machine.snapshots.verify(5), Err(SnapshotError::NotFound { id: 5 }));
     assert_eq!(machine.snapshot().id, 6);
 }
 
@@ -312,7 +313,7 @@ fn files_may_vanish_and_others_may_verify_meanwhile() {
             let file = machine.write("spool/job", round.to_le_bytes());
             for snapshot in machine.snapshots.list().unwrap() {
                 let outcome = machine.snapshots.verify(snapshot.id);
-                assert!(matches!(outcome, Ok(()) | Err(SnapshotError::NotFound { .. })), "{outcome:?}");
+                assert_matches!(outcome, Ok(()) | Err(SnapshotError::NotFound { .. }));
             }
             fs::remove_dir_all(parent(&file)).unwrap();
         }
@@ -402,7 +403,7 @@ fn what_was_only_copied_ahead_never_becomes_a_snapshot() {
     let mut draft = machine.draft();
     draft.copy_ahead(&Limits::default()).unwrap();
     let late = Limits { deadline: Some(Instant::now()), ..Limits::default() };
-    assert!(matches!(draft.capture(&late), Err(SnapshotError::Interrupted)));
+    assert_matches!(draft.capture(&late), Err(SnapshotError::Interrupted));
     assert!(draft.finish(&Limits::default()).is_err());
     assert_eq!((machine.chunks(), machine.snapshots.ids().unwrap()), (0, vec![]));
 }
@@ -487,7 +488,7 @@ fn a_full_disk_is_named_and_leaves_the_state_whole() {
     let before = picture(&machine.state);
     let chunks = machine.chunks();
     let check = |error: SnapshotError| {
-        assert!(matches!(error, SnapshotError::Full { .. }), "{error}");
+        assert_matches!(error, SnapshotError::Full { .. });
         assert_eq!(picture(&machine.state), before);
         assert_eq!(machine.chunks(), chunks);
         assert_eq!(machine.snapshots.ids().unwrap(), [earlier.id]);

@@ -77,7 +77,7 @@ pub(super) fn write(
 
     for Tree { named, attributes, excluded, listing, .. } in trees {
         // Relative, so that a data directory can be moved or copied.
-        let path = to_bytes(named.strip_prefix(&snapshots.data).unwrap_or(&named));
+        let path = to_bytes(named.trim_prefix(&snapshots.data));
         let user = attributes.as_ref().map_or(0, |attributes| attributes.user);
         writer.files.packer.push(&Record::Root { path, attributes })?;
         for path in excluded {

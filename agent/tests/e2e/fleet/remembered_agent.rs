@@ -76,7 +76,7 @@ fn commands_find_the_fleet_directory_of_a_parent_unless_they_make_one() {
     let below = |line: &str| {
         let output = fleet.command(line).current_dir(fleet.path("web/src")).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        String::from_utf8_lossy_owned(output.stdout)
     };
     assert!(below("status").contains("node    a ("));
     assert_eq!(below("fleet show --json"), fleet.ok("fleet show --json"));

@@ -90,7 +90,7 @@ fn each_kind_of_receiver_gets_one_message_for_an_event() {
     fleet.ok("rollback web 1 --key fleet/keys/release.key --waves --yes");
     until("the rollback", || titles(&server).contains(&"Resolved: web is being rolled back to 1".to_owned()));
     assert!(fleet.ok("history report --dir fleet").contains(">rolled back<"));
-    let tested = String::from_utf8_lossy(&fleet.run("notifications test").stdout).into_owned();
+    let tested = String::from_utf8_lossy_owned(fleet.run("notifications test").stdout);
     assert!(
         tested.matches("delivered").count() == 4 && tested.contains("only some: gone@example.org"),
         "{tested}"

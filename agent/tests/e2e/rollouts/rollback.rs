@@ -13,7 +13,7 @@ use crate::support::{Fleet, until};
 /// Runs `swell` in the fleet directory itself, checks its exit code, and returns all its output.
 fn run(fleet: &Fleet, line: &str, code: i32) -> String {
     let output = fleet.command(line).current_dir(fleet.path("fleet")).output().expect("swell runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
     text
 }

@@ -70,7 +70,7 @@ fn assert_failed_by(rollout: &RolloutStatus, metric: &str) {
 /// A report on a rollout that was stopped has an exit code of its own.
 fn output_of(fleet: &Fleet, node: usize, line: &str) -> String {
     let output = fleet.run(&format!("{line} @{}", fleet.machine(node).name()));
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let text = String::from_utf8_lossy_owned(output.stdout);
     println!("$ swell {line}\n{text}");
     text
 }

@@ -1,5 +1,6 @@
 //! Opening, passing, adopting and closing sockets.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::sync::Arc;
 
@@ -69,7 +70,7 @@ async fn a_taken_port_is_named_with_its_owner() {
     let spec = SocketSpec { address: taken.local_addr().expect("address"), ..any_port("http") };
     let error = fixture.runner.open_socket(spec).await.expect_err("taken");
     let own = format!("process {}", std::process::id());
-    assert!(matches!(&error, ServiceError::AddressInUse { owner, .. } if owner.contains(&own)), "{error}");
+    assert_matches!(&error, ServiceError::AddressInUse { owner, .. } if owner.contains(&own));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Tests services and probes that run as a different user than the agent.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
@@ -54,7 +55,7 @@ async fn a_service_runs_as_its_user_with_its_own_folders_and_private_files() {
     set_mode(fixture.directory.path(), 0o700);
     let mut supervisor = fixture.open().await;
     let error = check_access(&account, &slot).expect_err("a closed folder");
-    assert!(matches!(error, ServiceError::Account { .. }), "{error}");
+    assert_matches!(error, ServiceError::Account { .. });
     assert!(error.to_string().contains("nobody may not enter"), "{error}");
 
     set_mode(fixture.directory.path(), 0o711);

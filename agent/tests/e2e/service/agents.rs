@@ -1,5 +1,6 @@
 //! Tests that services survive an agent restart and are adopted by the next agent.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -173,7 +174,7 @@ async fn an_address_in_use_is_named_with_its_owner_and_harms_no_service() {
     let mut supervisor = fixture.open().await;
     let pid = switch(&mut supervisor, &fixture.version("1", "")).await.expect("start");
     let twice = Supervisor::open("web", fixture.directory.path(), Path::new(SWELL)).await.unwrap_err();
-    assert!(matches!(twice, ServiceError::Supervised { .. }), "{twice}");
+    assert_matches!(twice, ServiceError::Supervised { .. });
 
     let stranger = TcpListener::bind("127.0.0.1:0").expect("bind");
     let taken = stranger.local_addr().expect("address");
@@ -190,7 +191,7 @@ async fn an_address_in_use_is_named_with_its_owner_and_harms_no_service() {
     // 192.0.2.0/24 is reserved for documentation: no machine has it.
     service.ports[1].address = ([192, 0, 2, 1], 1).into();
     let error = switch(&mut supervisor, &service).await.unwrap_err();
-    assert!(matches!(error, ServiceError::Bind { .. }), "{error}");
+    assert_matches!(error, ServiceError::Bind { .. });
     assert!(is_running(pid));
     supervisor.stop().await;
 }

@@ -1,5 +1,6 @@
 //! Tests the keeper: all of a version's processes stop with it, and its sockets and folders last while it runs.
 
+use std::assert_matches;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
@@ -26,7 +27,7 @@ async fn a_version_that_goes_into_the_background_leaves_nothing_behind() {
     let slot = &service.program.slot;
     let mut supervisor = fixture.open().await;
     let error = switch(&mut supervisor, &service).await.unwrap_err();
-    assert!(matches!(error, ServiceError::EndedEarly { .. }), "{error}");
+    assert_matches!(error, ServiceError::EndedEarly { .. });
     assert!(error.to_string().contains("must stay in the foreground"), "{error}");
     supervisor.stop().await;
     assert!(!is_running(read_pid(&slot.join("daemon")).await), "it is gone before anything else is started");

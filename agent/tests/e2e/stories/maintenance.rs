@@ -116,7 +116,7 @@ fn a_job_runs_in_its_window_only_and_goes_with_its_section() {
         let listed = Command::new("systemctl")
             .args(["list-units", "--all", "swell-job:closed*", "swell-job:open*"])
             .output();
-        String::from_utf8_lossy(&listed.expect("systemctl").stdout).into_owned()
+        String::from_utf8_lossy_owned(listed.expect("systemctl").stdout)
     };
     if tested_runner() == RunnerKind::Systemd {
         fleet.until_job("open", |job| {

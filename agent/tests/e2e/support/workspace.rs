@@ -134,7 +134,7 @@ impl Workspace {
     #[track_caller]
     fn repeat(&self, what: &str, line: &str, holds: impl Fn(&str) -> bool) -> String {
         until(what, || {
-            let text = String::from_utf8_lossy(&self.run(line).stdout).into_owned();
+            let text = String::from_utf8_lossy_owned(self.run(line).stdout);
             holds(&text).then_some(text)
         })
     }

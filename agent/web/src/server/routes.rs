@@ -1,6 +1,5 @@
 //! The pages, the stream of their changes, and the two steps of a command.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -188,7 +187,7 @@ async fn changes(
     let subscription = Subscription { site, peer, headers, address, tail, sent: None };
     let events = stream::unfold(subscription, |mut subscription| async move {
         let event = subscription.next_event().await?;
-        Some((Ok::<_, Infallible>(event), subscription))
+        Some((Ok::<_, !>(event), subscription))
     });
     // nginx would otherwise wait until its buffer is full.
     ([("x-accel-buffering", "no")], Sse::new(events.take_until(closing.cancelled_owned()))).into_response()

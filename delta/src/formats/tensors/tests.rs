@@ -1,5 +1,7 @@
 //! Round-trip, size and robustness tests for tensor coding.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::element::ELEMENT_TYPES;
@@ -104,9 +106,9 @@ fn short_stream_is_reported_as_truncated() {
     let delta = encode(&old, &new, &[pair(ElementType::F32, 0, 4096)]).unwrap();
     // More elements are asked for than were written.
     let twice = [(ElementType::F32, &old[..]), (ElementType::F32, &old[..])];
-    assert!(matches!(decode_all(&delta, &twice), Err(Reason::Truncated)));
-    assert!(matches!(decode_all(&delta, &[(ElementType::F32, &old[..4092])]), Err(Reason::Malformed(_))));
-    assert!(matches!(decode_all(&delta, &[(ElementType::F32, &old[..4090])]), Err(Reason::Malformed(_))));
+    assert_matches!(decode_all(&delta, &twice), Err(Reason::Truncated));
+    assert_matches!(decode_all(&delta, &[(ElementType::F32, &old[..4092])]), Err(Reason::Malformed(_)));
+    assert_matches!(decode_all(&delta, &[(ElementType::F32, &old[..4090])]), Err(Reason::Malformed(_)));
 }
 
 #[test]

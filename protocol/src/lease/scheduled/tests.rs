@@ -1,5 +1,6 @@
 //! Single rules of schedules, on a network without delay. The simulator's `schedules` plays them under random faults.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 
 use super::*;
@@ -137,7 +138,7 @@ fn a_run_costs_three_calls_for_each_machine_and_each_grantor() {
 fn one_machine_reports_a_failure_until_a_run_succeeds() {
     let mut fleet = Fleet { outcome: Some(Err("exit code 1".to_owned())), ..Fleet::new(5) };
     fleet.play(FIRST, 120);
-    assert!(matches!(fleet.troubles()[..], [Trouble::Ended(_)]));
+    assert_matches!(fleet.troubles()[..], [Trouble::Ended(_)]);
     fleet.outcome = Some(Ok(()));
     fleet.feed(4, Input::Demand);
     fleet.play(FIRST + 120, 30);
@@ -151,7 +152,7 @@ fn an_interrupted_run_is_reported_and_not_repeated() {
     fleet.off = vec![fleet.runner];
     fleet.play(FIRST + 10, 120);
     assert_eq!(fleet.starts, [FIRST]);
-    assert!(matches!(fleet.troubles()[..], [Trouble::Ended(Run { state: RunState::Interrupted, .. })]));
+    assert_matches!(fleet.troubles()[..], [Trouble::Ended(Run { state: RunState::Interrupted, .. })]);
 }
 
 #[test]

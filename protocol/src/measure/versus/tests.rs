@@ -1,5 +1,7 @@
 //! Sites under an old and a new version, second by second.
 
+use std::assert_matches;
+
 use super::{Evidence, History, Symptom, Verdict, Watched};
 use crate::measure::traffic::{Outcomes, Repeats, RouteId, Traffic};
 use crate::time::{Span, Time};
@@ -150,7 +152,7 @@ fn failures_without_a_success_never_pass() {
 #[test]
 fn an_outage_that_the_old_version_shares_neither_passes_nor_blames() {
     let mut site = Site::busy();
-    assert!(matches!(site.run(600, |_| repeated(served(0, 50), 50)), Verdict::Shared(_)));
+    assert_matches!(site.run(600, |_| repeated(served(0, 50), 50)), Verdict::Shared(_));
     assert_eq!(site.run(15, |_| of_shop(served(50, 0))), Verdict::Sound);
 }
 

@@ -1,5 +1,7 @@
 //! Shows each obstacle, and what an operator's consent does.
 
+use std::assert_matches;
+
 use super::*;
 use crate::identity::PublicKey;
 use crate::state::hearing::PATIENCE;
@@ -226,11 +228,11 @@ fn data_from_another_environment_needs_consent_unless_it_is_carried_over() {
         assert_eq!(case.decide(), Verdict::Hold(Obstacle::OtherEnvironment));
 
         case.is_carried_over = true;
-        assert!(matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production"));
+        assert_matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production");
 
         case.is_carried_over = false;
         case.consent_to(Origin::Here);
-        assert!(matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production"));
+        assert_matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production");
     }
 }
 
@@ -247,6 +249,6 @@ fn a_generation_names_the_snapshot_that_it_was_restored_from() {
         let own = claim(ME, 1, 5).restored(Some(Position::default()));
         let mut case = Case::new(Some(own.clone()), Some(own), Files::Recorded);
         case.consent_to(origin);
-        assert!(matches!(case.decide(), Verdict::Start(claim) if claim.restored_from == wanted));
+        assert_matches!(case.decide(), Verdict::Start(claim) if claim.restored_from == wanted);
     }
 }

@@ -1,5 +1,7 @@
 //! Tests grants, referrals and send order.
 
+use std::assert_matches;
+
 use super::*;
 use crate::identity::PublicKey;
 use crate::transfer::groups::GroupSet;
@@ -39,7 +41,7 @@ fn a_small_blob_is_sent_directly_while_the_uplink_keeps_up() {
     let served = (1..100).take_while(|from| ask(&mut upload, 0, *from) == UploadDecision::Queued).count();
     assert_eq!(served, 16);
     assert_eq!(ask(&mut upload, 5, 50), UploadDecision::Busy, "it may have room in a moment");
-    assert!(matches!(ask(&mut upload, 50, 50), UploadDecision::Refer(_)), "the uplink is slow");
+    assert_matches!(ask(&mut upload, 50, 50), UploadDecision::Refer(_), "the uplink is slow");
     (1..=16).for_each(|from| upload.on_report(Time(51), peer(from), Digest([7; 32]), &[0]));
     assert_eq!(ask(&mut upload, 52, 50), UploadDecision::Queued);
 }

@@ -281,7 +281,7 @@ impl Start {
 
     fn read_date_and_time(text: &str) -> Option<Self> {
         let (day, rest) = split_date(text)?;
-        let time = rest.strip_prefix(['T', 't']).unwrap_or(rest).trim_start();
+        let time = rest.trim_prefix(['T', 't']).trim_start();
         let (second, rest) = split_clock(time).map_or((0, rest), |(clock, rest)| (clock.second, rest));
         // Fractions of a second do not matter.
         let rest = rest.strip_prefix('.').map_or(rest, |fraction| split_digits(fraction).1).trim();

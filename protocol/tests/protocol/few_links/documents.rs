@@ -1,5 +1,6 @@
 //! Documents that go from neighbour to neighbour.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use groundswell_protocol::bounds::{FRAME_MAX, OFFER_ENTRIES_MAX};
@@ -113,7 +114,7 @@ fn after_a_wrong_patch_the_whole_is_asked_for_and_then_another_neighbour() {
     let wrong = Frame::Patch { entry, patch };
     assert_eq!(deliver(&mut fleet, 19, 20, &wrong), [], "it was not asked");
     let requests = deliver(&mut fleet, 21, 20, &wrong);
-    assert!(matches!(&requests[..], [Frame::DocumentRequest { sketch, .. }] if sketch.is_empty()));
+    assert_matches!(&requests[..], [Frame::DocumentRequest { sketch, .. }] if sketch.is_empty());
     assert_eq!(deliver(&mut fleet, 21, 20, &wrong), []);
 
     fleet.crash(21);

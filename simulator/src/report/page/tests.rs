@@ -1,5 +1,6 @@
 //! Tests that pages are well-formed, self-contained, escaped, small and deterministic.
 
+use std::assert_matches;
 use std::path::PathBuf;
 
 use super::{check_writable, render, write};
@@ -53,7 +54,7 @@ fn well_formed(page: &str) -> String {
     assert!(open.is_empty(), "left open: {open:?}");
     for (index, _) in text.match_indices('&') {
         let entity = text[index..].split_once(';').map(|(entity, _)| entity);
-        assert!(matches!(entity, Some("&amp" | "&lt" | "&gt" | "&quot" | "&#39")), "{entity:?}");
+        assert_matches!(entity, Some("&amp" | "&lt" | "&gt" | "&quot" | "&#39"));
     }
     text
 }

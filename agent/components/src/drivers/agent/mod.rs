@@ -222,7 +222,7 @@ async fn run_proven(
 /// Finds the agent's executable in a version. Its path is relative to the data folder.
 fn program_of(installed: &Installation, version: &Version) -> Result<Program, WorkError> {
     let path = preflight::find_program(&version.base.slot).map_err(WorkError::Failed)?;
-    let relative = path.strip_prefix(installed.data()).unwrap_or(&path);
+    let relative = path.trim_prefix(installed.data());
     Ok(Program { tree: version.tree, path: relative.to_owned() })
 }
 

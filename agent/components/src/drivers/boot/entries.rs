@@ -68,7 +68,7 @@ struct Entry {
 
 impl Entry {
     fn parse(name: &str) -> Option<Self> {
-        let name = name.strip_suffix(".conf").unwrap_or(name);
+        let name = name.trim_suffix(".conf");
         let (name, counter) = name.split_at(name.find('+').unwrap_or(name.len()));
 
         // From the right, since a component's name may have hyphens.

@@ -222,6 +222,7 @@ fn judge_shadow(shadow: Shadow, copies: Copies, is_time_up: bool) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

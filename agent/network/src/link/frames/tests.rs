@@ -1,5 +1,7 @@
 //! Tests of the format of frames on a stream.
 
+use std::assert_matches;
+
 use futures::io::Cursor;
 use groundswell_protocol::overlay::message::MARK;
 use libp2p::core::transport::MemoryTransport;
@@ -99,17 +101,17 @@ fn lengths_outside_the_range_are_refused_before_anything_is_read() {
         push_record(&mut bytes, SINGLE, &vec![0; length]);
         bytes[..bytes.len() - length].to_vec()
     };
-    assert!(matches!(read(&header_of(longest + 1)), Err(ReadError::Length { .. })));
-    assert!(matches!(read(&header_of(longest)), Err(ReadError::Stream(_))), "truncated");
-    assert!(matches!(read_record(SINGLE, &[]), Err(ReadError::Length { .. })));
-    assert!(matches!(read(&[0xfc, 0xff, 0xff, 0x7f]), Err(ReadError::Length { .. })));
+    assert_matches!(read(&header_of(longest + 1)), Err(ReadError::Length { .. }));
+    assert_matches!(read(&header_of(longest)), Err(ReadError::Stream(_)), "truncated");
+    assert_matches!(read_record(SINGLE, &[]), Err(ReadError::Length { .. }));
+    assert_matches!(read(&[0xfc, 0xff, 0xff, 0x7f]), Err(ReadError::Length { .. }));
 }
 
 #[test]
 fn malformed_and_oversized_batches_are_refused() {
     let oversized = History::default().compress(&vec![1; BATCH_BYTES_MAX + 2]).unwrap();
     for (kind, content) in [(COMPRESSED, oversized), (BATCH, vec![0]), (BATCH, vec![2, 1]), (3, vec![1, 1])] {
-        assert!(matches!(read_record(kind, &content), Err(ReadError::Malformed)));
+        assert_matches!(read_record(kind, &content), Err(ReadError::Malformed));
     }
 }
 

@@ -69,7 +69,7 @@ impl Application {
     }
 
     pub(super) fn module(&self) -> String {
-        let path = self.path.strip_prefix(self.root.as_str()).unwrap_or(&self.path);
+        let path = self.path.trim_prefix(self.root.as_str());
         path.trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
     }
 }

@@ -1,5 +1,7 @@
 //! What a container's definition means, and what it is refused for.
 
+use std::assert_matches;
+
 use super::*;
 use crate::definition::{Protocol, Runs, SwitchMode};
 
@@ -10,7 +12,7 @@ fn named(more: &str) -> Result<Definition, String> {
 #[test]
 fn an_archive_is_as_before_unless_it_asks() {
     let plain = Definition::parse("image = 'shop'\nports.http = 80").unwrap();
-    assert!(matches!(&plain.runs, Runs::Container { image: ImageSource::Archive(_), own: None, .. }));
+    assert_matches!(&plain.runs, Runs::Container { image: ImageSource::Archive(_), own: None, .. });
     assert_eq!(plain.ports[0].opened_by, OpenedBy::Program);
     for asks in ["[container]", "ports.http = { address = 80, opened_by = 'proxy' }"] {
         assert!(Definition::parse(&format!("image = 'shop.tar'\n{asks}")).unwrap().container().is_some());

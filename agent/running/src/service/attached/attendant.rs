@@ -1,6 +1,5 @@
 //! `swell exec-service --attend`: connects one command to an operator's line.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
@@ -105,7 +104,7 @@ async fn converse(
 }
 
 /// Copies the operator's input, and closes the command's only after a clean end.
-async fn feed(mut from: PipeReader, input: &mut Option<ChildStdin>) -> Infallible {
+async fn feed(mut from: PipeReader, input: &mut Option<ChildStdin>) -> ! {
     if let Some(to) = input.as_mut()
         && from.copy_to(to).await.is_ok()
     {

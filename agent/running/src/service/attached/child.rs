@@ -1,6 +1,5 @@
 //! The processes of an operator's command: starts them on a terminal or on pipes, signals them, and ends them all.
 
-use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _};
 use std::os::fd::OwnedFd;
@@ -170,7 +169,7 @@ fn set_size(terminal: &OwnedFd, size: WindowSize) -> io::Result<()> {
 }
 
 /// `swell exec-service --lead`: takes control of the terminal, if there is one, and execs the program.
-pub(crate) fn lead(program: &OsStr, arguments: &[OsString]) -> io::Result<Infallible> {
+pub(crate) fn lead(program: &OsStr, arguments: &[OsString]) -> io::Result<!> {
     setsid()?;
     if io::stdin().is_terminal() {
         ioctl_tiocsctty(io::stdin())?;

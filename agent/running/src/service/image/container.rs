@@ -4,7 +4,6 @@
 //! stops it through the engine. The container is created under the name of the service's main process, so that others
 //! can remove it after a kill.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -348,7 +347,7 @@ impl Container {
         std::future::pending().await
     }
 
-    async fn hold_name(&self, setup: &Setup) -> Infallible {
+    async fn hold_name(&self, setup: &Setup) -> ! {
         let naming = Naming { engine: &self.engine, setup, id: self.id(), own_name: &self.name };
         naming.hold_until(&self.ending).await;
         std::future::pending().await
@@ -417,7 +416,7 @@ impl Container {
 
     /// Stops the container once the wrapper is asked to end. The engine sends the image's stop signal, and kills after
     /// the grace period.
-    async fn stop_when_asked(&self) -> Infallible {
+    async fn stop_when_asked(&self) -> ! {
         self.ending.cancelled().await;
         let had_links = self.links.lock().await.stop_routing().await;
         // Clients are waited for only where another version serves meanwhile.
@@ -445,7 +444,7 @@ impl Container {
 
     /// Passes the container's notifications on to the runner. systemd listens only to processes of the unit, which the
     /// container's are not.
-    async fn relay_notifications(&self) -> Infallible {
+    async fn relay_notifications(&self) -> ! {
         loop {
             let message = self.notify.receive().await;
             // Only these: others, such as MAINPID, would speak with this process's authority.

@@ -1,6 +1,5 @@
 //! The task behind an [`Instance`]: watches its process, and restarts it with growing pauses.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +55,7 @@ pub(super) fn spawn(
 
 impl InstanceTask {
     /// Restarts the process after each exit, until the instance is stopped or dropped.
-    async fn run(mut self, first: Process) -> Result<Infallible, Ended> {
+    async fn run(mut self, first: Process) -> Result<!, Ended> {
         let mut backoff = Backoff::new();
         let mut exit = self.watch(first).await?;
         loop {

@@ -2,6 +2,7 @@
 
 mod storage;
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -124,7 +125,7 @@ fn a_copy_that_is_cut_off_is_not_listed_and_resumes() {
     in_every_store(|store| {
         let original = Original::new(1, 0..10);
         original.reads_left.set(4);
-        assert!(matches!(original.send_to(store), Err(TransferError::Source(_))));
+        assert_matches!(original.send_to(store), Err(TransferError::Source(_)));
         assert_eq!(store.copies().unwrap(), []);
 
         original.reads_left.set(6);
@@ -152,7 +153,7 @@ fn a_copy_that_lacks_an_object_cannot_be_committed() {
         let copy = &original.copy;
         let missing = store.begin(copy, &original.names(copy).unwrap()).unwrap();
         store.put(copy, &original.read(copy, &missing).unwrap()).unwrap();
-        assert!(matches!(store.commit(copy), Err(CopyError::DamagedObject)));
+        assert_matches!(store.commit(copy), Err(CopyError::DamagedObject));
         assert_eq!(store.copies().unwrap(), []);
     });
 }
@@ -161,7 +162,7 @@ fn a_copy_that_lacks_an_object_cannot_be_committed() {
 fn a_list_that_its_head_does_not_vouch_for_is_refused() {
     in_every_store(|store| {
         let begun = store.begin(&Original::new(1, 0..2).copy, &[Digest::of(b"other")]);
-        assert!(matches!(begun, Err(CopyError::DamagedList)));
+        assert_matches!(begun, Err(CopyError::DamagedList));
     });
 }
 
@@ -250,5 +251,5 @@ fn a_damaged_pack_is_named_through_a_transfer() {
     let moved = transfer(&original.copy, &backup, &directory(&work, "copies"), &mut |_| {});
     let Err(TransferError::Source(error)) = moved else { panic!("{moved:?}") };
     let error = BackupError::try_from(error).unwrap();
-    assert!(matches!(error, BackupError::Bucket { fault: BucketFault::DamagedPack { .. }, .. }), "{error:?}");
+    assert_matches!(error, BackupError::Bucket { fault: BucketFault::DamagedPack { .. }, .. });
 }

@@ -203,7 +203,7 @@ impl Snapshots {
             let node = &tree.nodes[number];
             let attributes = node.attributes();
             if path == root {
-                let path = to_bytes(root.strip_prefix(&self.data).unwrap_or(root));
+                let path = to_bytes(root.trim_prefix(&self.data));
                 packer.push(&Record::Root { path, attributes: Some(attributes) })?;
                 continue;
             }

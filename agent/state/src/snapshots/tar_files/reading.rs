@@ -331,7 +331,7 @@ impl Tree {
     }
 
     fn name_of<'a>(&self, path: &'a Path) -> &'a Path {
-        path.strip_prefix(self.paths.top()).unwrap_or(path)
+        path.trim_prefix(self.paths.top())
     }
 
     /// Refuses symbolic links that may lead outside, except those whose path and target are `is_expected`.

@@ -1,5 +1,6 @@
 //! Tests of detecting, restoring and salvaging files that a program changed in its slot.
 
+use std::assert_matches;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
@@ -97,7 +98,7 @@ fn restore_brings_back_released_files_and_salvages_changes() {
     let lost = component.lost_chunks(&one.digest).unwrap();
     assert_eq!(lost.len(), 1, "the settings alone: {lost:?}");
     let error = component.restore(&one.digest, &no_blobs).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::Unreachable(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::Unreachable(_), "{error}");
     assert!(slot.join("uploads").exists(), "nothing was touched");
 
     component.restore(&one.digest, &|digest| Ok(one.chunks.get(digest).cloned())).unwrap();

@@ -7,6 +7,7 @@ pub(super) mod injection;
 mod sharing;
 mod version;
 
+use std::assert_matches;
 use std::fs;
 use std::io;
 use std::ops::ControlFlow;
@@ -56,7 +57,7 @@ fn delta_chain_leaves_no_intermediate_versions() {
 
     let stage = |steps: &[(&Version, &[u8])]| three.stage_by_deltas(&component, &one.digest, steps);
     let error = stage(&[(&three, &second), (&two, &first)]).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::BadBytes(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::BadBytes(_), "{error}");
     assert!(stage(&[(&two, &first)]).is_err(), "it ends at another version");
     assert_eq!(names(&dir).len(), 2);
 
@@ -150,16 +151,16 @@ fn bad_input_gives_a_classified_error_and_no_slot() {
         Ok(Some(bytes))
     };
     let error = one.stage_with(&component, &corrupt).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::BadBytes(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::BadBytes(_), "{error}");
     let error = one.stage_with(&component, &|_| Ok(Some(vec![0; CHUNK_BYTES_MAX + 1]))).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::BadBytes(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::BadBytes(_), "{error}");
     let error = one.stage_with(&component, &|_| Ok(None)).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::Unreachable(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::Unreachable(_), "{error}");
     let error = one.stage_with(&component, &|_| Err(io::ErrorKind::PermissionDenied.into())).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::Unreachable(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::Unreachable(_), "{error}");
 
     let error = two.stage_by_delta(&component, &one.digest, &two.delta_from(&one)).unwrap_err();
-    assert!(matches!(error, StageError::BaseMissing(_)), "{error}");
+    assert_matches!(error, StageError::BaseMissing(_));
     assert_eq!(names(&dir), [""; 0]);
 
     one.stage_by_chunks(&component).unwrap();
@@ -172,7 +173,7 @@ fn bad_input_gives_a_classified_error_and_no_slot() {
     let mut delta = two.delta_from(&one);
     delta.truncate(delta.len() - 1);
     let error = two.stage_by_delta(&component, &one.digest, &delta).unwrap_err();
-    assert!(matches!(error.to_driver_error(), DriverError::BadBytes(_)), "{error}");
+    assert_matches!(error.to_driver_error(), DriverError::BadBytes(_), "{error}");
     assert_eq!(names(&dir).len(), 2);
 
     let path = component.slots()[0].path.join("share/data");
@@ -193,19 +194,19 @@ fn oversized_version_or_bad_index_is_rejected_before_writing() {
         component.stage(tree, bytes, source, &|_| ControlFlow::Continue(())).unwrap_err()
     };
     let error = stage(&one.digest, one.tree.bytes() - 1, &one.index);
-    assert!(matches!(error, StageError::Size { .. }), "{error}");
+    assert_matches!(error, StageError::Size { .. });
     let disk = rustix::fs::statvfs(dir.path()).unwrap();
     let free = disk.f_bavail * disk.f_frsize;
     if free <= TREE_BYTES_MAX {
         let error = stage(&one.digest, free, &one.index);
-        assert!(matches!(error.to_driver_error(), DriverError::NoSpace(_)), "{error}");
+        assert_matches!(error.to_driver_error(), DriverError::NoSpace(_), "{error}");
     }
     let error = stage(&one.digest, u64::MAX, &one.index);
-    assert!(matches!(error, StageError::Size { .. }), "{error}");
+    assert_matches!(error, StageError::Size { .. });
     let error = stage(&Digest([7; 32]), 1 << 20, &one.index);
-    assert!(matches!(error, StageError::OtherIndex { .. }), "{error}");
+    assert_matches!(error, StageError::OtherIndex { .. });
     let error = stage(&Digest::of(b"no tree"), 1 << 20, b"no tree");
-    assert!(matches!(error, StageError::Index(_)), "{error}");
+    assert_matches!(error, StageError::Index(_));
     assert_eq!(names(&dir), [""; 0]);
 }
 
@@ -218,7 +219,7 @@ fn staging_can_be_cancelled() {
     let source = StagingSource::Chunks { index: &one.index, blobs: &blobs };
     let after_some = |bytes| if bytes > 100_000 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     let error = component.stage(&one.digest, one.tree.bytes(), source, &after_some).unwrap_err();
-    assert!(matches!(error, StageError::Cancelled), "{error}");
+    assert_matches!(error, StageError::Cancelled);
     assert_eq!(names(&dir), [""; 0]);
 }
 
@@ -232,7 +233,7 @@ fn a_tree_whose_short_name_is_taken_is_refused() {
     alike.0[31] ^= 1;
     let source = StagingSource::Chunks { index: &one.index, blobs: &|_| Ok(None) };
     let error = component.stage(&alike, 1 << 20, source, &|_| ControlFlow::Continue(())).unwrap_err();
-    assert!(matches!(error, StageError::NameTaken { .. }), "{error}");
+    assert_matches!(error, StageError::NameTaken { .. });
     assert!(!component.has(&alike));
     assert!(component.activate(&alike).is_err());
 }
@@ -250,8 +251,8 @@ fn activation_sets_previous_and_revert_is_idempotent() {
         [component.active(), component.previous(), component.anchor()].map(|slot| slot.map(|slot| slot.tree))
     };
     assert_eq!(links(&component), [None, None, None]);
-    assert!(matches!(component.revert().unwrap_err(), SlotError::NothingToRevertTo { .. }));
-    assert!(matches!(component.activate(&Digest([7; 32])).unwrap_err(), SlotError::NotHere { .. }));
+    assert_matches!(component.revert().unwrap_err(), SlotError::NothingToRevertTo { .. });
+    assert_matches!(component.activate(&Digest([7; 32])).unwrap_err(), SlotError::NotHere { .. });
 
     for _ in 0..2 {
         let path = component.activate(&one.digest).unwrap();
@@ -319,7 +320,7 @@ fn components_do_not_mix_and_hostile_names_are_refused() {
     let long = "a".repeat(65);
     for name in ["", ".", "..", "../web", "web/..", "/etc", "a b", "web\0", "Web", "-web", "ẅeb", &long] {
         let error = slots.component(name).unwrap_err();
-        assert!(matches!(error, SlotError::Name { .. }), "{name:?}: {error}");
+        assert_matches!(error, SlotError::Name { .. }, "{name:?}: {error}");
     }
     let created = fs::read_dir(dir.path().join("components")).unwrap().count();
     assert_eq!(created, 2);

@@ -1,5 +1,6 @@
 //! Tests of the blob store: quota, corruption, resuming and crash safety.
 
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 
@@ -68,9 +69,9 @@ fn import_of_wrong_content_leaves_nothing() {
     let mut longer = right.clone();
     longer.push(0);
     for wrong in [&right[..right.len() - 1], &longer, &content(3 * PIECE, 2), &[]] {
-        assert!(matches!(store.import(wrong, digest, bytes), Err(StoreError::WrongContent { .. })));
+        assert_matches!(store.import(wrong, digest, bytes), Err(StoreError::WrongContent { .. }));
     }
-    assert!(matches!(store.import(&right[..], digest, u64::MAX), Err(StoreError::Quota { .. })));
+    assert_matches!(store.import(&right[..], digest, u64::MAX), Err(StoreError::Quota { .. }));
     assert!(!store.query(&digest) && store.total_bytes() == 0);
     assert_eq!(files_below(folder.path()), Vec::<PathBuf>::new());
 }
@@ -168,7 +169,7 @@ fn a_blob_changed_on_disk_is_never_handed_out() {
         changed[PIECE + 5] ^= 1;
         fs::write(file_of(&folder, &blob), changed).unwrap();
         let again = store(&folder);
-        assert!(matches!(reading(&again, &digest), Some(StoreError::Damaged { .. })));
+        assert_matches!(reading(&again, &digest), Some(StoreError::Damaged { .. }));
         assert!(!again.query(&digest) && again.total_bytes() == 0);
     }
 }
@@ -201,7 +202,7 @@ fn an_unfinished_blob_resumes_with_the_pieces_that_verify() {
     for number in [0, 3, 6] {
         partial.write(number, piece(number as usize)).unwrap();
     }
-    assert!(matches!(partial.write(1, piece(2)), Err(StoreError::WrongContent { .. })));
+    assert_matches!(partial.write(1, piece(2)), Err(StoreError::WrongContent { .. }));
     assert!(partial.finish().is_err() && !first.query(&digest));
     drop((partial, first));
 
@@ -250,7 +251,7 @@ fn full_or_unwritable_disk_is_reported_before_fetching() {
     store.check_space(1 << 20).unwrap();
     assert!(store.check_space(free.saturating_mul(2)).unwrap_err().is_no_space());
     let small = BlobStore::open(&folder.path().join("small"), StoreLimits { total_bytes: 1000 }).unwrap();
-    assert!(matches!(small.check_space(1001), Err(StoreError::Quota { needed: 1001, .. })));
+    assert_matches!(small.check_space(1001), Err(StoreError::Quota { needed: 1001, .. }));
     // As on a read-only disk, and unlike permissions, this stops the superuser too.
     fs::remove_dir(folder.path().join("incoming")).unwrap();
     let refused = store.check_space(1).unwrap_err();

@@ -1,5 +1,6 @@
 //! Tests of the journal and its writer: limits, corruption, SIGKILL and a full disk.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
@@ -49,7 +50,7 @@ fn records_beyond_their_bounds_are_refused_and_nothing_is_written() {
     for (key, value) in [(KEY_BYTES_MAX + 1, 0), (1, VALUE_BYTES_MAX + 1)] {
         let large = Write { key: vec![7; key], value: Some(vec![7; value]) };
         let error = journal.commit(&[put("small", ""), large]).unwrap_err();
-        assert!(matches!(error, JournalError::TooLarge { .. }), "{error}");
+        assert_matches!(error, JournalError::TooLarge { .. });
     }
     assert_eq!(texts(&journal), []);
     let largest = Write { key: vec![7; KEY_BYTES_MAX], value: Some(vec![7; VALUE_BYTES_MAX]) };
@@ -62,7 +63,7 @@ fn opening_a_journal_in_use_fails() {
     let (_dir, path) = temp_journal_path();
     let _journal = Journal::open(&path).unwrap();
     let error = Journal::open(&path).unwrap_err();
-    assert!(matches!(error, JournalError::InUse { .. }), "{error}");
+    assert_matches!(error, JournalError::InUse { .. });
 }
 
 #[cfg(target_os = "linux")]
@@ -76,7 +77,7 @@ fn an_open_journal_and_a_whole_file_lock_exclude_each_other() {
     drop(journal);
     other.try_lock().unwrap();
     let error = Journal::open(&path).unwrap_err();
-    assert!(matches!(error, JournalError::InUse { .. }), "{error}");
+    assert_matches!(error, JournalError::InUse { .. });
 }
 
 #[test]
@@ -99,11 +100,11 @@ fn a_newer_or_foreign_journal_is_refused_and_left_as_it_is() {
     let newer = rewrite(|writing| {
         writing.open_table(ABOUT).unwrap().insert(FORMAT_KEY, FORMAT + 1).unwrap();
     });
-    assert!(matches!(newer, JournalError::Newer { found: 2, known: 1, .. }), "{newer}");
+    assert_matches!(newer, JournalError::Newer { found: 2, known: 1, .. });
     let foreign = rewrite(|writing| {
         writing.delete_table(ABOUT).unwrap();
     });
-    assert!(matches!(foreign, JournalError::Damaged { .. }), "{foreign}");
+    assert_matches!(foreign, JournalError::Damaged { .. });
 }
 
 #[test]
@@ -254,7 +255,7 @@ fn write_on_a_full_disk(path: &Path) {
     let large = Write { key: b"large".to_vec(), value: Some(vec![7; VALUE_BYTES_MAX]) };
     for _ in 0..2 {
         let error = journal.commit(&[put("lost", ""), large.clone()]).unwrap_err();
-        assert!(matches!(error, JournalError::DiskFull { .. }), "{error:?}");
+        assert_matches!(error, JournalError::DiskFull { .. });
     }
     journal.commit(&[put("later", "kept")]).unwrap();
     assert_eq!(texts(&journal), [("later".into(), "kept".into()), ("small".into(), "kept".into())]);
@@ -268,7 +269,7 @@ fn write_on_a_full_disk(path: &Path) {
     };
     writer.write(3, vec![put("later", "written")]);
     let outcome = block_on(outcomes.next());
-    assert!(matches!(outcome, Some(WriteOutcome::Persisted(3))), "{outcome:?}");
+    assert_matches!(outcome, Some(WriteOutcome::Persisted(3)));
     writeln!(io::stdout().lock(), "said done").unwrap();
 }
 
@@ -322,7 +323,7 @@ async fn writes_are_dropped_until_a_failure_has_been_received() {
     let (_dir, path) = temp_journal_path();
     let (writer, mut outcomes) = Writer::start(Journal::open(&path).unwrap()).unwrap();
     writer.write(1, vec![put("a", "1")]);
-    assert!(matches!(outcomes.next().await, Some(WriteOutcome::Persisted(1))));
+    assert_matches!(outcomes.next().await, Some(WriteOutcome::Persisted(1)));
     // A batch of three writes fails with the id of the first.
     writer
         .write(4, vec![put("a", "2"), put("a", "3"), Write { key: vec![0; KEY_BYTES_MAX + 1], value: None }]);
@@ -334,7 +335,7 @@ async fn writes_are_dropped_until_a_failure_has_been_received() {
     }
     // The deletion is kept, and applied before later writes.
     writer.write(6, vec![put("b", "6")]);
-    assert!(matches!(outcomes.next().await, Some(WriteOutcome::Persisted(6))));
+    assert_matches!(outcomes.next().await, Some(WriteOutcome::Persisted(6)));
     drop(writer);
     assert_eq!(texts(&Journal::open(&path).unwrap()), [("b".into(), "6".into())]);
 }

@@ -1,5 +1,7 @@
 //! Round trips, sizes and damaged input for streamed weights.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -72,8 +74,8 @@ fn renamed_weights_find_their_base_and_a_file_that_changed_is_noticed() {
     assert!(rebuilt.entries == new.entries);
 
     let other = model(1, 32_000, 2);
-    assert!(matches!(make(&old, &rebuilt.with("c", other.clone())), Err(DiffError::Changed { .. })));
-    assert!(matches!(make(&old.with("b", other), &new), Err(DiffError::Changed { .. })));
+    assert_matches!(make(&old, &rebuilt.with("c", other.clone())), Err(DiffError::Changed { .. }));
+    assert_matches!(make(&old.with("b", other), &new), Err(DiffError::Changed { .. }));
 }
 
 #[test]
