@@ -6,6 +6,7 @@
 use data_encoding::BASE64;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::client::verify_server_name;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -20,6 +21,11 @@ const SUFFIX: &str = ".certificate";
 /// Clients refuse a much longer chain in a handshake.
 const BYTES_MAX: usize = 64 << 10;
 const BYTES_PER_LINE: usize = 48;
+
+/// Makes the key of a certificate or an ACME account. Accounts must be on P-256, and it makes the quickest handshakes.
+pub fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
 
 /// Returns the component that holds the certificate of a host name.
 pub fn component_of(name: &str) -> ComponentName {

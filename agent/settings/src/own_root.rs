@@ -7,7 +7,7 @@ use rcgen::{
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 
-use crate::certificates::Certified;
+use crate::certificates::{Certified, new_key};
 
 const DAY_S: u64 = 86_400;
 /// Only a deployment renews it, so it is long. Apple's systems refuse more than 825 days.
@@ -16,7 +16,7 @@ const ROOT_LIFETIME_S: u64 = 30 * 365 * DAY_S;
 
 /// Makes a root for `scope`, and returns its certificate and its key in PEM.
 pub fn make(scope: &str, now: u64) -> Result<String, rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     Ok(root_params(scope, now).self_signed(&key)?.pem() + &key.serialize_pem())
 }
 
@@ -31,7 +31,7 @@ pub fn issue(root: &Certified, scope: &str, name: &str, now: u64) -> Result<Stri
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     Ok(params.signed_by(&key, &issuer)?.pem() + &key.serialize_pem())
 }
 

@@ -2,13 +2,14 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use groundswell_protocol::certificates::{Account, Certificate};
+use groundswell_settings::certificates::new_key;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData};
 use ring::digest::{SHA256, digest};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
 pub(super) fn new_account() -> Result<Account, rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     // RFC 7638. The ACME library tells the thumbprint only after registering, and the check of the name comes first.
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     let jwk = format!(
@@ -29,7 +30,7 @@ pub(super) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::E
 /// Makes a self-signed certificate for a name that awaits its first. An authority that is redirected to HTTPS takes
 /// any certificate, but without one the handshake would fail.
 pub(crate) fn placeholder(host: &str) -> Option<Certificate> {
-    let key = KeyPair::generate().ok()?;
+    let key = new_key().ok()?;
     let mut params = CertificateParams::new(vec![host.to_owned()]).ok()?;
     params.distinguished_name.push(DnType::CommonName, "Groundswell placeholder");
     certificate(host, &params.self_signed(&key).ok()?.pem(), &key.serialize_pem()).ok()

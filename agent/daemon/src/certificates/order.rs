@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use groundswell_config::AcmeBinding;
 use groundswell_protocol::certificates::{Cause, Certificate, ORDER_SECONDS_MAX};
+use groundswell_settings::certificates::new_key;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, HttpClient, Identifier, Key,
     NewOrder, Order, OrderStatus,
@@ -151,7 +152,7 @@ async fn resume_or_begin(
         }
     }
 
-    let key = KeyPair::generate()?.serialize_pem();
+    let key = new_key()?.serialize_pem();
     let identifiers = [Identifier::Dns(name.host.clone())];
     let order = account.new_order(&NewOrder::new(&identifiers)).await?;
     let unfinished = Unfinished {
