@@ -183,6 +183,7 @@ fn lines_on_this_machine_name_its_environment_if_there_are_several() {
 #[test]
 fn an_older_agent_is_named_with_its_command_in_a_fleet_of_any_size() {
     for mut agent in [fleet(), large_fleet()] {
+        agent.node.members[0].agent = Some(AgentVersion::OWN);
         agent.node.members[2].agent = Some(AgentVersion::PREVIOUS);
         let wording = Wording::of(&agent.node);
         let mut sheet = Sheet::new(Verbosity::Brief, Screen::new(true), Some(80));

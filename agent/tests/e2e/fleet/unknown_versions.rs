@@ -35,7 +35,9 @@ fn a_removed_key_is_void_although_a_member_was_never_met() {
 
 #[test]
 fn a_device_that_has_never_checked_in_blocks_nothing() {
-    let fleet = Fleet::joined(&["a"]);
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--component web.variables");
+    fleet.admit(&["a"]);
     fleet.release("web", "1", SLEEPS, "");
     enrol_absent(&fleet, 1, "--device");
     fleet.says("env set web GREETING=hello --dry-run @a", 0, &["GREETING"]);

@@ -72,7 +72,7 @@ fn relabelled_to_staging(label: &str) -> Fleet {
     fleet.plan = "whole_waves = true\ntrial_s = 1".to_owned();
     fleet.write_plan();
     let relabel = |machine: usize| {
-        fleet.change_census(&format!("enrol {} --{label} staging", fleet.machine(machine).node()));
+        fleet.change_census(&format!("enrol {} --labels {label}=staging", fleet.machine(machine).node()));
     };
     relabel(1);
     fleet.write("site/component.toml", "kind = 'config'");
