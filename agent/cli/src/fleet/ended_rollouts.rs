@@ -4,10 +4,12 @@
 use groundswell_protocol::bounds::ENDED_MAX;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::Status;
+use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::roles::KeyRole;
+use groundswell_terminal::failure::{CliError, Code};
 
 /// Roles that can start or stop a rollout.
 const ROLLOUT_ROLES: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
@@ -64,6 +66,27 @@ impl PolicyEndings {
     }
 }
 
+/// Refuses an agent that cannot read a release which an upgraded member can. The list would lack its outcome.
+pub(super) fn check_knows_all_endings(status: &Status, names: &Admitted) -> Result<(), CliError> {
+    for newer in &status.needs_agent {
+        let can_read = |member: &&MemberStatus| member.agent.is_some_and(|agent| agent >= newer.needs);
+        let Some(upgraded) = status.members.iter().find(can_read) else { continue };
+        return Err(CliError::new(
+            Code::Refused,
+            "cannot rotate the policy",
+            format!(
+                "it must record how rollouts ended, and the agent that was asked is too old for {}",
+                newer.name
+            ),
+            format!(
+                "name an upgraded one with --agent, such as that of {}",
+                names.name_or_id(&upgraded.enrolment.node)
+            ),
+        ));
+    }
+    Ok(())
+}
+
 /// Names the components whose completed release did not fit in the policy.
 fn advice_on_omitted(status: &Status, ended: &[EndedRollout]) -> Option<String> {
     let done = status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done));
@@ -101,6 +124,7 @@ fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
 #[cfg(test)]
 mod tests {
     use groundswell_protocol::node::status::RolloutStatus;
+    use groundswell_protocol::node::{DocumentName, NewerDocument};
     use groundswell_protocol::version::AgentVersion;
     use groundswell_release::sample;
     use groundswell_release::testing::small_fleet;
@@ -131,6 +155,27 @@ mod tests {
         let remove = [(RoleName::Release.into(), sample::node(9))];
         let endings = PolicyEndings::for_rotation(&remove, &bundle, Some(&status));
         assert_eq!((endings.ended, endings.advice), (Some(vec![kept]), Vec::new()));
+    }
+
+    #[test]
+    fn an_agent_that_cannot_read_a_release_does_not_say_how_rollouts_ended() {
+        let release = sample::rollout("web", 1);
+        let name = DocumentName::Release {
+            component: release.component,
+            version: release.version,
+            order: release.order,
+            rollout: release.rollout,
+        };
+        let mut status = sample::status(Vec::new());
+        status.needs_agent.push(NewerDocument { needs: AgentVersion::OWN, name });
+        for member in &mut status.members {
+            member.agent = Some(AgentVersion::PREVIOUS);
+        }
+        assert!(check_knows_all_endings(&status, &Admitted::default()).is_ok(), "no agent knows more");
+
+        status.members[1].agent = Some(AgentVersion::OWN);
+        let refusal = check_knows_all_endings(&status, &Admitted::default()).unwrap_err();
+        assert!(refusal.todo.contains(&status.members[1].enrolment.node.short()));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
-use super::ended_rollouts::PolicyEndings;
+use super::ended_rollouts::{PolicyEndings, check_knows_all_endings};
 use super::handover::{self, Handover};
 use super::holder::{self, HolderArgs, Removal, parse_removal, removed_keys};
 use super::min_agent::MinAgentArgs;
@@ -147,6 +147,9 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
         &bundle,
         status.as_ref(),
     );
+    if let (Some(status), Some(_)) = (&status, &ended_rollouts.ended) {
+        check_knows_all_endings(status, &context.names())?;
+    }
     // --no-limits excludes --limits, so it changes them to none.
     let changes_limits = args.no_limits || limits.is_some();
     let mut rotation = Rotation {
