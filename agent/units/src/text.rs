@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 /// Bytes that are not text. The caller names the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} is not valid text: save the file as UTF-8")]
+#[error("line {line} is not valid text, and may be in another encoding: save the file as UTF-8")]
 pub struct EncodingError {
     line: usize,
 }

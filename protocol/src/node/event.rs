@@ -106,7 +106,7 @@ impl Refusal {
             Self::Collected => "its rollout ended and was retired",
             Self::BrokenChain => "it does not follow from the policy or census before it",
             Self::StalePolicy => {
-                "its keys were removed, or it names a policy older than its rollout's: sign it again under the newest policy"
+                "its keys were removed, or it names a policy older than its rollout's: make it anew under the newest policy, as with `swell release build`"
             }
             Self::Full => {
                 "the limit on documents of its type is reached, such as 256 components, or 128 for a limited key"

@@ -56,6 +56,9 @@ pub(super) struct Progress {
     naming: Naming,
     bar: Option<ProgressBar>,
     began: Instant,
+    /// The start of the agent that is asked, and since when it has been asked.
+    boot: u32,
+    listening_since: Instant,
     last_line_at: Instant,
     /// The rollouts of further processes. Of their machines, only those that fail get a line.
     further: BTreeSet<RolloutId>,
@@ -92,6 +95,8 @@ impl Progress {
             naming,
             bar: spinner("rolling out", screen),
             began: Instant::now(),
+            boot: 0,
+            listening_since: Instant::now(),
             last_line_at: Instant::now(),
             further,
             rests: BTreeSet::new(),
@@ -214,7 +219,12 @@ impl Progress {
     }
 
     fn note_silent(&mut self, part: &RolloutStatus, status: &Status, names: &Admitted) {
-        if !is_small(part) || self.began.elapsed() < Duration::from_millis(SILENT_NOTE_AFTER_MS) {
+        // An agent that has just restarted, as for its own upgrade, has yet to hear from anybody.
+        if self.boot != status.boot {
+            self.boot = status.boot;
+            self.listening_since = Instant::now();
+        }
+        if !is_small(part) || self.listening_since.elapsed() < Duration::from_millis(SILENT_NOTE_AFTER_MS) {
             return;
         }
         // Beacons go to the jurors alone.

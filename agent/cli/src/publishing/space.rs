@@ -111,7 +111,7 @@ fn shortage(space: Space, transfer_bytes: u64, version_bytes: u64) -> Option<Str
     };
     if needed > space.disk_bytes {
         return Some(format!(
-            "it needs {} of disk space, and {} is free beyond the agent's reserve",
+            "it needs at least {} of disk space, and {} is free beyond the agent's reserve",
             bytes(needed),
             bytes(space.disk_bytes)
         ));

@@ -89,7 +89,7 @@ pub struct BuildArgs {
     /// The output directory [default: COMPONENT-VERSION.release]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// Only for agents of at least this version: members with older agents are excluded, and keep their current version
+    /// Only for agents of at least this version: members with older agents install it once they are upgraded
     #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
     pub(crate) needs_agent: Option<AgentVersion>,
     /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped

@@ -399,7 +399,10 @@ impl<'a> Choice<'a> {
         }
         let left_out = reviews[0].left_out.len() as u64;
         if left_out > 0 {
-            effects.lines.push(format!("it leaves out {} with too old an agent", count(left_out, "machine")));
+            let machines = count(left_out, "machine");
+            effects.lines.push(format!(
+                "it leaves out {machines} with too old an agent, where nothing changes: to reach all, name a version that they have run"
+            ));
         }
 
         let screen = Screen { colour: false, ..context.screen };

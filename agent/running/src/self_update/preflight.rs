@@ -48,8 +48,8 @@ pub async fn check(
 
     // Started from here, the stand-in would run this program instead of the launcher's.
     let launcher = PathBuf::from(format!("/proc/{}/exe", parent_id()));
-    let (program, name) =
-        if is_stand_in(program) { (launcher.as_path(), "the installed agent") } else { (program, "agent") };
+    let is_installed = is_stand_in(program);
+    let program = if is_installed { launcher.as_path() } else { program };
 
     let Description { version, readable_by } = describe(program, config).await?;
     if readable_by > fallback {
@@ -59,10 +59,15 @@ pub async fn check(
         ));
     }
     let oldest = Description::OWN.readable_by.max(needs);
-    if version < oldest {
-        return Err(format!("{name} {version} cannot read this machine's data: release {oldest} or later"));
+    if version >= oldest {
+        return Ok(());
     }
-    Ok(())
+    if is_installed {
+        return Err(format!(
+            "the installed agent {version} cannot read this machine's data: install the package of {oldest} or later"
+        ));
+    }
+    Err(format!("agent {version} cannot read this machine's data: release {oldest} or later"))
 }
 
 fn is_stand_in(program: &Path) -> bool {
