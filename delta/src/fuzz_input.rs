@@ -48,7 +48,7 @@ const STEP_BYTES: usize = 4;
 
 /// Each step of the script is an offset (two bytes), an operation and a value.
 pub(crate) fn edit(bytes: &mut Vec<u8>, script: &[u8]) {
-    for step in script.chunks_exact(STEP_BYTES) {
+    for step in script.as_chunks::<STEP_BYTES>().0 {
         let what = step[2];
         let value = step[3];
         let at = usize::from(u16::from_le_bytes([step[0], step[1]])) % (bytes.len() + 1);

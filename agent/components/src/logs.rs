@@ -141,7 +141,6 @@ impl Query {
 }
 
 /// Streams the lines that `request` asks for.
-#[must_use]
 pub fn read(sources: LogSources, request: &LogRequest) -> LogStream {
     let query = match Query::of(request) {
         Ok(query) => query,

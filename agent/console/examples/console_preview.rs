@@ -65,7 +65,7 @@ impl Preview {
     }
 
     async fn run_releases(self) {
-        for sequence in 3_u64.. {
+        for sequence in 3..=u64::MAX {
             let version = format!("1.{}.0", sequence - 1);
             let bad = sequence % 2 == 0;
             self.emit(self.with_scenario(|scenario| scenario.publish(&version, sequence, bad)));

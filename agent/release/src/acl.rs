@@ -42,7 +42,7 @@ fn read(path: &Path) -> Option<[u8; LIST_BYTES]> {
 /// Returns `mode` without what [`let_read`] added.
 pub fn own_mode(path: &Path, mode: u32) -> u32 {
     let Some(list) = read(path) else { return mode };
-    let mut entries = list[VERSION.len()..].chunks_exact(ENTRY_BYTES);
+    let mut entries = list[VERSION.len()..].as_chunks::<ENTRY_BYTES>().0.iter();
     let Some(group) = entries.find(|entry| entry[TAG_OFFSET] == GROUP) else { return mode };
 
     // Clear those of the group's bits that its own entry does not grant.
@@ -84,8 +84,8 @@ pub fn let_only_enter(directory: &Path, users: &BTreeSet<u32>) -> io::Result<()>
 pub fn named_users(path: &Path) -> BTreeSet<u32> {
     let mut list = vec![0_u8; ATTRIBUTE_BYTES_MAX];
     let length = getxattr(path, ATTRIBUTE, &mut list[..]).unwrap_or(0);
-    let entries = list.get(VERSION.len()..length).unwrap_or_default().chunks_exact(ENTRY_BYTES);
-    let users = entries.filter(|entry| entry[TAG_OFFSET] == USER);
+    let (entries, _) = list.get(VERSION.len()..length).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
+    let users = entries.iter().filter(|entry| entry[TAG_OFFSET] == USER);
     users.filter_map(|entry| entry[ID_OFFSET..].try_into().ok()).map(u32::from_le_bytes).collect()
 }
 

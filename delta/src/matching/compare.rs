@@ -3,7 +3,7 @@
 pub(super) fn common_prefix(one: &[u8], other: &[u8]) -> usize {
     const STEP: usize = size_of::<u64>();
     let mut at = 0;
-    for (one, other) in one.chunks_exact(STEP).zip(other.chunks_exact(STEP)) {
+    for (one, other) in one.as_chunks::<STEP>().0.iter().zip(other.as_chunks::<STEP>().0) {
         let different = word(one) ^ word(other);
         if different != 0 {
             return at + different.trailing_zeros() as usize / 8;

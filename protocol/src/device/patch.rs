@@ -86,7 +86,8 @@ fn description(row: &[u8]) -> Option<(PublicKey, Description)> {
     let (half, text) = row.split_first_chunk::<16>()?;
     let all = words(text)?;
     let (name, labels) = all.split_first()?;
-    let labels = labels.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    let (pairs, _) = labels.as_chunks();
+    let labels = pairs.iter().map(|[name, value]| (name.clone(), value.clone())).collect();
     let node = PublicKey([*half, [0; 16]].concat().try_into().ok()?);
     Some((node, Description { name: Some(name.clone()).filter(|name| !name.is_empty()), labels }))
 }
@@ -135,7 +136,10 @@ impl Table {
 
     /// `fact` is what the table was made of. `None` if the whole document is smaller.
     pub fn patch(&self, fact: &Fact, theirs: &Sketch) -> Option<Patch> {
-        let ranges = Some(theirs.0.len()).filter(|_| !theirs.is_empty() && theirs.is_valid())?;
+        if theirs.is_empty() || !theirs.is_valid() {
+            return None;
+        }
+        let ranges = theirs.0.len();
         let differs = (0..).zip(self.hashes(ranges).into_iter().zip(&theirs.0));
         let changed: Vec<u16> = differs.filter(|(_, (own, other))| own != *other).map(|(at, _)| at).collect();
         let start = |range: usize| self.rows.partition_point(|row| range_of(row, ranges) < range);

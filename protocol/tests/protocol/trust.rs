@@ -390,8 +390,8 @@ fn a_node_that_receives_nothing_suspects_a_freeze() {
     fleet.advance(MINUTE.times(15));
     let frozen = |e: &Event| matches!(e, Event::FreezeSuspected { .. });
     assert_eq!(fleet.first_event(frozen), None);
-    for node in 1..4 {
-        fleet.machines[node].crash();
+    for machine in &mut fleet.machines[1..4] {
+        machine.crash();
     }
     fleet.advance(MINUTE.times(15));
     assert_eq!(fleet.count_events(|node, e| node == 0 && frozen(e)), 1, "links are up but silent");

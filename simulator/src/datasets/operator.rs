@@ -168,7 +168,7 @@ impl World {
         self.adopt_view(index, self.view);
         self.machines[index].stop();
         let inquiry = self.checker.begin_inquiry(&self.machines, index);
-        let inquiry = Some(&inquiry).filter(|_| self.ask_at_once(index));
+        let inquiry = self.ask_at_once(index).then_some(&inquiry);
         let claim =
             self.consult(index, |situation| situation.claim_under(situation.consent_to(Origin::Here)));
 

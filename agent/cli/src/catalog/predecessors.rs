@@ -281,7 +281,6 @@ fn definition_in(folder: &Path) -> Option<EarlierDefinition> {
 
 fn candidates_at(agent: Agent<'_>, component: &ComponentName, fleet: &FleetBundle) -> Vec<Candidate> {
     let Agent { daemon, node } = agent;
-    // Old agents keep no archive.
     let archived = daemon.run(async |client| client.releases(component).await).unwrap_or_default();
     let mut releases = Past::verify(component, &archived, fleet).releases;
 

@@ -64,7 +64,7 @@ impl<'a> Surroundings<'a> {
         self.agent.is_some()
     }
 
-    /// Returns the releases in the agent's archive. Old agents keep none.
+    /// Returns the releases in the agent's archive.
     fn archived(&self, component: &ComponentName) -> Vec<PastRelease> {
         let Some(agent) = self.agent else { return Vec::new() };
         let archived = agent.daemon.run(async |client| client.releases(component).await).unwrap_or_default();

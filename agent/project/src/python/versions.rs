@@ -13,8 +13,8 @@ use crate::runtime::HOW_TO_SHIP;
 /// The major, minor and patch numbers.
 pub(super) type Version = [u32; 3];
 
-/// Agents up to 0.3.0 report no patch level. A low one stands in, since an older Python needs more packages: `redis`
-/// needs `async-timeout` before 3.11.3. Debian has 3.9.2 and 3.11.2, and some packages exclude the two before.
+/// A prerelease such as 3.15.0rc1 has no plain patch level. A low one stands in, since an older Python needs more
+/// packages: `redis` needs `async-timeout` before 3.11.3. Debian has 3.9.2 and 3.11.2, and some packages exclude the two before.
 const PATCH_ASSUMED: u32 = 2;
 const PATCH_MAX: u32 = 99;
 

@@ -38,7 +38,7 @@ pub fn tree() -> Digest {
 
 fn index() -> Vec<u8> {
     let digest = blake3::hash(STAND_IN.as_bytes());
-    let chunk = ChunkRef { digest, bytes: STAND_IN.len() as u32 };
+    let chunk = ChunkRef { digest, bytes: u32::try_from(STAND_IN.len()).expect("BUG: it is one line") };
     let kind = EntryKind::File { executable: true, bytes: chunk.bytes.into(), digest, chunks: vec![chunk] };
     let path = TreePath::new("swell").expect("BUG: a plain name is a path");
     Tree::new(vec![Entry { path, kind, private: None }]).expect("BUG: one file is a tree").encode()

@@ -101,7 +101,7 @@ impl Server {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&requests);
         let task = tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 let (mut stream, _) = listener.accept().await.expect("accept");
                 let mut head = Vec::new();
                 while !head.ends_with(b"\r\n\r\n")

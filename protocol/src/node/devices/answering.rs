@@ -262,7 +262,7 @@ impl Node {
                 filling.add(fact);
             }
         }
-        filling.answer.orders = Some(digest).filter(|_| !filling.answer.has_more);
+        filling.answer.orders = if filling.answer.has_more { None } else { Some(digest) };
     }
 
     fn add_hubs_word(&self, answer: &mut Answer, device: &NodeId, check_in: &CheckIn, now: Time) {

@@ -141,8 +141,8 @@ fn splits_heal() {
 fn hide_behind_nat(size: usize, percent: usize, sites: usize) {
     println!("{percent} % of {size} in {sites} sites");
     let mut network = Network::new(size, 8);
-    for index in size * (100 - percent) / 100..size {
-        network.machines[index].site = Some(index % sites);
+    for (index, machine) in network.machines.iter_mut().enumerate().skip(size * (100 - percent) / 100) {
+        machine.site = Some(index % sites);
     }
     let mut network = settle(network);
     assert!(network.percent_delivered(6) >= 98);

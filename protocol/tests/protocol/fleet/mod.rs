@@ -243,9 +243,7 @@ impl Fleet {
 
     /// Splits the fleet: each list is a side; nodes in none stay on the first.
     pub(crate) fn partition(&mut self, sides: &[&[usize]]) {
-        for node in &mut self.network.group {
-            *node = 0;
-        }
+        self.network.group.fill(0);
         for (side, nodes) in sides.iter().enumerate() {
             for node in *nodes {
                 self.network.group[*node] = side;

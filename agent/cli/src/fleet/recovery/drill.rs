@@ -132,7 +132,7 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let mut drill = Drill { scratch, folder, contents, resources, began, steps: Vec::new() };
     drill.verify(&heads)?;
     let mut gaps = drill.restore(directory, &members, &heads)?;
-    // A sender before 0.5.0 passes an incomplete copy on without noting a gap.
+    // A backup from before 0.5.0 may hold an incomplete copy without noting a gap.
     if contents.gaps.is_empty() {
         for head in in_use.iter().filter(|head| head.is_incomplete) {
             let owner = named_owner(head, &contents.machines);

@@ -211,7 +211,7 @@ fn child_reports(child: &mut Child) -> impl Iterator<Item = String> + use<> {
 fn commit_until_killed(path: &Path) {
     let journal = Journal::open(path).unwrap();
     let last = texts(&journal).last().map_or(0, |(_, value)| value.parse::<u64>().unwrap());
-    for round in last + 1.. {
+    for round in last + 1..u64::MAX {
         let batch: Vec<Write> = (0..8).map(|n| put(&format!("key {n}"), &round.to_string())).collect();
         journal.commit(&batch).unwrap();
         writeln!(io::stdout().lock(), "said {round}").unwrap();

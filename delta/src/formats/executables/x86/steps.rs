@@ -237,7 +237,7 @@ const fn resolve_cases() -> [u16; 1024] {
 fn table() -> Box<[u8; ENTRIES]> {
     let mut table = Box::new([0; ENTRIES]);
     let mut rows: [Option<[u8; 256]>; CLASSES] = [None; CLASSES];
-    for (opcode, entries) in table.chunks_exact_mut(256).enumerate() {
+    for (opcode, entries) in table.as_chunks_mut::<256>().0.iter_mut().enumerate() {
         let Some(row) = rows.get_mut(class(opcode)) else { continue };
         let row = row.get_or_insert_with(|| std::array::from_fn(|next| entry_of(opcode, low(next as u64))));
         entries.copy_from_slice(row);
