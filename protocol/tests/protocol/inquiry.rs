@@ -89,7 +89,7 @@ fn missed_requests_are_for_jurors_only_and_back_off_for_dead_nodes() {
             frames_of(&effects).map(|bytes| Frame::decode(bytes).expect("a frame")).collect();
         frames
             .into_iter()
-            .flat_map(|frame| match frame {
+            .flat_map(|frame| match fleet.checker.unpacked(fleet.fixtures.fleet, frame) {
                 Frame::Facts { facts, confirm: false, last: false } => facts,
                 other => panic!("{other:?}"),
             })
