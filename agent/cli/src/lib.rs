@@ -53,7 +53,7 @@
 //! | `last_lines` | the output that `status` and the page show beside a trouble |
 //! | [`members`] | machines by name |
 //! | `operator`, `orders` | what an operator signs besides releases |
-//! | `options`, `local_bundle`, `secrets_key` | options that several commands take |
+//! | `options`, [`risks`], `local_bundle`, `secrets_key` | options that several commands take |
 //!
 //! # Invariants
 //! - **A command gets its agent, keys and fleet directory only from `Context`** (`context/`).
@@ -117,6 +117,7 @@ mod release;
 mod reload;
 mod remote;
 mod replicas;
+pub mod risks;
 mod rollback;
 mod rollout;
 mod secrets_key;

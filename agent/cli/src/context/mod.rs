@@ -25,6 +25,7 @@ pub(crate) use self::agent::other_fleet;
 pub use self::agent::{AgentSource, local_socket};
 use self::directory::{Above, find_above};
 pub use self::keys::read_passphrase;
+use crate::risks::Risk;
 
 const USUAL_DIRECTORY: &str = "fleet";
 
@@ -50,6 +51,16 @@ pub struct CommonArgs {
     /// A file with the passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else prompt]
     #[arg(long, global = true, value_name = "FILE")]
     passphrase_file: Vec<PathBuf>,
+    /// Go on in spite of this risk, which a refusal has named; may be repeated
+    #[arg(
+        long,
+        global = true,
+        value_name = "RISK",
+        value_delimiter = ',',
+        ignore_case = true,
+        hide_possible_values = true
+    )]
+    accept: Vec<Risk>,
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
@@ -147,6 +158,11 @@ impl Context {
     /// Whether a fleet directory was named or found.
     pub fn has_directory(&self) -> bool {
         self.is_directory_named() || self.directory.bundle_path().exists()
+    }
+
+    /// Whether the operator has consented to `risk`.
+    pub fn accepts(&self, risk: Risk) -> bool {
+        self.args.accept.contains(&risk)
     }
 
     pub fn is_directory_named(&self) -> bool {

@@ -1,0 +1,32 @@
+//! What can lose or expose data, and so takes a consent of its own. Neither `--force` nor `--yes` gives it.
+
+use std::fmt;
+
+use clap::ValueEnum;
+
+/// A value of `--accept`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Risk {
+    /// Current data of a service is given up
+    LostData,
+    /// Kills, pins and other orders stop holding
+    LostOrders,
+    /// Files that were encrypted are published in clear
+    Unencrypted,
+    /// Weights are shorter than their header says
+    TruncatedWeights,
+    /// Environments that had their own data share it
+    SharedData,
+    /// Another application's component, port or host is taken over
+    TakenName,
+    /// Another environment's value is in the built files
+    BuiltInValues,
+}
+
+/// Shows the option that accepts the risk, for a remedy.
+impl fmt::Display for Risk {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.to_possible_value().ok_or(fmt::Error)?;
+        write!(formatter, "--accept {}", value.get_name())
+    }
+}
