@@ -6,10 +6,10 @@
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences::{UNNAMED, describe, options, without_unnamed};
+use groundswell_release::audiences::{UNNAMED, chooses_machines, describe, options, without_unnamed};
 use groundswell_units::formatting::truncated_list;
 
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, environment};
 use crate::release::Release;
 
 const ENVIRONMENTS_SHOWN: usize = 8;
@@ -57,6 +57,18 @@ impl Fleet {
             AudienceChoice::Labels(labels) => self.audience_by_labels(component, labels),
             AudienceChoice::AsBefore => self.audience_as_before(component),
         }
+    }
+
+    /// Narrows an audience that names only environments to the machines that the component is meant for there.
+    pub fn on_same_machines(
+        &self,
+        component: &ComponentName,
+        audience: Select,
+    ) -> Result<Select, UnclearAudience> {
+        let mut before = self.installed(component, &audience);
+        before.retain(|release| !release.is_removal());
+        let before = Vec::from_iter(before.iter().map(|release| release.audience()));
+        on_same_machines(component.as_str(), audience, &before)
     }
 
     fn audience_as_before(&self, component: &ComponentName) -> Result<Select, UnclearAudience> {
@@ -127,12 +139,46 @@ impl Fleet {
     }
 }
 
+/// Gives an audience that names only environments the zones, classes and labels of the audiences `before`. `--ring`
+/// chooses an environment, and must not bring a database to all its machines.
+pub fn on_same_machines(name: &str, audience: Select, before: &[&Select]) -> Result<Select, UnclearAudience> {
+    if chooses_machines(&audience) {
+        return Ok(audience);
+    }
+    let mut choices: Vec<Select> = Vec::new();
+    for ring in &audience.rings {
+        let whole = environment(ring);
+        let mut here = Vec::from_iter(before.iter().filter(|earlier| earlier.overlaps(&whole)));
+        if let Some(widest) = here.iter().copied().find(|earlier| !chooses_machines(earlier)) {
+            here = vec![widest];
+        }
+        for earlier in here {
+            let choice = Select { rings: audience.rings.clone(), ..Select::clone(earlier) };
+            if !choices.contains(&choice) {
+                choices.push(choice);
+            }
+        }
+    }
+
+    if choices.is_empty() {
+        return Ok(audience);
+    }
+    match choices.iter().find(|choice| choices.iter().all(|other| choice.covers(other))) {
+        // Machines of one environment must not be chosen for what another one has.
+        Some(widest) if choices.len() == 1 || audience.rings.len() == 1 => Ok(widest.clone()),
+        _ => {
+            let audiences =
+                before.iter().copied().filter(|earlier| earlier.overlaps(&audience)).cloned().collect();
+            Err(UnclearAudience::Several { name: name.to_owned(), audiences })
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::environment;
     use crate::testing::{fleet, name, release};
 
     fn class_of(fleet: &Fleet) -> Select {
@@ -150,6 +196,21 @@ mod tests {
             two.audience_for(&web, &AudienceChoice::Labels(class_of(&two))).unwrap().rings,
             ["a", "b"]
         );
+    }
+
+    #[test]
+    fn naming_an_environment_keeps_its_machines() {
+        let class = |ring: &str, class: &str| Select { classes: vec![class.to_owned()], ..environment(ring) };
+        let next = |before: &[&Select]| on_same_machines("db", environment("a"), before);
+        assert_eq!(next(&[]), Ok(environment("a")));
+        assert_eq!(next(&[&class("b", "db")]), Ok(environment("a")));
+        assert_eq!(next(&[&class("a", "db"), &environment("b")]), Ok(class("a", "db")));
+        assert_eq!(next(&[&class("a", "db"), &Select::default()]), Ok(environment("a")));
+        assert_matches!(next(&[&class("a", "db"), &class("a", "web")]), Err(UnclearAudience::Several { .. }));
+
+        let both = Select { rings: vec!["a".to_owned(), "b".to_owned()], ..Select::default() };
+        let mixed = on_same_machines("db", both, &[&class("a", "db"), &environment("b")]);
+        assert_matches!(mixed, Err(UnclearAudience::Several { .. }));
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub mod variables;
 pub mod volumes;
 
 pub use application::{Application, main_process_named, may_be_process_of, single_process};
-pub use audience::{AudienceChoice, UnclearAudience};
+pub use audience::{AudienceChoice, UnclearAudience, on_same_machines};
 pub use clients::Clients;
 pub use fleet::{Fleet, environment};
 /// Returns the component that holds an operator's certificate for a host name.

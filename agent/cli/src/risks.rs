@@ -11,13 +11,15 @@ pub enum Risk {
     LostData,
     /// Kills, pins and other orders stop holding
     LostOrders,
+    /// Settings that somebody else has published are replaced
+    LostSettings,
     /// Files that were encrypted are published in clear
     Unencrypted,
     /// Weights are shorter than their header says
     TruncatedWeights,
-    /// Environments that had their own data share it
+    /// Environments share data or clients
     SharedData,
-    /// Another application's component, port or host is taken over
+    /// Another application's component or host is taken over
     TakenName,
     /// Another environment's value is in the built files
     BuiltInValues,

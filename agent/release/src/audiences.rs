@@ -97,6 +97,20 @@ pub fn options(audience: &Select) -> String {
     options
 }
 
+/// Whether it chooses among the machines of its environments.
+pub fn chooses_machines(audience: &Select) -> bool {
+    !audience.zones.is_empty() || !audience.classes.is_empty() || !audience.labels.is_empty()
+}
+
+/// Whether `audience` names no environments, or no machines in them, although all of `earlier` do.
+pub fn drops_limit(audience: &Select, earlier: &[&Select]) -> bool {
+    let names_environments = |audience: &Select| !audience.rings.is_empty();
+    let drops = |has_limit: &dyn Fn(&Select) -> bool| {
+        !earlier.is_empty() && !has_limit(audience) && earlier.iter().all(|before| has_limit(before))
+    };
+    drops(&names_environments) || drops(&chooses_machines)
+}
+
 /// Returns the members in an audience.
 pub fn members<'a>(status: &'a Status, audience: &'a Select) -> impl Iterator<Item = &'a Enrolment> {
     status.members.iter().map(|member| &member.enrolment).filter(|member| audience.selects(member))

@@ -1,4 +1,4 @@
-//! Detects that a release lacks the service, definition or encryption of the release before it.
+//! Detects that a release lacks the service, definition, encryption or confinement of the release before it.
 //!
 //! The cause may be a forgotten file or option, so whoever builds the release must ask for such a loss. It is then noted in
 //! the release directory, for those who sign and publish.
@@ -21,10 +21,12 @@ pub enum Loss {
     /// It has no definition, so nothing fills in its settings, installs its packages or boots it.
     Definition,
     Encryption,
+    /// It is for more machines, since its audience lacks a limit.
+    Confinement,
 }
 
 impl Loss {
-    const ALL: [Self; 3] = [Self::Service, Self::Definition, Self::Encryption];
+    const ALL: [Self; 4] = [Self::Service, Self::Definition, Self::Encryption, Self::Confinement];
 
     /// Compares the texts of two definitions. An unreadable one, as of a newer program, loses nothing.
     pub fn between(before: Option<&str>, after: Option<&str>) -> Option<Self> {
@@ -47,6 +49,7 @@ impl Loss {
             Self::Service => "service",
             Self::Definition => "definition",
             Self::Encryption => "encryption",
+            Self::Confinement => "confinement",
         }
     }
 
@@ -58,6 +61,9 @@ impl Loss {
             }
             Self::Definition => "it has no definition any more, so machines only copy its files",
             Self::Encryption => "it is not encrypted any more, so every member can read its files",
+            Self::Confinement => {
+                "it goes to its whole audience, even if the release before is for fewer machines"
+            }
         }
     }
 
@@ -85,7 +91,11 @@ impl Loss {
             ),
             Self::Encryption => (
                 format!("{before} is encrypted, and this release is not"),
-                "build it again and add --encrypt, or --force".to_owned(),
+                "build it again and add --encrypt, or --accept unencrypted".to_owned(),
+            ),
+            Self::Confinement => (
+                format!("{before}, and this release would also go to other machines"),
+                "build it with the same --ring, --zone, --class and --label, or add --everywhere".to_owned(),
             ),
         };
         Problem::refused(what, why, todo)

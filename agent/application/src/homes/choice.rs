@@ -48,7 +48,8 @@ pub struct Wish<'a> {
     pub given: Option<Home>,
     /// This is the result of [`home_of_shared_state`].
     pub of_shared_state: Home,
-    pub force: bool,
+    /// A machine with old files of the component may become its home, although they may be outdated.
+    pub adopts_files: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -100,8 +101,8 @@ impl<S: Survey> Resident<'_, S> {
         if definition.is_on_each_machine || given == Some(Home::EachMachine) {
             return Ok(Some(Home::EachMachine));
         }
-        // A machine that had the component long ago looks like one that has joined again, so that takes force.
-        if wish.force
+        // A machine that had the component long ago looks like one that has joined again, so that takes consent.
+        if wish.adopts_files
             && let Some(node) = self.rejoined().map_err(Refusal::Survey)?
         {
             return Ok(Some(Home::Machine(node)));
@@ -152,9 +153,6 @@ impl<S: Survey> Resident<'_, S> {
             && let Some(node) = self.first_owner()
         {
             return Ok(Home::Machine(node).into());
-        }
-        if wish.force {
-            return Ok(Choice { home: Home::EachMachine, diverges: true });
         }
         Err(Refusal::Diverges)
     }

@@ -44,7 +44,7 @@ impl Survey for Answers {
 proptest! {
     #[test]
     fn state_follows_its_data_and_never_multiplies_silently(
-        machines in 1..4_u8, has_data: bool, fails: bool, force: bool,
+        machines in 1..4_u8, has_data: bool, fails: bool, adopts_files: bool,
     ) {
         let last = node(machines - 1);
         let db = Resident {
@@ -54,13 +54,11 @@ proptest! {
             survey: Answers { data: has_data.then_some(last), fails },
         };
         let definition = &Definition::parse("run = ['db']\nstate.folders = ['/srv']").unwrap();
-        let chosen = db.choose(Wish { definition, given: None, of_shared_state: Home::AsBefore, force });
+        let chosen = db.choose(Wish { definition, given: None, of_shared_state: Home::AsBefore, adopts_files });
         if fails {
             prop_assert_eq!(chosen, Err(Refusal::Survey(())));
         } else if has_data || machines == 1 {
             prop_assert_eq!(chosen, Ok(Home::Machine(last).into()));
-        } else if force {
-            prop_assert_eq!(chosen.unwrap().diverges, machines > 1);
         } else {
             prop_assert_eq!(chosen, Err(Refusal::Diverges));
         }

@@ -21,8 +21,10 @@ pub struct Request<'a> {
     pub name: &'a ComponentName,
     pub audience: &'a Select,
     pub definition: &'a Definition,
-    /// Release it although nothing has changed, or a name or port is taken.
+    /// Release it although nothing has changed, or a port is taken.
     pub force: bool,
+    /// Release it under a name that is another component's, whose data and secrets it then gets.
+    pub takes_names: bool,
 }
 
 /// The wanted files for one platform, or for any if `platform` is empty.
@@ -48,7 +50,7 @@ pub fn plan(
     due: &BTreeSet<&ComponentName>,
 ) -> Result<Plan, Problem> {
     check(fleet, request)?;
-    let Request { name, audience, definition, force } = request;
+    let Request { name, audience, definition, force, .. } = request;
     let listed = listed_processes(name, definition)?;
     let has_builds = |manifest: &Manifest| builds.iter().all(|build| build.is_in(manifest));
     let needs_release =
@@ -62,12 +64,10 @@ pub fn plan(
 
 /// Refuses a name or a port that is another component's. [`plan`] does so too, but only after the build.
 pub fn check(fleet: &Fleet, request: Request<'_>) -> Result<(), Problem> {
-    let Request { name, audience, definition, force } = request;
-    if force {
-        return Ok(());
-    }
+    let Request { name, audience, definition, takes_names, .. } = request;
     for present in fleet.present(name, audience) {
-        if !present.is_removal()
+        if !takes_names
+            && !present.is_removal()
             && let Role::ProcessOf(application) = present.role()
         {
             let why = format!("{name} is a process of {application}");
@@ -81,9 +81,9 @@ pub fn check(fleet: &Fleet, request: Request<'_>) -> Result<(), Problem> {
     check_ports(fleet, request)?;
 
     for (component, process) in listed_processes(name, definition)? {
-        if is_taken(fleet, &component, name, audience) {
+        if !takes_names && is_taken(fleet, &component, name, audience) {
             let why = format!("the fleet has a component {component} that is not a process of {name}");
-            let todo = "give the process another name, or replace that component with --force";
+            let todo = "give the process another name, or replace that component with --accept taken-name";
             return Err(Problem::refused(UNDEPLOYED, why, todo));
         }
         check_ports(fleet, Request { name: &component, definition: &process.definition, ..request })?;
@@ -93,6 +93,9 @@ pub fn check(fleet: &Fleet, request: Request<'_>) -> Result<(), Problem> {
 
 /// A machine would refuse a taken port only after the signing, and could not say whose it is.
 fn check_ports(fleet: &Fleet, request: Request<'_>) -> Result<(), Problem> {
+    if request.force {
+        return Ok(());
+    }
     let current = addresses(fleet, request.name, request.audience);
     let mut added: Vec<_> = request.definition.ports.iter().map(|port| port.address).collect();
     added.retain(|address| address.port() > 0 && !current.contains(address));

@@ -98,7 +98,13 @@ impl World {
         let shop = name("shop");
         let definition = Definition::parse(&text).unwrap();
         let tree = Digest::of(&self.sequence.to_be_bytes());
-        let request = deploy::Request { name: &shop, audience, definition: &definition, force: false };
+        let request = deploy::Request {
+            name: &shop,
+            audience,
+            definition: &definition,
+            force: false,
+            takes_names: false,
+        };
         let builds = [deploy::Build { platform: "", tree }];
         let plan = deploy::plan(&self.fleet, request, &builds, &BTreeSet::new()).unwrap();
         assert!(plan.has_changed);
@@ -130,7 +136,7 @@ impl World {
         let related = rollback::related(past);
         let mut archive = self.archive.clone();
         archive.retain(|component, _| related.contains(component));
-        let request = rollback::Request { name: &shop, version, scope, whole: false, force: false };
+        let request = rollback::Request { name: &shop, version, scope, whole: false, takes_names: false };
         let Ok(plan) = rollback::plan(&self.fleet, &archive, &request) else { return false };
         assert!(plan.rest.is_empty());
         assert!(
@@ -152,7 +158,8 @@ impl World {
     }
 
     fn remove(&mut self, component: &str, audience: &Select, purge: bool) {
-        let request = removal::Request { name: &name(component), audience, purge, force: false, note: None };
+        let request =
+            removal::Request { name: &name(component), audience, purge, ends_backups: false, note: None };
         if let Ok(plan) = removal::plan(&self.fleet, &request) {
             self.publish(plan.removals.iter().map(of_removal).collect());
         }

@@ -20,7 +20,8 @@ pub struct Request<'a> {
     pub audience: &'a Select,
     /// Its state, variables and secrets go too.
     pub purge: bool,
-    pub force: bool,
+    /// A volume that another service goes on using may lose its backups.
+    pub ends_backups: bool,
     pub note: Option<&'a str>,
 }
 
@@ -279,14 +280,14 @@ impl Request<'_> {
             return Ok(());
         };
         // The owner may need `other` in turn, and then neither could go first.
-        if self.force && !self.purge {
+        if self.ends_backups && !self.purge {
             return Ok(());
         }
         let user = other.component();
         let fate = if self.purge { "be deleted" } else { "have no backups" };
         let why = format!("{user} uses its volume {name}, which would {fate}");
         let todo = format!(
-            "keep it, or {}. If {user} is to go too, remove that first, or this with --force and without --purge",
+            "keep it, or {}. If {user} is to go too, remove that first, or this with --accept lost-data and without --purge",
             volumes::how_to_move(owner, name, user)
         );
         Err(self.refused(&why, &todo))

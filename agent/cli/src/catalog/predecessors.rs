@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::trust::census::{Census, Member};
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Need, read_text};
 use groundswell_release::directory::ReleaseDirectory;
@@ -18,6 +19,7 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 
 use super::released_files::Holders;
 use super::{Agent, is_under_way_or_done, rollouts_of, title_of, tracked_rollout};
+use crate::risks::Risk;
 
 /// How `swell release build` is told to end a service, as a refusal suggests it.
 pub(crate) const END_SERVICE_OPTION: &str = "build with --end-service";
@@ -49,6 +51,7 @@ struct Candidate {
 pub(crate) struct Successor<'a> {
     pub(crate) definition: Option<&'a str>,
     pub(crate) is_encrypted: bool,
+    pub(crate) audience: &'a Select,
     pub(crate) allowed_losses: &'a BTreeSet<Loss>,
     /// A refusal suggests this as the way to end a service on purpose.
     pub(crate) to_end_service: &'a str,
@@ -60,13 +63,6 @@ impl Successor<'_> {
         let drops_definition = self.definition.is_none() && self.allowed_losses.contains(&Loss::Definition);
         self.allowed_losses.contains(&loss) || (drops_definition && loss == Loss::Service)
     }
-}
-
-/// What a release takes away with its builder's consent.
-pub(crate) struct AcceptedLosses {
-    pub(crate) losses: BTreeSet<Loss>,
-    /// This is set if a further loss could not be ruled out.
-    pub(crate) warning: Option<String>,
 }
 
 /// Whether what a new release replaces is encrypted.
@@ -192,7 +188,7 @@ impl<'a> Predecessors<'a> {
     }
 
     /// Refuses a loss that is not allowed, and returns the others.
-    pub(crate) fn check(&self, successor: &Successor<'_>, what: &str) -> Result<AcceptedLosses, Problem> {
+    pub(crate) fn check(&self, successor: &Successor<'_>, what: &str) -> Result<BTreeSet<Loss>, Problem> {
         let mut lost = Vec::new();
         for earlier in self.definitions() {
             if let Some(loss) = Loss::between(Some(&earlier.text), successor.definition) {
@@ -200,16 +196,28 @@ impl<'a> Predecessors<'a> {
             }
         }
 
-        let mut warning = None;
+        let earlier = Vec::from_iter(self.in_force.iter().map(|release| &release.manifest.select));
+        if audiences::drops_limit(successor.audience, &earlier) {
+            let newest = &self.in_force[0].manifest;
+            let origin = format!("{} is for {}", newest.component, audiences::describe(&newest.select));
+            lost.push((Loss::Confinement, origin));
+        }
+
         if !successor.is_encrypted {
             match self.encrypted(|_| None) {
                 Encrypted::No => {}
                 Encrypted::Yes(before) => lost.push((Loss::Encryption, title_of(&before.manifest))),
+                Encrypted::Unknown(_) if successor.allows(Loss::Encryption) => {}
                 Encrypted::Unknown(before) => {
-                    warning = Some(format!(
-                        "it is not encrypted, and no machine that answers can tell whether {} is",
-                        title_of(&before.manifest)
-                    ));
+                    let title = title_of(&before.manifest);
+                    let why = format!(
+                        "it is not encrypted, and no machine that answers can tell whether {title} is"
+                    );
+                    let todo = format!(
+                        "start a machine that has it; if it was not encrypted, build this one with {}",
+                        Risk::Unencrypted
+                    );
+                    return Err(Problem::refused(what, why, todo));
                 }
             }
         }
@@ -217,7 +225,7 @@ impl<'a> Predecessors<'a> {
         if let Some((loss, origin)) = lost.iter().find(|(loss, _)| !successor.allows(*loss)) {
             return Err(loss.refusal(what, origin, successor.definition.is_some(), successor.to_end_service));
         }
-        Ok(AcceptedLosses { losses: lost.into_iter().map(|(loss, _)| loss).collect(), warning })
+        Ok(lost.into_iter().map(|(loss, _)| loss).collect())
     }
 
     fn definitions(&self) -> impl Iterator<Item = EarlierDefinition> {
@@ -247,6 +255,7 @@ pub(crate) fn check_losses(
     let successor = Successor {
         definition: manifest.definition.as_deref(),
         is_encrypted: release.read_tree()?.entries().iter().any(|entry| entry.path.as_str() == KEYS_FILE),
+        audience: &manifest.select,
         allowed_losses: &losses::asked_for(release),
         to_end_service: END_SERVICE_OPTION,
     };

@@ -30,6 +30,7 @@ use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
 use crate::release::build::report::report_progress;
 use crate::release::build_args::BuildArgs;
+use crate::risks::Risk;
 
 /// No delta is made if other components have brought all but this part of what is new.
 const SHARED_DIVISOR: u64 = 20;
@@ -147,7 +148,8 @@ impl<'a> Parts<'a> {
     }
 
     fn request<'r>(&'r self, name: &'r ComponentName, definition: &'r Definition) -> deploy::Request<'r> {
-        deploy::Request { name, audience: &self.audience, definition, force: self.args.force }
+        let takes_names = self.session.context.accepts(Risk::TakenName);
+        deploy::Request { name, audience: &self.audience, definition, force: self.args.force, takes_names }
     }
 
     /// Refuses a name or a port that is another component's, before time is spent on a build.

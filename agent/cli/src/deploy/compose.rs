@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use groundswell_application::Release;
 use groundswell_application::compose::{Deployed, Leftover, audience_of_project, volume_owners};
 use groundswell_application::homes::project::ProjectHomes;
+use groundswell_application::on_same_machines;
 use groundswell_application::volumes::{borrowed, how_to_move};
 use groundswell_project::BuildOutput;
 use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
@@ -31,6 +32,7 @@ use super::takeover::Candidate;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
+use crate::risks::Risk;
 
 /// A Compose project, and the machines that its services go to.
 struct Deployment<'a> {
@@ -57,7 +59,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     let mut project = Compose::open(&args.folder, args.definition.as_deref(), name)?;
     let session = Session::open(&args.fleet, &args.folder, ScratchLocation::Cache, context)?;
 
-    let deployed = find_deployed(&project, &session, args.fleet.force)?;
+    let deployed = find_deployed(&project, &session)?;
     let owners = volume_owners(&deployed);
     let component_by_service = deployed
         .iter()
@@ -102,10 +104,11 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
 }
 
 /// Finds the project's releases in the fleet. Refuses to take a component's name from something else.
-fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Vec<Deployed>, CliError> {
+fn find_deployed(project: &Compose, session: &Session) -> Result<Vec<Deployed>, CliError> {
     let own_mark = |release: &Release| {
         Mark::parse(release.manifest.definition.as_deref()?).filter(|mark| mark.project == project.name)
     };
+    let takes_names = session.context.accepts(Risk::TakenName);
     let mut deployed = Vec::new();
     for name in session.components() {
         let is_wanted = project.services.iter().any(|service| service.component == *name);
@@ -117,9 +120,12 @@ fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Ve
                 let project_audience = placement::without(release.audience().clone(), &placed_by);
                 let names_environment = placed_by.iter().any(|key| key == "ring");
                 deployed.push(Deployed { release, service, project_audience, names_environment });
-            } else if is_wanted && !force && !release.is_removal() {
+            } else if is_wanted && !takes_names && !release.is_removal() {
                 let why = format!("the fleet has a component {name} that is not a service of this project");
-                let todo = "name the project with --component, or replace that one with --force";
+                let todo = format!(
+                    "name the project with --component, or replace that one with {}",
+                    Risk::TakenName
+                );
                 return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
             }
         }
@@ -135,7 +141,12 @@ fn project_audience(
     session: &Session,
 ) -> Result<Select, CliError> {
     if args.names_audience() || deployed.is_empty() {
-        return session.audience(args, &project.services[0].component);
+        let selected = session.selected(args, &project.services[0].component)?;
+        if args.everywhere {
+            return Ok(selected);
+        }
+        let before = Vec::from_iter(deployed.iter().map(|service| &service.project_audience));
+        return on_same_machines(&project.name, selected, &before).map_err(|error| unclear_audience(&error));
     }
     let audience = audience_of_project(&project.name, deployed).map_err(|error| unclear_audience(&error))?;
     session.require_members(audience)

@@ -26,6 +26,7 @@ use crate::datasets::{Datasets, Traces};
 use crate::publishing::acceptance::machines_to_ask;
 use crate::replicas::homes::stranded_error;
 use crate::replicas::location::Search;
+use crate::risks::Risk;
 
 /// Asks the fleet about one component.
 pub(super) struct Inquiry<'a> {
@@ -114,7 +115,7 @@ impl Parts<'_> {
             definition,
             given: self.homes.get(component).copied(),
             of_shared_state: home_of_shared_state(built, self.session.fleet.census().map(AsRef::as_ref)),
-            force: self.args.force,
+            adopts_files: self.session.context.accepts(Risk::LostData),
         };
         let resident = self.session.resident(component, &self.audience);
         let choice = resident.choose(wish).map_err(|refusal| self.home_error(component, refusal))?;

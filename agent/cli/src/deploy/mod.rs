@@ -98,8 +98,8 @@ pub struct DeployArgs {
 struct FleetArgs {
     #[command(flatten)]
     audience: AudienceArgs,
-    /// Deploy to all machines [default: the same machines as its last release]
-    #[arg(long, conflicts_with_all = ["zone", "ring", "class", "label"])]
+    /// Deploy to all machines, or with --ring to all of that environment [default: the same machines as its last release]
+    #[arg(long, conflicts_with_all = ["zone", "class", "label"])]
     everywhere: bool,
     /// The rollout plan [default: one whose trials finish as soon as enough requests have been served]
     #[arg(long, value_name = "FILE")]

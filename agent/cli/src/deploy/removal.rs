@@ -20,6 +20,7 @@ use super::session::{ScratchLocation, Session};
 use crate::context::Context;
 use crate::options::AudienceArgs;
 use crate::release::build_args::{BuildArgs, Purpose};
+use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 
 /// Removes a component from its machines, in waves
@@ -56,12 +57,12 @@ pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliE
             "see `swell status`",
         ));
     }
-    let audience = session.audience(&args.fleet, name)?;
+    let audience = session.selected(&args.fleet, name)?;
     let request = Request {
         name,
         audience: &audience,
         purge: args.purge,
-        force: args.fleet.force,
+        ends_backups: context.accepts(Risk::LostData),
         note: args.fleet.note.as_deref(),
     };
     let plan = plan(&session.model, &request)?;

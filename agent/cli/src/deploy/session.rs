@@ -179,7 +179,16 @@ impl Session {
 
     /// Returns the audience that the options name, or else the one that the component has.
     pub(super) fn audience(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, CliError> {
-        let choice = if args.everywhere {
+        let selected = self.selected(args, component)?;
+        if args.everywhere {
+            return Ok(selected);
+        }
+        self.model.on_same_machines(component, selected).map_err(|error| unclear_audience(&error))
+    }
+
+    /// Returns all machines that the options select, whichever of them have the component.
+    pub(super) fn selected(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, CliError> {
+        let choice = if args.everywhere && args.audience.rings().is_empty() {
             AudienceChoice::Everywhere
         } else if args.names_audience() {
             AudienceChoice::Labels(args.audience.select())

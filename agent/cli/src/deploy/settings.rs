@@ -12,6 +12,7 @@ use super::parts::Parts;
 use crate::catalog::rollouts_of;
 use crate::certificates::secret::holds_certificate;
 use crate::release::build_args::BuildArgs;
+use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::{FolderArgs, Settings};
 use crate::settings::publish::{Published, check_base};
@@ -73,10 +74,16 @@ impl Parts<'_> {
 
         let were_deployed =
             before.in_force.iter().all(|release| release.manifest.version.starts_with(SETTINGS_MARK));
-        if !self.args.force && !were_deployed {
+        if !were_deployed && !session.context.accepts(Risk::LostSettings) {
             // Somebody has published them by hand, perhaps from another checkout.
             let base = Published::read(&settings.published_path())?;
-            check_base(base.as_ref(), session.agent(), &component, &self.audience, "--force")?;
+            check_base(
+                base.as_ref(),
+                session.agent(),
+                &component,
+                &self.audience,
+                &Risk::LostSettings.to_string(),
+            )?;
         }
 
         let args = BuildArgs { secrets_key, ..self.build_args(&component, version, &settings.path, &before) };

@@ -14,6 +14,7 @@ use crate::catalog::predecessors::check_losses;
 use crate::catalog::released_files::Holders;
 use crate::catalog::surroundings::{Surroundings, refuse_fatal};
 use crate::daemon::Daemon;
+use crate::risks::Risk;
 
 impl Publication<'_> {
     /// Fails if a check refuses a release, and otherwise adds to the warnings.
@@ -36,7 +37,7 @@ impl Publication<'_> {
         if checks.admission {
             for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
                 warnings.extend(admission::check(release, status, self.publisher)?);
-                if !self.publisher.force {
+                if !self.publisher.context.accepts(Risk::LostData) {
                     homes::check(release, agent, self.what)?;
                 }
             }
@@ -46,7 +47,7 @@ impl Publication<'_> {
         {
             last.extend(hosts::check(&self.set, agent, self.publisher, self.what)?);
             for manifest in self.set.manifests() {
-                let mut found = environments::check(manifest, agent, self.publisher.force, self.what)?;
+                let mut found = environments::check(manifest, agent, self.publisher.context, self.what)?;
                 found.retain(|warning| !last.contains(warning));
                 last.extend(found);
             }

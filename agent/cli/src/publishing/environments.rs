@@ -7,13 +7,15 @@ use groundswell_release::audiences;
 use groundswell_release::nearest::nearest;
 use groundswell_terminal::failure::{CliError, Code};
 
-use crate::catalog::{Agent, model};
+use crate::catalog::{Agent, definition_of, model};
+use crate::context::Context;
+use crate::risks::Risk;
 
-/// Refuses to merge the replicas of several environments. Returns warnings.
+/// Refuses to merge the replicas of several environments, or to let them share data. Returns warnings.
 pub(super) fn check(
     manifest: &Manifest,
     agent: Agent<'_>,
-    force: bool,
+    context: &Context,
     what: &str,
 ) -> Result<Vec<String>, CliError> {
     // A single environment without machines is refused where the audience is chosen.
@@ -36,11 +38,21 @@ pub(super) fn check(
     let Some(sharing) = fleet.sharing_of_replicas(manifest) else { return Ok(warnings) };
     let names = Vec::from_iter(fleet.environments(&manifest.select)).join(", ");
     let apart = "for replicas in each, deploy to one --ring at a time";
-    if sharing == Sharing::Merges && !force {
-        let why = format!(
+    let has_state = definition_of(manifest).is_some_and(|definition| definition.state.is_some());
+    let objection = match sharing {
+        Sharing::Merges => Some(format!(
             "the environments {names} have their own {component}, and would share one set of replicas instead"
-        );
-        return Err(CliError::new(Code::Refused, what, why, format!("{apart}; --force merges them")));
+        )),
+        Sharing::Begins if has_state => {
+            Some(format!("the environments {names} would share the data of {component}"))
+        }
+        Sharing::Begins => None,
+    };
+    if let Some(why) = objection
+        && !context.accepts(Risk::SharedData)
+    {
+        let todo = format!("{apart}; to share them, add {}", Risk::SharedData);
+        return Err(CliError::new(Code::Refused, what, why, todo));
     }
     warnings.push(format!(
         "the environments {names} share the replicas of {component}, so one may have none; {apart}"

@@ -7,6 +7,7 @@ use groundswell_terminal::failure::{CliError, Code};
 
 use super::Publisher;
 use crate::catalog::{Agent, claims, model};
+use crate::risks::Risk;
 
 /// Refuses a host that is taken, or that could not be served. Returns warnings.
 pub(super) fn check(
@@ -33,10 +34,14 @@ pub(super) fn check(
     warnings.extend(found.given_up.iter().map(describe_given_up));
 
     // Nothing may stand in the way back.
-    let goes_on = publisher.force || set.manifests().any(|manifest| manifest.rolls_back);
+    let rolls_back = set.manifests().any(|manifest| manifest.rolls_back);
     for objection in &found.objections {
         let why = objection.to_string();
-        if !goes_on {
+        let is_waived = match risk_of(objection) {
+            Some(risk) => publisher.context.accepts(risk),
+            None => publisher.force,
+        };
+        if !rolls_back && !is_waived {
             return Err(CliError::new(Code::Refused, what, why, remedy(objection)));
         }
         warnings.push(why);
@@ -51,6 +56,15 @@ fn describe_given_up(given_up: &GivenUp) -> String {
     format!("{warning}; its certificate stays for a rollback, until `swell component remove {certificate}`")
 }
 
+/// Returns the risk of an objection that would send clients or keys where they do not belong.
+fn risk_of(objection: &Objection) -> Option<Risk> {
+    match objection {
+        Objection::OtherEnvironment { .. } | Objection::FrontedElsewhere { .. } => Some(Risk::SharedData),
+        Objection::Taken(..) => Some(Risk::TakenName),
+        Objection::PrivateName(..) | Objection::NoFront { .. } | Objection::OtherCertificate(..) => None,
+    }
+}
+
 fn remedy(objection: &Objection) -> &'static str {
     match objection {
         Objection::PrivateName(..) => {
@@ -62,12 +76,15 @@ fn remedy(objection: &Objection) -> &'static str {
         }
         Objection::OtherEnvironment { .. } => {
             "give each its own, as in host = { staging = \"staging.shop.example\", production = \"shop.example\" }; \
-             with --force they share its clients"
+             with --accept shared-data they share its clients"
         }
         Objection::FrontedElsewhere { .. } => {
             "give a machine of its environment the labels of `fronts`, or name the other environment there as `ring`"
         }
-        Objection::Taken(..) => "give one another name or a path, or take the name from the other first",
+        Objection::Taken(..) => {
+            "give one another name or a path, or take the name from the other first; to rename an \
+             application, add --accept taken-name"
+        }
         Objection::OtherCertificate(..) => {
             "give both the same `authority` or `certificate`; to change both, deploy the first with --force"
         }

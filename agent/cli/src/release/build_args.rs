@@ -75,6 +75,9 @@ pub struct BuildArgs {
     pub(crate) note: String,
     #[command(flatten)]
     pub(crate) audience: AudienceArgs,
+    /// For all machines that the other options leave, although the previous release is for fewer
+    #[arg(long)]
+    pub(crate) everywhere: bool,
     /// Another component whose rollout must have completed first: 'schema >= 12' for a version, schema=7 for a sequence
     #[arg(long, value_name = "RELEASE", value_parser = parse_requirement)]
     pub(crate) requires: Vec<Required>,
@@ -101,8 +104,7 @@ pub struct BuildArgs {
     /// With --needs-agent: exclude this member too
     #[arg(long, value_name = "MACHINE", requires = "needs_agent")]
     pub(crate) leave_out: Vec<String>,
-    /// Build even if a name looks like a typo, settings look unintended, a program seems unable to start, or the
-    /// previous release is encrypted and this one is not
+    /// Build even if a name looks like a typo, settings look unintended, or a program seems unable to start
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not stop the rollout if paths that used to succeed are now refused or not found
@@ -173,6 +175,7 @@ impl BuildArgs {
             sequence: None,
             note: String::new(),
             audience: AudienceArgs::default(),
+            everywhere: false,
             requires: Vec::new(),
             lane: None,
             expires_days: None,

@@ -26,6 +26,7 @@ use groundswell_terminal::failure::{CliError, Code};
 
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, definition_of};
+use crate::risks::Risk;
 
 /// Whether the release has its placement from a home, and not from `replicas`.
 pub(crate) fn is_bound(manifest: &Manifest) -> bool {
@@ -67,8 +68,9 @@ pub(crate) fn stranded_error(
         return CliError::new(Code::Refused, what, why, todo);
     }
     let todo = format!(
-        "{moving}; deploy with --force if that machine has joined again with its data; or give the state up with \
-         `swell component remove {component}`"
+        "{moving}; deploy with {} if that machine has joined again, and its data is current; or give the state up \
+         with `swell component remove {component}`",
+        Risk::LostData
     );
     CliError::new(Code::Refused, what, format!("that was on {machine}, which has left the fleet"), todo)
 }

@@ -47,6 +47,7 @@ use crate::options::{AudienceArgs, parse_note};
 use crate::publishing::{PublishError, Publisher, procedure};
 use crate::release::bundle::PartReport;
 use crate::release::review::{Signers, render_reviews};
+use crate::risks::Risk;
 use crate::rollout::command::{listen_for_jurors, promote_to_all};
 use crate::rollout::find::RolloutSelector;
 use crate::secrets_key::SecretsKeyArgs;
@@ -263,7 +264,7 @@ impl<'a> Choice<'a> {
             version: args.target.as_deref(),
             scope: &args.audience.select(),
             whole: args.whole,
-            force: args.force,
+            takes_names: fleet.context.accepts(Risk::TakenName),
         };
         let plan = rollback::plan(&fleet.model, &fleet.archive, &request)?;
 

@@ -119,6 +119,9 @@ pub struct WholeArgs {
     folder: FolderArgs,
     #[command(flatten)]
     audience: AudienceArgs,
+    /// Publish for all machines, or with --ring for all of that environment
+    #[arg(long, conflicts_with_all = ["zone", "class", "label"])]
+    everywhere: bool,
     #[command(flatten)]
     how: PublishArgs,
 }
@@ -131,8 +134,9 @@ pub(crate) fn run(verb: ConfigVerb, context: &Context) -> Result<CommandOutput, 
         ConfigVerb::Show(args) => show(&args, context),
         ConfigVerb::Set(args) => change(&args, context),
         ConfigVerb::Publish(args) => {
-            let WholeArgs { folder, audience, mut how } = *args;
+            let WholeArgs { folder, audience, everywhere, mut how } = *args;
             how.audience = audience.select();
+            how.everywhere = everywhere;
             Ok(how.publish(&folder.lock(context)?, None)?.output(context))
         }
     }

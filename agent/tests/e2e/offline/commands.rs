@@ -187,12 +187,14 @@ fn locked_keys_sign_only_with_their_passphrase() {
 }
 
 #[test]
-fn truncated_weights_are_built_only_by_force() {
+fn truncated_weights_are_built_only_with_their_own_consent() {
     let workspace = Workspace::ready();
     fs::write(workspace.path("two/model"), b"GGUF\x03\0\0\0\x01").unwrap();
     let build = "release build --component web --release-version 2 --tree two --out r";
     assert!(workspace.fails_clearly(build, BAD_INPUT).contains("truncated"));
-    assert!(workspace.json(&format!("{build} --force")).to_string().contains("truncated"));
+    let refusal = workspace.fails_clearly(&format!("{build} --force"), BAD_INPUT);
+    assert!(refusal.contains("--accept truncated-weights"), "{refusal}");
+    assert!(workspace.json(&format!("{build} --accept truncated-weights")).to_string().contains("truncated"));
 }
 
 #[test]

@@ -39,6 +39,28 @@ fn a_plan_that_sets_only_times_keeps_the_usual_rules() {
 }
 
 #[test]
+fn an_audience_widens_only_on_request() {
+    let mut fleet = offline();
+    let staging = fleet.machine(2).node();
+    fleet.says(&format!("fleet enrol {staging} --labels ring=staging"), 0, &[]);
+    fleet.write("web/version", "1");
+    // Built before anything is known of the first release, so only publishing can tell.
+    fleet.says(&format!("{} --sequence 8", build("blind")), 0, &[]);
+    fleet.says(&format!("{} --sequence 9 --everywhere", build("meant")), 0, &[]);
+    fleet.says(&format!("{} --ring staging", build("1")), 0, &[]);
+    let refusal = ["web is for environment staging", "--everywhere"];
+    fleet.says(&format!("{} --from web-1.release --force", build("2")), REFUSED, &refusal);
+
+    start_agents(&mut fleet);
+    for version in ["1", "blind", "meant"] {
+        fleet.says(&format!("release sign web-{version}.release {KEY}"), 0, &[]);
+    }
+    fleet.says("release publish web-1.release", 0, &[]);
+    fleet.says("release publish web-blind.release --force", REFUSED, &refusal);
+    fleet.says("release publish web-meant.release", 0, &[]);
+}
+
+#[test]
 fn a_service_ends_only_on_request() {
     let mut fleet = offline();
     let staging = fleet.machine(2).node();

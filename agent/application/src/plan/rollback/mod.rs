@@ -31,7 +31,8 @@ pub struct Request<'a> {
     pub scope: &'a Select,
     /// Other applications in its bundle go back too.
     pub whole: bool,
-    pub force: bool,
+    /// A process comes back even if its name is another component's by now.
+    pub takes_names: bool,
 }
 
 #[derive(Debug)]
@@ -125,10 +126,14 @@ impl Plan {
         let main = &self.named;
         let mut steps = Vec::new();
         for name in self.processes.wanted() {
-            if !request.force && is_taken(fleet, name, request.name, &main.audience) {
+            if !request.takes_names && is_taken(fleet, name, request.name, &main.audience) {
                 let why =
                     format!("{main} has the process {name}, and that is now the name of another component");
-                return Err(Problem::refused(UNSIGNED, why, "remove that one, or replace it with --force"));
+                return Err(Problem::refused(
+                    UNSIGNED,
+                    why,
+                    "remove that one, or replace it with --accept taken-name",
+                ));
             }
             steps.push(History::of(name, fleet, archive)?.step_with(main)?);
         }

@@ -71,8 +71,9 @@ impl<'a> Inputs<'a> {
         let mut select = args.audience.select();
         if let Some(node) = &node
             && matches!(args.purpose, Purpose::Release)
+            && !args.everywhere
         {
-            keep_environment(&mut select, &args.component, node, warnings);
+            keep_environment(&mut select, &args.component, node);
         }
 
         let out = match &args.out {
@@ -195,21 +196,14 @@ fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Pla
     Ok(())
 }
 
-/// A release that is built by hand is open-ended unless it names rings. That must not undo in silence what a deployment
-/// has confined.
-fn keep_environment(
-    select: &mut Select,
-    component: &ComponentName,
-    node: &Status,
-    warnings: &mut Vec<String>,
-) {
+/// A release that is built by hand is open-ended unless it names rings. Nobody who has only the unnamed
+/// environment would think of naming that.
+fn keep_environment(select: &mut Select, component: &ComponentName, node: &Status) {
     let before = audiences::present(node, component, select);
     if !select.rings.is_empty() || before.is_empty() {
         return;
     }
     if before.iter().all(|rollout| rollout.select.rings == [UNNAMED]) {
         select.rings.push(UNNAMED.to_owned());
-    } else if before.iter().all(|rollout| !rollout.select.rings.is_empty()) {
-        warnings.push(format!("without --ring, {component} now goes to every environment, later ones too"));
     }
 }

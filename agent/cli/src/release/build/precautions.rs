@@ -14,6 +14,8 @@ use super::UNBUILT;
 use super::inputs::Inputs;
 use crate::catalog::predecessors::{Predecessors, Successor};
 use crate::catalog::released_files::Holders;
+use crate::release::build_args::Purpose;
+use crate::risks::Risk;
 
 pub(super) struct Precautions {
     /// What the builder asked to give up.
@@ -39,8 +41,11 @@ pub(super) fn take(
     if !survey.truncated.is_empty() {
         let why =
             format!("weights are truncated, by what their header says: {}", name_some(&survey.truncated));
-        if !args.force {
-            let todo = "download or copy them again; or --force if they are meant to be so";
+        if !inputs.context.accepts(Risk::TruncatedWeights) {
+            let todo = format!(
+                "download or copy them again; or {} if they are meant to be so",
+                Risk::TruncatedWeights
+            );
             return Err(Problem::bad_input(UNBUILT, why, todo));
         }
         warnings.push(why);
@@ -69,21 +74,30 @@ fn check_losses(
     if args.end_service || args.no_definition {
         asked.insert(Loss::Definition);
     }
+    if !args.encrypt && inputs.context.accepts(Risk::Unencrypted) {
+        asked.insert(Loss::Encryption);
+    }
+    if args.everywhere {
+        asked.insert(Loss::Confinement);
+    }
     let mut allowed = asked.clone();
-    if args.force {
-        allowed.insert(Loss::Encryption);
+    // Every other command has chosen the audience with the fleet in view.
+    if !matches!(args.purpose, Purpose::Release) {
+        allowed.insert(Loss::Confinement);
     }
 
     let successor = Successor {
         definition: inputs.source.as_ref().map(|source| source.text.as_str()),
         is_encrypted: args.encrypt,
+        audience: &inputs.select,
         allowed_losses: &allowed,
         to_end_service: args.purpose.how_to_end_service(),
     };
     let accepted = before.check(&successor, UNBUILT)?;
-    warnings.extend(accepted.losses.iter().map(|loss| loss.effect().to_owned()));
-    warnings.extend(accepted.warning);
-    Ok(&asked | &accepted.losses)
+    // The report names the audience anyway.
+    let notable = accepted.iter().filter(|loss| **loss != Loss::Confinement);
+    warnings.extend(notable.map(|loss| loss.effect().to_owned()));
+    Ok(&asked | &accepted)
 }
 
 /// Refuses a program that seems unable to start. Returns warnings.

@@ -30,6 +30,7 @@ use crate::options::{AudienceArgs, parse_note};
 use crate::publishing::{Publisher, Signatures, procedure};
 use crate::release::build::build_release;
 use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 
 const UNPUBLISHED: &str = "the settings were not published";
@@ -40,6 +41,8 @@ pub(super) struct PublishArgs {
     /// Set by `config publish` alone: elsewhere these options name an overlay.
     #[arg(skip)]
     pub(super) audience: Select,
+    #[arg(skip)]
+    pub(super) everywhere: bool,
     /// Wait for the rollout to finish, and exit with 1 if it is stopped, or with 8 if it may still go live
     #[arg(long)]
     wait: bool,
@@ -151,6 +154,7 @@ impl BuildPlanner<'_> {
             note: args.note.clone().or_else(|| edit.map(Edit::note)).unwrap_or_default(),
             lane: args.lane,
             force: args.force,
+            everywhere: args.everywhere,
             secrets_key: args.secrets_key.clone(),
             encrypt: self.was_encrypted(&audience, last.as_ref())?,
             audience: AudienceArgs::of(audience),
@@ -197,6 +201,9 @@ impl BuildPlanner<'_> {
 
     /// Returns the audience that was named, or else that of the release which the folder's machines have.
     fn choose_audience(&self, last: Option<&Published>) -> Result<Select, CliError> {
+        if self.args.everywhere {
+            return Ok(self.args.audience.clone());
+        }
         if !self.args.audience.is_everybody() {
             return self.in_present_environments(&self.args.audience);
         }
@@ -205,7 +212,6 @@ impl BuildPlanner<'_> {
         let newest = match present[..] {
             [] => newest_release(self.agent.node, self.component, &noted).map(|(_, rollout)| rollout),
             [only] => Some(only.rollout),
-            _ if self.args.force => return Ok(noted),
             _ => return Err(self.several_audiences(&present, &noted)),
         };
         if newest.is_none() {
@@ -218,9 +224,10 @@ impl BuildPlanner<'_> {
     }
 
     fn in_present_environments(&self, labels: &Select) -> Result<Select, CliError> {
-        let audience =
-            model::read(self.agent)?.audience_for(self.component, &AudienceChoice::Labels(labels.clone()));
-        let todo = "name each environment that is meant with --ring";
+        let fleet = model::read(self.agent)?;
+        let selected = fleet.audience_for(self.component, &AudienceChoice::Labels(labels.clone()));
+        let audience = selected.and_then(|selected| fleet.on_same_machines(self.component, selected));
+        let todo = "choose with --ring, --zone, --class or --label, or add --everywhere";
         audience.map_err(|error| CliError::new(Code::Usage, UNPUBLISHED, error.to_string(), todo))
     }
 
@@ -230,10 +237,12 @@ impl BuildPlanner<'_> {
             .map(|rollout| format!("{} for {}", rollout.version, describe(&rollout.select)))
             .collect();
         let why = format!("{} has releases for several audiences: {}", self.component, releases.join("; "));
+        let environments = Select { rings: noted.rings.clone(), ..Select::default() };
         let todo = format!(
-            "give this directory one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--force \
+            "give this directory one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--everywhere{} \
              --replace` for {}), and repeat any other command after that",
-            describe(noted)
+            audiences::options(&environments),
+            describe(&environments)
         );
         CliError::new(Code::Refused, UNPUBLISHED, why, todo)
     }
@@ -260,11 +269,14 @@ impl BuildPlanner<'_> {
         match before.encrypted(by_note) {
             Encrypted::Yes(_) => Ok(true),
             Encrypted::No => Ok(false),
-            Encrypted::Unknown(_) if self.args.force => Ok(false),
+            Encrypted::Unknown(_) if self.settings.context.accepts(Risk::Unencrypted) => Ok(false),
             Encrypted::Unknown(release) => {
                 let title = title_of(&release.manifest);
                 let why = format!("no machine that answers can tell whether {title} is encrypted");
-                let todo = "wait for one that has it, or use `swell release build --encrypt`; --force publishes them unencrypted";
+                let todo = format!(
+                    "wait for one that has it, or use `swell release build --encrypt`; {} publishes them in clear",
+                    Risk::Unencrypted
+                );
                 Err(CliError::new(Code::Refused, UNPUBLISHED, why, todo))
             }
         }
