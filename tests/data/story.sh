@@ -208,7 +208,7 @@ step_restore() {
     if has_stage backed-up; then
         rm -rf safe
         mkdir safe
-        cp -a fleet/{keys,secrets.key} safe/
+        cp -a fleet/keys safe/
     fi
     set_stage destroyed
     renew_machines

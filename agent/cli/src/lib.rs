@@ -182,6 +182,13 @@ pub enum Verb {
 }
 
 pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
+    let outcome = dispatch(verb, context);
+    // Keys may have changed, by this command or by hand. `swell doctor` reports a failure.
+    let _ = context.safeguard_keys();
+    outcome.map_err(|error| context.with_way_to_deleted_keys(error))
+}
+
+fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
     let answer = match verb {
         Verb::Init(args) => init::run(&args, context)?,
         Verb::Deploy(args) => return deploy::run(&args, context),

@@ -1,6 +1,8 @@
 //! The option that says which key protects secrets, and the keys of encrypted releases.
 
-use std::path::Path;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use clap::Args;
@@ -18,7 +20,7 @@ const VARIABLE: &str = "SWELL_SECRETS_KEY";
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SecretsKeyArgs {
     /// The key that protects secrets: a file, or `command:PROGRAM` for a key service [default: $SWELL_SECRETS_KEY, else
-    /// secrets.key in the fleet directory]
+    /// keys/secrets.key in the fleet directory]
     #[arg(long, value_name = "KEY")]
     secrets_key: Option<String>,
     /// A dry run keeps a new key here, and writes it nowhere.
@@ -69,6 +71,19 @@ pub(crate) fn open(written: &str, context: &Context) -> Result<Box<dyn KeySource
     })
 }
 
+/// Returns the key that `$SWELL_SECRETS_KEY` names.
+fn named_by_variable() -> Option<String> {
+    std::env::var(VARIABLE).ok().filter(|named| !named.is_empty())
+}
+
+/// Returns the file of the key that commands use without `--secrets-key`, or `None` if that key is no file.
+pub(crate) fn usual_file(context: &Context) -> Option<PathBuf> {
+    match named_by_variable() {
+        Some(named) => Some(PathBuf::from(named)).filter(|path| path.exists()),
+        None => Some(context.directory.secrets_key_path()),
+    }
+}
+
 /// Generates a new key, and writes it to `path`.
 pub(crate) fn make(path: &Path) -> Result<(), Problem> {
     keys::write(path, &keys::generate()?)?;
@@ -90,9 +105,7 @@ impl SecretsKeyArgs {
         if let Some(named) = &self.secrets_key {
             return open(named, context).map(Some);
         }
-        if let Ok(named) = std::env::var(VARIABLE)
-            && !named.is_empty()
-        {
+        if let Some(named) = named_by_variable() {
             return open(&named, context).map(Some);
         }
 
@@ -118,7 +131,7 @@ impl SecretsKeyArgs {
         })
     }
 
-    /// Opens the key, and first makes one in the fleet directory if there is none.
+    /// Opens the key. The directory of a fleet from 0.5.0 or earlier may have none yet, and then gets one.
     pub(crate) fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
         if let Some(source) = self.existing(context)? {
             return Ok(source);
@@ -130,6 +143,9 @@ impl SecretsKeyArgs {
         }
         // No key must be made in a folder that only happens to have a fleet directory's name.
         context.directory.read_bundle()?;
+        let folder = context.directory.keys_path();
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        made.map_err(|error| Problem::writing(&folder, &error))?;
         make(&context.directory.secrets_key_path())?;
         self.needed(context)
     }

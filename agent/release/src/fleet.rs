@@ -1,5 +1,7 @@
 //! Creates, reads and locks the fleet directory: the public `fleet.bundle` and the secret `keys/`.
 
+mod safeguard;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -12,6 +14,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use rustix::fs::{FlockOperation, flock};
 
+pub use self::safeguard::Spares;
 use crate::bundle::FleetBundle;
 use crate::disk::{NewDirectory, read_json, write_json};
 use crate::keys;
@@ -21,7 +24,10 @@ use crate::roles::KeyRole;
 
 const BUNDLE_FILE: &str = "fleet.bundle";
 const EXPORTED_FILE: &str = "exported.json";
+/// Says when a backup of each key was last seen.
+const BACKED_UP_FILE: &str = "keys-backup.json";
 const KEYS_DIRECTORY: &str = "keys";
+const SECRETS_KEY_FILE: &str = "secrets.key";
 /// The directory's `.gitignore`, which is written even before there is a repository.
 const GITIGNORE: &str = "# Private keys. fleet.bundle is public, and may be committed.\n/keys/\n*.key";
 
@@ -96,9 +102,25 @@ impl FleetDirectory {
         self.path.join(BUNDLE_FILE)
     }
 
-    /// Returns the path of the key that protects the secrets in folders of settings. It is no role's key.
+    /// Returns the path of the key that protects secrets. It is no role's key.
+    ///
+    /// Up to 0.5.0 it was beside the other keys. A key in that place still counts, and is usually a link to the present one.
     pub fn secrets_key_path(&self) -> PathBuf {
-        self.path().join("secrets.key")
+        let beside = self.path.join(SECRETS_KEY_FILE);
+        let among = self.keys_path().join(SECRETS_KEY_FILE);
+        match beside.canonicalize() {
+            Ok(target) if among.canonicalize().ok().as_ref() != Some(&target) => beside,
+            _ => among,
+        }
+    }
+
+    /// Returns the keys of which a backup was seen, each with the time of that.
+    pub fn backed_up_keys(&self) -> BTreeMap<PublicKey, UnixSeconds> {
+        read_json(&self.path.join(BACKED_UP_FILE)).ok().flatten().unwrap_or_default()
+    }
+
+    pub fn record_backed_up_keys(&self, seen: &BTreeMap<PublicKey, UnixSeconds>) -> Result<(), Problem> {
+        write_json(&self.path.join(BACKED_UP_FILE), seen, 0o644)
     }
 
     /// The newest release that went into a file with an operator's approval. The fleet may never have seen it, and must
@@ -187,7 +209,10 @@ impl FleetDirectory {
             }
             plans.push(RolePlan { role, keys: public, threshold: new.threshold });
         }
-        keys::write_locked(&staged.recovery_key_path(), &keys::generate()?, storage.passphrase.as_deref())?;
+        // They are made now, so that the first backup of the keys is complete.
+        for path in [staged.recovery_key_path(), staged.secrets_key_path()] {
+            keys::write_locked(&path, &keys::generate()?, storage.passphrase.as_deref())?;
+        }
 
         let signers: Vec<&KeyPair> = root_keys.iter().collect();
         let bundle = create_fleet(name, &plans, expires, &signers)?;
@@ -295,7 +320,7 @@ mod tests {
         let created = fleet.create("shop", &roles(2, 2), 9, &KeyStorage::default()).expect("founded").0;
         let read = fleet.read_bundle().expect("read");
         assert_eq!(created.fleet(), read.fleet());
-        assert_eq!(fleet.read_keys().expect("keys").len(), 6, "with the recovery key");
+        assert_eq!(fleet.read_keys().expect("keys").len(), 7, "with those for recovery and secrets");
         assert!(fleet.key_path(RoleName::Release, 2).ends_with("keys/release-2.key"));
         let again = fleet.create("shop", &roles(1, 1), 9, &KeyStorage::default()).expect_err("it exists");
         assert_eq!(again.kind, ProblemKind::Usage);

@@ -24,7 +24,7 @@ pub use locked::{LockedKey, LockedSigner, PassphrasePrompt, Passphrases};
 pub(crate) use program::KeyProgram;
 pub use program::ProgramSigner;
 pub use signer::{AnySigner, Signer, sign_statement, signatures};
-pub(crate) use untracked::ignore_in;
+pub(crate) use untracked::{GUARD_NOTE, ignore_in, work_tree_of};
 
 use crate::disk::{open_regular, read_open, write_atomic, write_new};
 use crate::problem::{Problem, ProblemKind};

@@ -4,12 +4,17 @@
 //! |---|---|
 //! | `roots/SCOPE.crt` | what clients must trust; it may be committed |
 //! | `keys/roots/secrets/SCOPE.secret` | that and its key, in a folder of settings, so that `swell secret rekey` applies |
+//!
+//! A root is made after the keys were backed up. So the release of each certificate carries that secret too, as a comment
+//! in its definition, and `secrets.key` gets it back from any backup of the fleet.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use groundswell_application::Fleet;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_release::definition::is_private_name;
 use groundswell_release::disk::{parent, read_json, write_atomic, write_new};
 use groundswell_release::encryption::source::KeySource;
@@ -24,6 +29,8 @@ use groundswell_units::clock::unix_seconds;
 use crate::settings::secret::about;
 
 const FOLDER: &str = "roots";
+/// Begins the line of a definition that carries a root. Its scope and its secret follow.
+const CARRIED_MARK: &str = "# root: ";
 
 /// The place of a name's root, which need not exist.
 pub(crate) struct RootFiles {
@@ -43,23 +50,36 @@ impl RootFiles {
         }
     }
 
-    pub(crate) fn open(&self, key: &dyn KeySource) -> Result<Option<Certified>, Problem> {
-        let Some(stored) = read_json::<Stored>(&self.private)? else { return Ok(None) };
+    pub(crate) fn read(&self) -> Result<Option<Stored>, Problem> {
+        read_json(&self.private)
+    }
+
+    /// Returns the line with which a definition carries this root.
+    pub(crate) fn carrying(&self, stored: &Stored) -> String {
+        let secret = serde_json::to_string(stored).expect("BUG: a secret is plain data");
+        format!("{CARRIED_MARK}{} {secret}\n", self.scope)
+    }
+
+    /// Returns this root, if the release carries it.
+    pub(crate) fn carried_by(&self, manifest: &Manifest) -> Option<Stored> {
+        let (scope, stored) = carried(manifest)?;
+        (scope == self.scope).then_some(stored)
+    }
+
+    pub(crate) fn open(&self, stored: &Stored, key: &dyn KeySource) -> Result<Certified, Problem> {
         let pem = stored.value(&self.private.display().to_string(), key)?;
-        Certified::parse(&pem).map(Some).map_err(|why| self.unusable(why))
+        Certified::parse(&pem).map_err(|why| self.unusable(why))
     }
 
     /// Makes a root, and writes nothing.
-    pub(crate) fn generate(&self) -> Result<Certified, Problem> {
+    pub(crate) fn generate(&self, key: &dyn KeySource) -> Result<Stored, Problem> {
         let pem =
             own_root::make(&self.scope, unix_seconds()).map_err(|error| self.unusable(error.to_string()))?;
-        Certified::parse(pem.as_bytes()).map_err(|why| self.unusable(why))
+        Ok(Stored::new(pem.into_bytes(), about(None, false)?, key)?)
     }
 
     /// Fails if another command has made a root meanwhile.
-    pub(crate) fn write_private(&self, root: &Certified, key: &dyn KeySource) -> Result<(), Problem> {
-        let pem = root.chain_pem() + &root.key_pem();
-        let stored = Stored::new(pem.into_bytes(), about(None, false)?, key)?;
+    pub(crate) fn write_private(&self, stored: &Stored) -> Result<(), Problem> {
         let secrets = parent(&self.private);
         make_folder(secrets, 0o700)?;
         write_atomic(&parent(secrets).join(DEFINITION_FILE), b"kind = \"config\"\n", 0o600)?;
@@ -80,6 +100,27 @@ impl RootFiles {
         let what = format!("cannot use the root {}", self.private.display());
         Problem::bad_input(what, why, "restore it from the copy of your keys")
     }
+}
+
+fn carried(manifest: &Manifest) -> Option<(&str, Stored)> {
+    let line = manifest.definition.as_deref()?.lines().find_map(|line| line.strip_prefix(CARRIED_MARK))?;
+    let (scope, secret) = line.split_once(' ')?;
+    Some((scope, serde_json::from_str(secret).ok()?))
+}
+
+/// Whether a release that the fleet has installed carries this root.
+pub(crate) fn is_released(root: &Stored, fleet: &Fleet) -> bool {
+    let all = Select::default();
+    let mut releases = fleet.components().flat_map(|component| fleet.installed(component, &all));
+    releases.any(|release| carried(&release.manifest).is_some_and(|(_, stored)| stored == *root))
+}
+
+/// Returns the roots in a folder of keys, with their files.
+pub(crate) fn all_in(keys: &Path) -> Vec<(PathBuf, Stored)> {
+    let any = keys.join(FOLDER).join(secrets::path_of("any"));
+    let Ok(entries) = std::fs::read_dir(parent(&any)) else { return Vec::new() };
+    let read = |path: PathBuf| read_json(&path).ok()?.map(|stored| (path, stored));
+    entries.flatten().filter_map(|entry| read(entry.path())).collect()
 }
 
 /// Tells roots apart.

@@ -1,11 +1,12 @@
 //! The options that every command takes, and what they lead to: the fleet directory, the agent and the keys.
 //!
 //! Each command gets a [`Context`]. Its methods for finding the agent are in `agent`, and those for the keys in `keys`.
-//! `directory` searches for the fleet directory.
+//! `directory` searches for the fleet directory, and `spare_keys` protects its keys from `git clean`.
 
 mod agent;
 mod directory;
 mod keys;
+mod spare_keys;
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};

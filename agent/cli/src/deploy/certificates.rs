@@ -16,7 +16,7 @@ use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_settings::certificates::{Certified, SECRET};
+use groundswell_settings::certificates::SECRET;
 use groundswell_settings::secrets::{self, Stored};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
@@ -111,7 +111,7 @@ impl Parts<'_> {
             "the new certificate of {name} expires {}",
             when(certified.not_after, unix_seconds())
         ));
-        self.build_certificate(wanted, version, &found.stored, &before)
+        self.build_certificate(wanted, version, &found.stored, "", &before)
     }
 
     fn add_issued(&mut self, wanted: &Wanted) -> Result<(), CliError> {
@@ -126,7 +126,11 @@ impl Parts<'_> {
             is_complete: self.fleet_already_has(component, &before, |_| true),
             has_leaked: before.in_force.iter().any(|release| self.is_sealed_beyond(fronts, release, &before)),
         };
-        match on_fronts.renewal(now, files.private.exists(), self.args.force) {
+        let known_root = match files.read()? {
+            Some(stored) => Some(stored),
+            None => self.released_root(&files)?,
+        };
+        match on_fronts.renewal(now, known_root.is_some(), self.args.force) {
             Renewal::NotDue => {
                 self.note_running_rollouts(component);
                 print_trust(name, &files);
@@ -152,7 +156,11 @@ impl Parts<'_> {
         } else {
             self.secrets_key.existing_or_new(&session.context)?
         };
-        let root = self.open_or_make_root(wanted, &files, key.as_ref())?;
+        let stored_root = self.check_or_make_root(wanted, &files, known_root, key.as_ref())?;
+        let root = files.open(&stored_root, key.as_ref())?;
+        if !self.args.dry_run && !files.private.exists() {
+            files.write_private(&stored_root)?;
+        }
         if !self.args.dry_run && !files.public.exists() {
             files.write_public(&root)?;
         }
@@ -161,20 +169,47 @@ impl Parts<'_> {
         let pem = files.issue(&root, name, now)?;
         let stored = Stored::new(pem.into_bytes(), about(None, false)?, key.as_ref())?;
         let version = Issued { root: &id_of(&root), unix_s: now }.to_string();
-        self.build_certificate(wanted, version, &stored, &before)
+        self.build_certificate(wanted, version, &stored, &files.carrying(&stored_root), &before)
+    }
+
+    /// Returns the root that a release carries, if the key that opens it is here.
+    fn released_root(&self, files: &RootFiles) -> Result<Option<Stored>, CliError> {
+        let session = self.session;
+        let policy = session.fleet.newest_policy();
+        let all = Select::default();
+        let mut roots = Vec::new();
+        for component in session.model.components() {
+            let mut installed = session.model.installed(component, &all).into_iter();
+            if !installed.any(|release| files.carried_by(&release.manifest).is_some()) {
+                continue;
+            }
+            for release in session.predecessors(component, &all).in_force {
+                // A key for one name must not choose the root of the others.
+                if release.signed.signatures.iter().all(|signature| policy.limit_of(&signature.key).is_none())
+                {
+                    roots.extend(files.carried_by(&release.manifest));
+                }
+            }
+        }
+        if roots.is_empty() {
+            return Ok(None);
+        }
+        let Some(key) = self.secrets_key.existing(&session.context)? else { return Ok(None) };
+        Ok(roots.into_iter().find(|root| key.can_unwrap() && root.key.by == key.id()))
     }
 
     /// Never puts another root in the place of one that clients may trust, not even with `--force`.
-    fn open_or_make_root(
+    fn check_or_make_root(
         &self,
         wanted: &Wanted,
         files: &RootFiles,
+        existing: Option<Stored>,
         key: &dyn KeySource,
-    ) -> Result<Certified, CliError> {
+    ) -> Result<Stored, CliError> {
         let Wanted { name, component, .. } = wanted;
         let path = files.private.display();
-        let existing = files.open(key)?;
-        let id = existing.as_ref().map(id_of);
+        let opened = existing.as_ref().map(|stored| files.open(stored, key)).transpose()?;
+        let id = opened.as_ref().map(id_of);
         for release in self.session.predecessors(component, &Select::default()).in_force {
             if has_other_root(&release.manifest.version, id.as_deref()) {
                 let why = format!("the clients of {name} trust a root that is not in {path}");
@@ -196,15 +231,10 @@ impl Parts<'_> {
             return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
         }
 
-        let root = files.generate()?;
         if !self.args.dry_run {
-            files.write_private(&root, key)?;
-            print_note(&format!(
-                "made a root for {} and the names below it: keep a copy of {path}",
-                files.scope
-            ));
+            print_note(&format!("made a root for {} and the names below it", files.scope));
         }
-        Ok(root)
+        Ok(files.generate(key)?)
     }
 
     /// Whether the release is known to be sealed for a machine that is not among `fronts` now.
@@ -222,10 +252,11 @@ impl Parts<'_> {
         wanted: &Wanted,
         version: String,
         stored: &Stored,
+        comments: &str,
         before: &Predecessors<'_>,
     ) -> Result<(), CliError> {
         let tree = self.session.new_tree();
-        write_file(&tree.join(DEFINITION_FILE), b"kind = \"config\"\n")?;
+        write_file(&tree.join(DEFINITION_FILE), format!("{comments}kind = \"config\"\n").as_bytes())?;
         write_file(&tree.join(secrets::path_of(SECRET)), &stored.to_bytes())?;
         let args = BuildArgs {
             purpose: Purpose::UnreadSettings,

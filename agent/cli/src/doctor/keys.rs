@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::disk::{read_json, write_json};
+use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys::{self, KeyFile};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
@@ -16,10 +16,10 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
 
 use super::{Findings, Level};
+use crate::catalog::{Agent, model};
+use crate::certificates::root;
 use crate::context::{Context, path_word};
-
-/// The file in the fleet directory that says when a copy of each key was last seen.
-const BACKED_UP_FILE: &str = "keys-backup.json";
+use crate::secrets_key;
 
 /// A key in the fleet directory.
 struct LocalKey {
@@ -64,11 +64,17 @@ pub(super) fn check(
         }
     }
 
-    let local_keys = read_keys(findings, &context.directory.keys_path());
+    let local_keys = read_keys(findings, context);
     check_roles(findings, &local_keys, newest.newest_policy());
     check_protection(findings, &local_keys, newest.newest_policy());
     findings.ok_unless_found("keys", "they can sign releases and commands, and are locked");
-    Ok(check_backup(findings, &local_keys, backup, context)?)
+    check_backup(findings, &local_keys, backup, context)?;
+    if let Some(backup) = backup {
+        check_has_secrets_key(findings, context);
+        check_roots(findings, backup, context);
+    }
+    check_spare(findings, context);
+    Ok(())
 }
 
 /// Returns the versions of a bundle's policy and census.
@@ -96,10 +102,18 @@ fn check_directory(findings: &mut Findings, local: &FleetBundle, remote: &FleetB
     findings.ok_unless_found("directory", "it has the same policy and members as the fleet");
 }
 
-/// Reads the keys in a folder. Each that cannot be read is a finding.
-fn read_keys(findings: &mut Findings, folder: &Path) -> Vec<LocalKey> {
+/// Reads the directory's keys, and that for secrets wherever it is. Each that cannot be read is a finding.
+fn read_keys(findings: &mut Findings, context: &Context) -> Vec<LocalKey> {
+    let mut paths = keys::files_in(&context.directory.keys_path()).unwrap_or_default();
+    if let Some(path) = secrets_key::usual_file(context)
+        && path.exists()
+        && !paths.contains(&path)
+    {
+        paths.push(path);
+    }
+
     let mut local_keys = Vec::new();
-    for path in keys::files_in(folder).unwrap_or_default() {
+    for path in paths {
         match keys::read_file(&path) {
             Ok(file) => local_keys.push(LocalKey { path, file }),
             Err(problem) => {
@@ -167,17 +181,20 @@ fn check_backup(
     backup: Option<&Path>,
     context: &Context,
 ) -> Result<(), Problem> {
-    let file = context.directory.path().join(BACKED_UP_FILE);
     let folder = context.directory.keys_path();
-    let mut seen: BTreeMap<PublicKey, u64> = read_json(&file).ok().flatten().unwrap_or_default();
+    let mut seen = context.directory.backed_up_keys();
     if let Some(backup) = backup {
         seen = find_copies(backup, local_keys)?;
         // A folder without any copy was named by mistake, and says nothing of the backup.
         if !seen.is_empty() {
-            write_json(&file, &seen, 0o644)?;
+            context.directory.record_backed_up_keys(&seen)?;
         }
     }
     if local_keys.is_empty() {
+        if backup.is_some() {
+            let what = format!("{} has no keys to compare the backup with", folder.display());
+            findings.add("keys backup", Level::Problem, what, "run this where the keys are");
+        }
         return Ok(());
     }
 
@@ -187,11 +204,11 @@ fn check_backup(
         findings.ok_unless_found("keys backup", what);
         return Ok(());
     };
-    let remedy = format!(
-        "copy {} to a safe place that is not this machine, then run `swell doctor --keys-backup THAT_DIRECTORY{}`",
-        path_word(&folder),
-        context.directory_option()
+    let mut sources = vec![path_word(&folder)];
+    sources.extend(
+        local_keys.iter().filter(|key| !key.path.starts_with(&folder)).map(|key| path_word(&key.path)),
     );
+    let remedy = copy_remedy(&sources.join(" and "), context);
     if seen.is_empty() && backup.is_none() {
         findings.add("keys backup", Level::Warning, "no copy of the keys is known", remedy);
     } else {
@@ -200,15 +217,83 @@ fn check_backup(
     Ok(())
 }
 
-/// Returns the keys of which `backup` has a copy, each with the present time. A link to the original is no copy.
+fn copy_remedy(sources: &str, context: &Context) -> String {
+    format!(
+        "copy {sources} to a safe place that is not this machine, then run `swell doctor --keys-backup THAT_DIRECTORY{}`",
+        context.directory_option()
+    )
+}
+
+/// A fleet from 0.5.0 or earlier gets that key with its first secret, which would make today's backup incomplete.
+fn check_has_secrets_key(findings: &mut Findings, context: &Context) {
+    // A teammate has neither this key nor that for secrets.
+    if !context.directory.recovery_key_path().exists() {
+        return;
+    }
+    let Some(path) = secrets_key::usual_file(context).filter(|path| !path.exists()) else { return };
+    let path = path_word(path);
+    findings.add(
+        "keys backup",
+        Level::Problem,
+        format!("there is no {path}, so the backup may lack the key to the fleet's secrets"),
+        format!("put it there; if the fleet never had one, run `swell fleet key --new {path}` and back that up too"),
+    );
+}
+
+/// Checks that each root of a private CA is in the backup, or in a release and so in the fleet's own backups.
+fn check_roots(findings: &mut Findings, backup: &Path, context: &Context) {
+    let mut roots = root::all_in(&context.directory.keys_path());
+    let saved = root::all_in(&keys_within(backup));
+    roots.retain(|(_, stored)| saved.iter().all(|(_, copy)| copy != stored));
+    if roots.is_empty() {
+        return;
+    }
+    let fleet = context
+        .daemon()
+        .and_then(|daemon| model::read(Agent { daemon: &daemon, node: &daemon.status()?.node }));
+    for (path, stored) in roots {
+        if !fleet.as_ref().is_ok_and(|fleet| root::is_released(&stored, fleet)) {
+            let what = format!("the backup has no copy of {}", path_word(path));
+            let remedy = copy_remedy(&path_word(context.directory.keys_path()), context);
+            findings.add("keys backup", Level::Problem, what, remedy);
+        }
+    }
+}
+
+fn check_spare(findings: &mut Findings, context: &Context) {
+    if let Some(remedy) = context.way_to_deleted_keys() {
+        findings.add("spare keys", Level::Warning, "a copy of the keys is left on this machine", remedy);
+        return;
+    }
+    match context.safeguard_keys() {
+        Ok(Some(spare)) => {
+            findings.ok_unless_found("spare keys", format!("{} outlasts `git clean`", spare.display()))
+        }
+        Ok(None) => {}
+        Err(problem) => {
+            let what = format!("`git clean` can delete the keys: {}: {}", problem.what, problem.why);
+            findings.add("spare keys", Level::Warning, what, problem.todo);
+        }
+    }
+}
+
+/// People name the copy of the whole fleet directory too.
+fn keys_within(backup: &Path) -> PathBuf {
+    FleetDirectory::at(backup).keys_path().canonicalize().unwrap_or_else(|_| backup.to_owned())
+}
+
+/// Returns the keys of which `backup` has a copy, each with the present time. Neither a link to the original nor the spare
+/// is a copy.
 fn find_copies(backup: &Path, local_keys: &[LocalKey]) -> Result<BTreeMap<PublicKey, u64>, Problem> {
-    // People name the copy of the whole fleet directory too.
-    let inner = backup.join("keys");
-    let folder = if inner.is_dir() { &inner } else { backup };
+    let mut paths = keys::files_in(backup)?;
+    paths.extend(keys::files_in(&keys_within(backup))?);
+    if let Ok(spares) = Context::spares() {
+        paths.retain(|path| !spares.contains(path));
+    }
 
     let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     let mut copies = BTreeMap::new();
-    for path in keys::files_in(folder)? {
+    for path in paths {
         let is_original = local_keys.iter().any(|key| identity(&key.path) == identity(&path));
         if !is_original && let Some(key) = keys::public_of_copy(&path) {
             copies.insert(key, unix_seconds());

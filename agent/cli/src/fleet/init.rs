@@ -74,6 +74,10 @@ struct InitReport {
     bundle: PathBuf,
     keys: Vec<PathBuf>,
     recovery_key: PathBuf,
+    secrets_key: PathBuf,
+    /// The copy of the keys outside the git work tree, if they are in one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spare_keys: Option<PathBuf>,
     /// The first token for joining, or `None` if too few enrol keys are here.
     token: Option<Token>,
 }
@@ -106,6 +110,11 @@ pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         args.terms.sign(directory, &bundle, &signers, clock::in_days(1), Invitee::Member)
     });
 
+    let spare_keys = context.safeguard_keys().unwrap_or_else(|Problem { what, why, todo, .. }| {
+        prompt::print_labelled_note(&format!("`git clean -ff` can delete the keys: {what}: {why}; {todo}"));
+        None
+    });
+
     let report = InitReport {
         fleet: bundle.fleet(),
         name: args.name.clone(),
@@ -113,6 +122,8 @@ pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         bundle: directory.bundle_path(),
         keys,
         recovery_key: directory.recovery_key_path(),
+        secrets_key: directory.secrets_key_path(),
+        spare_keys,
         token: token.clone().ok(),
     };
     Ok(CommandOutput::new(render(&report, token, context), &report))
@@ -123,8 +134,11 @@ fn render(report: &InitReport, token: Result<Token, Problem>, context: &Context)
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
     let _ = writeln!(text, "bundle  {} (public)", report.bundle.display());
-    for key in report.keys.iter().chain([&report.recovery_key]) {
+    for key in report.keys.iter().chain([&report.recovery_key, &report.secrets_key]) {
         let _ = writeln!(text, "key     {}", key.display());
+    }
+    if let Some(spare) = &report.spare_keys {
+        let _ = writeln!(text, "spare   {} (a copy of the keys, outside the git work tree)", spare.display());
     }
 
     let dir = context.directory_option();

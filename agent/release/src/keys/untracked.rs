@@ -8,6 +8,13 @@ use crate::disk::parent;
 use crate::ignoring::Ignoring;
 
 const FILE: &str = ".gitignore";
+/// Marks a folder of keys that only looks like a repository.
+pub(crate) const GUARD_NOTE: &str = ".git/groundswell";
+
+/// Returns the top of the git work tree that an absolute path is in.
+pub(crate) fn work_tree_of(folder: &Path) -> Option<&Path> {
+    folder.ancestors().find(|top| top.join(".git").exists() && !top.join(GUARD_NOTE).exists())
+}
 
 /// Adds lines to the folder's `.gitignore`.
 pub(crate) fn ignore_in(folder: &Path, lines: &str) -> io::Result<()> {
@@ -22,7 +29,7 @@ pub(crate) fn ignore_in(folder: &Path, lines: &str) -> io::Result<()> {
 pub(super) fn keep_untracked(key: &Path) -> io::Result<()> {
     let folder = parent(key).canonicalize()?;
     let name = key.file_name().unwrap_or_default();
-    let Some(top) = folder.ancestors().find(|top| top.join(".git").exists()) else { return Ok(()) };
+    let Some(top) = work_tree_of(&folder) else { return Ok(()) };
     let within = folder.trim_prefix(top).join(name);
     if Ignoring::by_files(top, FILE).hides(&within) {
         return Ok(());

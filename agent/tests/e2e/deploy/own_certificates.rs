@@ -56,7 +56,6 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
     let fleet = named_project(1, "https.authority = 'own'");
     let root = fleet.directory().path().join("roots/shop.test.crt");
     fleet.exits(&format!("{DEPLOY} --dry-run"), 0);
-    assert!(!fleet.directory().secrets_key_path().exists());
     assert!(!root.exists());
 
     fleet.says(DEPLOY, 0, &["must trust", "roots/shop.test.crt"]);
@@ -71,11 +70,24 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
     assert_ne!(held_by(&fleet, 0), first);
     until_trusted(&fleet, 0, &root);
 
-    // A colleague has the fleet directory without the root's key.
-    fs::remove_dir_all(fleet.directory().keys_path().join("roots")).unwrap();
+    // A backup of the keys from before the root is enough, since the release carries that.
+    let roots = fleet.directory().keys_path().join("roots");
+    fleet.back_up_keys("usb");
+    fleet.says("doctor --keys-backup usb", 0, &["a backup of each key was verified"]);
+    let trusted = fs::read(&root).unwrap();
+    fs::remove_dir_all(&roots).unwrap();
+    fs::remove_file(&root).unwrap();
+    fleet.exits(&format!("{DEPLOY} --force"), 0);
+    assert_eq!(fs::read(&root).unwrap(), trusted);
+
+    // A colleague has neither the root's key nor the one that opens it.
+    fs::remove_dir_all(&roots).unwrap();
+    let public = fleet.ok("fleet key fleet/keys/secrets.key");
+    fs::remove_file(fleet.directory().secrets_key_path()).unwrap();
     fleet.says(&format!("{DEPLOY} --force --dry-run"), 0, &["is not renewed"]);
     fleet.write("web/component.toml", fleet.read("web/component.toml").replace("www.", "api."));
-    fleet.says(&format!("{DEPLOY} --force"), Code::Refused as i32, &["whoever has it"]);
+    let deploy = format!("{DEPLOY} --force --secrets-key {}", public.trim());
+    fleet.says(&deploy, Code::Refused as i32, &["whoever has it"]);
 }
 
 #[test]

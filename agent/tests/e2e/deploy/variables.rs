@@ -110,6 +110,8 @@ fn secrets_follow_their_application_without_the_key_that_reads_them() {
     fleet.enrol(&[of_class(0, "a"), of_class(1, "b")]);
     let open = || [0, 1].map(|machine| has_open_secrets(&fleet, machine));
     let key = fleet.directory().secrets_key_path();
+    // A fleet from 0.5.0 gets that key with its first secret.
+    std::fs::remove_file(&key).unwrap();
     fleet.exits("env set web SECRET=sesame --dry-run", 0);
     assert!(!key.exists());
     fleet.exits("env set web SECRET=sesame", 0);

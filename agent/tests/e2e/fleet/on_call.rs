@@ -178,6 +178,8 @@ fn the_doctor_remembers_a_backup_of_the_keys_until_there_is_a_new_one() {
     for role in ["root", "release", "operator", "enrol", "recovery"] {
         fleet.write(&format!("usb/{role}.key"), fleet.read(&format!("fleet/keys/{role}.key")));
     }
+    fleet.says("doctor --keys-backup usb", 1, &["the backup has no copy of fleet/keys/secrets.key"]);
+    fleet.back_up_keys("usb");
     fleet.ok("doctor --keys-backup usb");
     assert!(fleet.ok("doctor").contains("a backup of each key was verified"));
     fleet.ok("fleet rotate --new operator");

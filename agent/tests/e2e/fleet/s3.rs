@@ -40,9 +40,7 @@ fn lose_all_and_restore(fleet: &mut Fleet, to: &str) {
     let restore = format!("restore {to} --scratch .");
     says(fleet, &format!("{restore} --recovery-key safe/keys/root.key"), 3, "not encrypted for");
     says(fleet, &format!("{restore} --recovery-key safe/keys/recovery.key"), 0, "no machine was changed");
-    for name in ["keys", "secrets.key"] {
-        fs::rename(fleet.path("safe").join(name), fleet.path("fleet").join(name)).unwrap();
-    }
+    fs::rename(fleet.path("safe/keys"), fleet.path("fleet/keys")).unwrap();
     fleet.new_token("");
     fleet.join("a", JOIN);
     send_from(fleet, "a", to, "good");

@@ -56,6 +56,13 @@ impl Workspace {
         write(self.path(name), content);
     }
 
+    /// Copies the fleet's key files, as they are just after `swell fleet init`, into a folder.
+    pub(crate) fn back_up_keys(&self, folder: &str) {
+        for name in ["root", "release", "operator", "enrol", "recovery", "secrets"] {
+            self.write(&format!("{folder}/{name}.key"), self.read(&format!("fleet/keys/{name}.key")));
+        }
+    }
+
     pub(crate) fn write_all(&self, files: &[(&str, &str)]) {
         for (name, text) in files {
             self.write(name, text);
@@ -73,6 +80,7 @@ impl Workspace {
         let programs = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").expect("a PATH"));
         command.current_dir(&self.folder).env("PATH", programs);
         command.env("XDG_CONFIG_HOME", self.folder.path()).env_remove("SWELL_AGENT");
+        command.env("XDG_DATA_HOME", self.path(".local/share"));
         match &self.socket {
             Some(socket) => command.env("SWELL_SOCKET", socket),
             None => command.env_remove("SWELL_SOCKET"),
