@@ -134,7 +134,7 @@ after_reboot() {
     old=$(swell leave --json | json 'it["machine"]')
     says "joins with a new key" swell join "$(new_token)"
     eventually admitted 2
-    quietly swell fleet retire "$old" --yes
+    quietly swell fleet retire "$old" --accept lost-data
     write_proxied web 8080 "user = 'swell-web'"
     quietly deploy web
     serves 127.0.0.1:8080 $'started\nstarted'

@@ -103,7 +103,8 @@ class DatabaseOperations(Operations):
             self._tell(window, answer["point"]["unix_ms"])
         if what != "disk" and "notes" in fleet.components:
             fleet.marks[home.number] |= fleet.all_marks
-            self._insist("restore", "snapshot", "restore", "notes", "--at", "now", "--machine", home.name, "--yes")
+            restore = ["snapshot", "restore", "notes", "--at", "now", "--machine", home.name, "--yes"]
+            self._insist("restore", *restore, "--accept", "lost-data")
 
     def replace(self, by: str, then: str) -> None:
         """Its machine dies, and a `new` one or a `member` takes over. Then the old one `stays` off, or `returns`."""

@@ -227,7 +227,7 @@ class EnvironmentSoak:
     def retire(self, environment: Environment) -> None:
         machine = self.boundary.machines_in(environment)[-1]
         del self.fleet.machines[machine.number]
-        self.fleet.must("fleet", "retire", machine.name)
+        self.fleet.must("fleet", "retire", machine.name, "--accept", "lost-data")
         machine.cut_power()
 
     def relabel(self, environment: Environment) -> None:

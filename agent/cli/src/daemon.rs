@@ -28,7 +28,7 @@ use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use tokio::runtime::Runtime;
 
-use crate::losses::Losses;
+use crate::losses::{Losses, check_homes_stay};
 
 pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
@@ -222,9 +222,10 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
-    /// Submits the policies, census and inventory that the agent lacks. Refuses a policy that would undo something.
+    /// Submits the policies, census and inventory that the agent lacks. Refuses those that would undo something.
     pub(crate) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         self.check_losses(bundle)?;
+        check_homes_stay(&self.status()?.node, bundle)?;
         self.submit_documents(bundle)
     }
 

@@ -1,28 +1,33 @@
-//! Finds what a new policy undoes: everything that rests on signatures which no longer count under it. Whoever hands a
-//! policy to an agent may not be who signed it, and a policy that was signed without an agent knows nothing of the fleet.
+//! Finds what new documents undo, such as everything that rests on signatures which no longer count. Whoever hands them
+//! to an agent may not be who signed them, and a document that was signed without an agent knows nothing of the fleet.
+
+mod standing;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 
+use groundswell_application::homes::yields;
 use groundswell_explain::Wording;
 use groundswell_explain::describe::release_name;
-use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::node::status::{MemberStatus, RolloutStatus, Status};
 use groundswell_protocol::rollout::derived::Stop;
-use groundswell_protocol::trust::directive::Demand;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_units::clock::unix_seconds;
-use groundswell_units::formatting::{count, truncated_join, truncated_list};
+use groundswell_units::formatting::truncated_join;
 
-use crate::moves::{self, keeps_signatures};
+pub(crate) use self::standing::StandingOrder;
+use crate::moves::keeps_signatures;
+use crate::risks::Risk;
 
 /// How many things one message names.
-const NAMED_MAX: usize = 32;
+pub(crate) const NAMED_MAX: usize = 32;
 
 /// One thing that a policy undoes, and how to get it back afterwards.
 pub(crate) struct Loss {
@@ -40,11 +45,13 @@ impl fmt::Display for Loss {
 #[derive(Default)]
 pub(crate) struct Losses {
     policy: u32,
-    /// A policy that is signed while an agent answers records these.
-    outcomes: Vec<Loss>,
     /// The new operator keys can sign these again.
-    moves: Vec<Loss>,
-    others: Vec<Loss>,
+    standing_orders: Vec<Loss>,
+    /// A policy that is signed while an agent answers records these.
+    aborts: Vec<Loss>,
+    /// It records these too.
+    done_releases: Vec<Loss>,
+    running_rollouts: Vec<Loss>,
 }
 
 impl Losses {
@@ -60,21 +67,36 @@ impl Losses {
         let lost_before = done_but_void(status, present);
         let mut done = done_but_void(status, newest);
         done.retain(|rollout| lost_before.iter().all(|before| before.rollout != rollout.rollout));
-        let mut outcomes: Vec<Loss> = done.into_iter().map(lost_release).collect();
-        outcomes.extend(aborts(status, present, newest));
 
-        let mut others = orders(status, present, newest);
-        others.extend(running_rollouts(status, newest));
-        Self { policy: newest.version, outcomes, moves: lost_moves(status, bundle), others }
+        let wording = Wording::of(status);
+        let standing_orders = StandingOrder::at_risk(status, bundle);
+        Self {
+            policy: newest.version,
+            standing_orders: standing_orders.iter().map(|order| order.loss(&wording)).collect(),
+            aborts: aborts(status, present, newest),
+            done_releases: done.into_iter().map(lost_release).collect(),
+            running_rollouts: running_rollouts(status, newest),
+        }
     }
 
-    /// Leaves out the moves, for a caller that signs them again.
-    pub(crate) fn without_moves(self) -> Self {
-        Self { moves: Vec::new(), ..self }
+    /// Leaves out the standing orders, for a caller that sees to them.
+    pub(crate) fn without_standing_orders(self) -> Self {
+        Self { standing_orders: Vec::new(), ..self }
+    }
+
+    pub(crate) fn without_aborts(self) -> Self {
+        Self { aborts: Vec::new(), ..self }
+    }
+
+    /// Leaves out what releasing again mends.
+    pub(crate) fn without_releases(self) -> Self {
+        Self { done_releases: Vec::new(), running_rollouts: Vec::new(), ..self }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Loss> {
-        self.moves.iter().chain(&self.outcomes).chain(&self.others)
+        [&self.standing_orders, &self.aborts, &self.done_releases, &self.running_rollouts]
+            .into_iter()
+            .flatten()
     }
 
     /// Fails if there are any.
@@ -85,14 +107,21 @@ impl Losses {
         }
 
         let mut remedies = Vec::new();
-        if !self.moves.is_empty() {
-            remedies.push("`swell fleet sync` with the new operator keys signs the moves again");
+        if !self.standing_orders.is_empty() {
+            remedies.push("`swell fleet sync` with the new operator keys signs the orders again".to_owned());
         }
-        if !self.outcomes.is_empty() {
-            remedies
-                .push("`swell fleet rotate --root-keys DIR` with an agent records how the rollouts ended");
+        if !self.aborts.is_empty() || !self.done_releases.is_empty() {
+            let remedy = "`swell fleet rotate --root-keys DIR` with an agent records how the rollouts ended";
+            remedies.push(remedy.to_owned());
         }
-        remedies.push("`swell fleet sync --force` hands the policy over anyway, and says what to repeat");
+        let mut anyway = "swell fleet sync".to_owned();
+        if !self.done_releases.is_empty() || !self.running_rollouts.is_empty() {
+            anyway += " --force";
+        }
+        if !self.standing_orders.is_empty() || !self.aborts.is_empty() {
+            anyway += &format!(" {}", Risk::LostOrders);
+        }
+        remedies.push(format!("`{anyway}` hands the policy over anyway, and says what to repeat"));
         let what = format!("policy {} was not handed to the agent", self.policy);
         let why = format!("with its keys, {}", truncated_join(&losses, "; ", NAMED_MAX));
         Err(CliError::new(Code::Refused, what, why, remedies.join("; ")))
@@ -104,13 +133,44 @@ pub(crate) fn refused_releases(status: &Status, policy: &Policy) -> Vec<Loss> {
     done_but_void(status, policy).into_iter().map(lost_release).collect()
 }
 
-/// Returns the pauses, pins, kills and directives that end with the operator keys of the `present` policy.
-pub(crate) fn orders(status: &Status, present: &Policy, newest: &Policy) -> Vec<Loss> {
-    let mut losses = pauses(status, present, newest);
-    losses.extend(pins(status, newest));
-    losses.extend(kills(status, newest));
-    losses.extend(directives(status, present, newest));
-    losses
+/// Returns the agent's members that a newer member list in the bundle lacks.
+pub(crate) fn leaving_members<'a>(status: &'a Status, bundle: &FleetBundle) -> Vec<&'a MemberStatus> {
+    let Some(census) = bundle.census().filter(|census| census.version > status.census) else {
+        return Vec::new();
+    };
+    status.members.iter().filter(|member| census.member(&member.enrolment.node).is_none()).collect()
+}
+
+/// Returns the components whose state is bound to this machine.
+pub(crate) fn bound_to(status: &Status, node: &NodeId) -> BTreeSet<ComponentName> {
+    let mut components = BTreeSet::new();
+    for group in &status.placement.groups {
+        if group.fixed.as_ref().is_some_and(|homes| homes.contains(node)) && !yields(group, node, status) {
+            components.insert(group.component.clone());
+        }
+    }
+    components
+}
+
+/// Fails if the bundle has a retirement that was signed without an agent, of a machine to which state is bound.
+pub(crate) fn check_homes_stay(status: &Status, bundle: &FleetBundle) -> Result<(), CliError> {
+    for member in leaving_members(status, bundle) {
+        let node = &member.enrolment.node;
+        if let Some(component) = bound_to(status, node).first() {
+            let why = format!(
+                "it retires {}, which has the data of {component}",
+                Wording::of(status).machine(node)
+            );
+            let todo = "run `swell fleet sync`, which says how to keep that data or give it up";
+            return Err(CliError::new(
+                Code::Refused,
+                "the member list was not handed to the agent",
+                why,
+                todo,
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether enough of `signers` have this role.
@@ -182,19 +242,6 @@ fn aborts(status: &Status, present: &Policy, newest: &Policy) -> Vec<Loss> {
     losses
 }
 
-fn pauses(status: &Status, present: &Policy, newest: &Policy) -> Vec<Loss> {
-    let mut losses = Vec::new();
-    for rollout in &status.rollouts {
-        if rollout.paused && rollout.ending.is_none() && loses_commands(rollout, present, newest) {
-            losses.push(Loss {
-                what: format!("{} is paused, and may go on", title(rollout)),
-                remedy: format!("run `swell rollout pause {}`", rollout.rollout.0.short()),
-            });
-        }
-    }
-    losses
-}
-
 fn running_rollouts(status: &Status, newest: &Policy) -> Vec<Loss> {
     let mut losses = Vec::new();
     for rollout in &status.rollouts {
@@ -204,87 +251,6 @@ fn running_rollouts(status: &Status, newest: &Policy) -> Vec<Loss> {
                 remedy: "if it is good, release it again".to_owned(),
             });
         }
-    }
-    losses
-}
-
-fn pins(status: &Status, newest: &Policy) -> Option<Loss> {
-    let mut reasons = Vec::new();
-    for signed in &status.pins {
-        let signers = signed.signed_by.iter().map(|signer| &signer.key);
-        let operators = newest.role_for(RoleName::Operator, Subject::pin(&signed.pin));
-        if signed.in_force && !meets_threshold(&operators, signers) {
-            reasons.push(format!("{:?}", signed.pin.reason));
-        }
-    }
-    if reasons.is_empty() {
-        return None;
-    }
-    let what = format!(
-        "too few operator signatures count for {} ({}), so releases may reach those machines",
-        count(reasons.len() as u64, "pin"),
-        truncated_list(&reasons, NAMED_MAX)
-    );
-    Some(Loss { what, remedy: "sign again with `swell pin`".to_owned() })
-}
-
-fn kills(status: &Status, newest: &Policy) -> Option<Loss> {
-    let mut flags = Vec::new();
-    for signed in &status.kills {
-        if !signed.kill.is_lifted && !meets_threshold(&newest.roles.operator, signed.keys.iter()) {
-            flags.push(signed.kill.flag.clone());
-        }
-    }
-    if flags.is_empty() {
-        return None;
-    }
-    let what = format!(
-        "too few operator signatures count for the kill of {}, so those flags are live again",
-        truncated_list(&flags, NAMED_MAX)
-    );
-    Some(Loss { what, remedy: "repeat `swell flag kill`".to_owned() })
-}
-
-/// Names the drains, numbers of replicas and silences. Agents do not report who has signed them.
-fn directives(status: &Status, present: &Policy, newest: &Policy) -> Option<Loss> {
-    if keeps_signatures(&present.roles.operator, &newest.roles.operator) {
-        return None;
-    }
-    let wording = Wording::of(status);
-    let mut ended = Vec::new();
-    for directive in status.placement.directives.iter().filter(|directive| !directive.is_lifted) {
-        match &directive.demand {
-            Demand::Scale { component, replicas, .. } => {
-                ended.push(format!("{component} scaled to {replicas}"));
-            }
-            Demand::Drain { node } => ended.push(format!("the drain of {}", wording.machine(node))),
-            Demand::Silence { until, .. } if *until > unix_seconds() => ended.push("a silence".to_owned()),
-            Demand::Silence { .. } | Demand::Move { .. } => {}
-        }
-    }
-    if ended.is_empty() {
-        return None;
-    }
-    let orders = truncated_list(&ended, NAMED_MAX);
-    let what = format!("the orders that a removed or limited key gave end ({orders})");
-    Some(Loss { what, remedy: "repeat them".to_owned() })
-}
-
-fn lost_moves(status: &Status, bundle: &FleetBundle) -> Vec<Loss> {
-    let wording = Wording::of(status);
-    let mut losses = Vec::new();
-    for (component, directive) in moves::at_risk(status, bundle) {
-        let Demand::Move { machines, .. } = &directive.demand else { continue };
-        let homes = wording.machines(machines);
-        let command = if machines.len() == 1 {
-            format!("run `swell component move {component} --to {homes}`")
-        } else {
-            format!("move its replicas to {homes} again")
-        };
-        losses.push(Loss {
-            what: format!("the move of {component} to {homes} ends, which can take it down"),
-            remedy: format!("{command} with the new operator keys"),
-        });
     }
     losses
 }

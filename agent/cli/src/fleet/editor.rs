@@ -19,7 +19,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
-use super::handover;
+use super::{departures, handover};
 use crate::context::{Context, other_fleet};
 use crate::daemon::Daemon;
 use crate::members::Machine;
@@ -56,7 +56,10 @@ impl Applicant {
 
 impl Editor {
     pub(super) fn connect(context: &Context) -> Result<Self, CliError> {
-        Self::open(context.directory.clone(), context.daemon()?)
+        let editor = Self::open(context.directory.clone(), context.daemon()?)?;
+        // Each change hands over what was signed without an agent too.
+        departures::check(&editor.daemon, &editor.bundle, context)?;
+        Ok(editor)
     }
 
     pub(super) fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, CliError> {

@@ -102,6 +102,8 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
         ));
     }
 
+    handover.check_departures(&bundle, context)?;
+
     details += &describe_own_labels(&named, &names.with_names_of(&named));
     let survey = handover.daemon.as_ref().map(Survey::read).transpose()?;
     let mut notes = match &survey {

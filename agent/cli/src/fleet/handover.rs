@@ -5,6 +5,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::Screen;
 
+use super::departures;
 use crate::context::{AgentSource, Context, other_fleet};
 use crate::daemon::Daemon;
 
@@ -34,6 +35,14 @@ impl Handover {
         match &self.daemon {
             Some(daemon) => newest(daemon, bundle),
             None => Ok(bundle),
+        }
+    }
+
+    /// Fails if the bundle retires a machine that has current data. Without an agent, a later handover checks that.
+    pub(super) fn check_departures(&self, bundle: &FleetBundle, context: &Context) -> Result<(), CliError> {
+        match &self.daemon {
+            Some(daemon) => departures::check(daemon, bundle, context),
+            None => Ok(()),
         }
     }
 

@@ -16,8 +16,9 @@
 //! | `ended_rollouts` | makes the signatures of removed keys void |
 //! | `environments` | says what machines inherit, renames an environment, and has `confine` |
 //! | `second_state` | refuses members that would start a second, empty database |
+//! | `departures` | refuses to retire a machine that has current data |
 //! | `namesakes` | notices a new member with the name of an old one |
-//! | `renewal` | signs moves again for new operator keys |
+//! | `renewal` | signs kills, pins, moves and other standing orders again for new operator keys |
 //! | `notes` | warns of what a change entails |
 //! | `arguments`, `questions` | read options about roles, and ask for those that are missing |
 
@@ -25,6 +26,7 @@ mod admit;
 mod agent;
 mod arguments;
 mod census_change;
+mod departures;
 mod editor;
 mod ended_rollouts;
 mod enrol;

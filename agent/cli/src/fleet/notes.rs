@@ -75,10 +75,10 @@ pub(super) fn emergency_role_change(before: &Policy, after: &Policy) -> Option<S
     Some(note.to_owned())
 }
 
-/// Warns of moves where no agent says whether there are any.
-pub(super) fn unknown_moves(before: &Role, after: &Role) -> Option<String> {
-    let note = "a `swell component move` ends with the operator keys that signed it: hand this policy over with \
-                `swell fleet sync` where the new keys are, which signs moves again";
+/// Warns of standing orders where no agent says whether there are any.
+pub(super) fn unknown_orders(before: &Role, after: &Role) -> Option<String> {
+    let note = "kills, pins, moves and other orders end with the keys that signed them: hand this policy over with \
+                `swell fleet sync` where the new keys are, which signs them again";
     (!keeps_signatures(before, after)).then(|| note.to_owned())
 }
 

@@ -15,11 +15,16 @@ use crate::members::find_nodes;
 
 /// Removes machines from the member list. Members then refuse their connections
 #[derive(Args, Debug)]
-#[command(after_help = "A rollout in progress keeps the member list that its release was built with.
+#[command(
+    after_help = "A machine that has current data is refused. Move that first with `swell component move`, or if the \
+machine is dead, use `swell fleet replace`. `--accept lost-data` retires it with its data.
+
+A rollout in progress keeps the member list that its release was built with.
 
 EXAMPLES:
   swell fleet retire 3b1f...
-  swell fleet retire 3b1f... 9c04...")]
+  swell fleet retire 3b1f... 9c04..."
+)]
 pub struct RetireArgs {
     /// The machines, by name, id, id prefix or libp2p peer id
     #[arg(required = true, value_name = "MACHINE")]
@@ -39,6 +44,7 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
     let needs = args.least_agent.resolve(before, &handover, &nodes, &context.names())?;
     let change = retire(&mut bundle, &nodes, needs, &keys)?;
+    handover.check_departures(&bundle, context)?;
 
     let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
     census_change::save(&bundle, &handover, context)?;

@@ -29,7 +29,6 @@ use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use super::renewal::Renewal;
 use crate::catalog::Agent;
 use crate::context::Context;
-use crate::losses;
 use crate::options::parse_days;
 
 const RENEW_CENSUS: &str =
@@ -43,7 +42,8 @@ options, only the expiry changes. Releases refer to the policy that they were bu
 that are not published yet.
 
 Removing or limiting a key voids its signatures. Do that while an agent answers: the policy then records the \
-outcomes of past rollouts, which stay as they are.
+outcomes of past rollouts, which stay as they are. Your operator key signs the kills, pins, drains and other orders \
+again; after a theft, `--accept lost-orders` lets them end.
 
 LIMITS:
   A release's plan, and so its pace, is signed with the release key alone. Limits are signed with the root key: \
@@ -131,6 +131,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let local_bundle = directory.read_bundle()?;
     // The agent may know of later policies or censuses than the directory does.
     let mut bundle = handover.newest(local_bundle.clone())?;
+    handover.check_departures(&bundle, context)?;
     let limits = args.limits.as_deref().map(limits::read).transpose()?;
     let mut signers = context.all_keys(args.places.root_keys.as_deref())?;
 
@@ -176,20 +177,16 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     }
     advice.extend(consequences(&old_policy, &local_bundle, &bundle, status.as_ref()));
     advice.extend(args.root_key_advice());
-    let moves = status.as_ref().and_then(|status| Renewal::find(status, &bundle));
-    if let Some(moves) = &moves {
-        // This fails while nothing has been written.
-        moves.signers(&signers)?;
+    let orders = status.as_ref().map(|status| Renewal::plan(status, &bundle, &signers, context));
+    if let Some(orders) = &orders {
+        orders.check("the keys were not changed")?;
     }
 
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
-    if let Some((moves, daemon)) = moves.zip(handover.daemon.as_ref()) {
-        advice.extend(moves.submit(daemon, &signers, context).map_err(handover::name_sync)?);
-    }
-    if let Some(daemon) = &handover.daemon {
+    if let Some((orders, daemon)) = orders.zip(handover.daemon.as_ref()) {
         // The policy has every outcome that fits, and the advice names the others.
-        daemon.submit_documents(&bundle).map_err(handover::name_sync)?;
+        advice.extend(orders.submit(daemon).map_err(handover::name_sync)?);
     }
     let handed_over = handover.submit(&bundle)?;
 
@@ -266,19 +263,12 @@ fn consequences(
     rotated: &FleetBundle,
     status: Option<&Status>,
 ) -> Vec<String> {
-    let mut census_changes = notes::foreign_census_changes(local_bundle, rotated);
+    let mut advice = notes::foreign_census_changes(local_bundle, rotated);
     let policy = rotated.newest_policy();
-    let Some(status) = status else {
-        census_changes.extend(notes::unknown_moves(&old_policy.roles.operator, &policy.roles.operator));
-        return census_changes;
-    };
-
-    let mut advice = Vec::new();
-    // The agent may lack the policy before this one too.
-    let present = rotated.policy(status.policy).map_or(old_policy, AsRef::as_ref);
-    advice.extend(losses::orders(status, present, policy).iter().map(ToString::to_string));
-    advice.extend(census_changes);
-    advice.extend(notes::blocked_rollouts(status, policy));
+    match status {
+        Some(status) => advice.extend(notes::blocked_rollouts(status, policy)),
+        None => advice.extend(notes::unknown_orders(&old_policy.roles.operator, &policy.roles.operator)),
+    }
     advice
 }
 

@@ -10,16 +10,18 @@ use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::renewal::Renewal;
-use super::{agent, handover, notes};
+use super::{agent, departures, handover, notes};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::losses::Losses;
+use crate::risks::Risk;
 
 /// Fetches newer policies and the member list from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
 #[command(
     after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
-If the operator keys have changed and the new ones are here, it offers to sign each `swell component move` again.
+If the operator keys have changed and the new ones are here, it offers to sign kills, pins, moves and other orders again.
+`--accept lost-orders` lets them end instead.
 
 EXAMPLES:
   swell fleet sync
@@ -29,10 +31,10 @@ pub struct SyncArgs {
     /// If there is no fleet bundle here yet, trust the agent's bundle
     #[arg(long)]
     trust_agent: bool,
-    /// Hand over a policy even if its keys undo a rollout, a move, a pin or another order
+    /// Hand over a policy even if it stops a rollout, or makes new machines refuse a release
     #[arg(long)]
     force: bool,
-    /// Do not ask for confirmation before signing the moves that the agent reports
+    /// Do not ask for confirmation before signing the orders that the agent reports
     #[arg(long)]
     yes: bool,
 }
@@ -78,8 +80,8 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))
 }
 
-/// Hands the bundle to the agent, and signs the moves again if the keys for that are here. Returns notes on what it has
-/// signed, and on what the policy has undone.
+/// Hands the bundle to the agent, and signs the standing orders again. Returns notes on what it has signed, and on what the
+/// policy has undone.
 fn hand_over(
     args: &SyncArgs,
     daemon: &Daemon,
@@ -87,30 +89,24 @@ fn hand_over(
     bundle: &FleetBundle,
     context: &Context,
 ) -> Result<Vec<String>, CliError> {
-    let mut losses = Losses::find(status, bundle);
-    let mut renewal = None;
-    if let Some(moves) = Renewal::find(status, bundle) {
-        let keys = context.keys(RoleName::Operator).unwrap_or_default();
-        if moves.signers(&keys).is_ok() {
-            losses = losses.without_moves();
-            renewal = Some((moves, keys));
-        }
-    }
-    if !args.force {
-        losses.check()?;
-    }
-
-    let mut notes = Vec::new();
-    if let Some((moves, keys)) = renewal {
-        if !args.yes {
-            moves.confirm(context)?;
-        }
-        notes = moves.submit(daemon, &keys, context)?;
-    }
+    departures::check(daemon, bundle, context)?;
+    let mut losses = Losses::find(status, bundle).without_standing_orders();
+    let undone: Vec<String> = losses.iter().map(ToString::to_string).collect();
     if args.force {
-        daemon.submit_documents(bundle)?;
+        losses = losses.without_releases();
     }
-    handover::submit(daemon, bundle)?;
-    notes.extend(losses.iter().map(ToString::to_string));
+    if context.accepts(Risk::LostOrders) {
+        losses = losses.without_aborts();
+    }
+    losses.check()?;
+
+    let keys = context.keys(RoleName::Operator).unwrap_or_default();
+    let orders = Renewal::plan(status, bundle, &keys, context);
+    orders.check(&format!("policy {} was not handed to the agent", bundle.newest_policy().version))?;
+    if !args.yes {
+        orders.confirm()?;
+    }
+    let mut notes = orders.submit(daemon).map_err(handover::name_sync)?;
+    notes.extend(undone);
     Ok(notes)
 }

@@ -1,13 +1,16 @@
 //! `swell snapshot restore`: brings back a snapshot by its id, or the state of some time from wherever that is kept.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::calls::permit::{Order, Permit, RestorePoint};
-use groundswell_api::calls::request::{Challenge, Obey};
+use groundswell_api::calls::request::{self, Challenge, Obey};
 use groundswell_api::calls::tar::{Contents, Scope};
 use groundswell_api::calls::{CallError, Request};
+use groundswell_api::causes::Obstacle;
 use groundswell_api::components::{ActionOutcome, Replay};
+use groundswell_api::reports::Trouble;
 use groundswell_application::environment;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::policy::RoleName;
@@ -38,6 +41,7 @@ use crate::copies::{RecoveryArgs, RecoveryKey};
 use crate::daemon::Daemon;
 use crate::members::Machine;
 use crate::orders::call_error_with_name;
+use crate::risks::Risk;
 
 /// Replaces the component's state with a snapshot, or with its state at an earlier time
 #[derive(Args, Debug)]
@@ -47,7 +51,8 @@ With --at it works through any agent, and takes the newest restore point up to t
 member, or one in --backup. That needs the enrol key, and for a copy the recovery key. With --to it needs only the \
 recovery key, and changes nothing on any machine.
 
-In place, a component with a `replay` hook is then brought forward to exactly that time.
+In place, a component with a `replay` hook is then brought forward to exactly that time. `--at now` is for data \
+that is missing or outdated, and is refused while a machine has the current data.
 
 EXAMPLES:
   swell snapshot restore db --at '2 hours ago'
@@ -149,6 +154,9 @@ pub(super) fn to_time(args: &RestoreArgs, context: &Context) -> Result<CommandOu
     {
         return restore.replay(point, unix_ms);
     }
+    if at.includes(restore.points.status.now_unix_ms) {
+        restore.refuse_to_undo_current_data(point)?;
+    }
     restore.put_in_place(point)
 }
 
@@ -186,6 +194,42 @@ impl Restore<'_> {
             }
             Problem::not_found(&self.what, why, todo)
         })
+    }
+
+    /// `now` asks for the newest data, which is not the newest point while a machine still has what was written since.
+    fn refuse_to_undo_current_data(&self, point: &Point) -> Result<(), CliError> {
+        if self.context.accepts(Risk::LostData) {
+            return Ok(());
+        }
+        let component = &self.args.state.component;
+        let Points { status, names, history, .. } = &self.points;
+        let mut machines = BTreeSet::from_iter(machines_using(status, component));
+        machines.retain(|node| *node == self.machine.node || Some(*node) == history.present_owner(point));
+
+        let is_held = |trouble: &Trouble| {
+            trouble.obstacle == Some(Obstacle::DataHeld) && trouble.component.as_ref() == Some(component)
+        };
+        for (node, answer) in self.daemon.ask_each(&Vec::from_iter(machines), &request::Report) {
+            match answer {
+                Ok((_, troubles)) if troubles.all.iter().any(is_held) => continue,
+                Ok(_) => {}
+                Err(error) if node == self.machine.node => return Err(self.call_error(&self.machine, &error)),
+                // The data of a lost owner is what this restore is for.
+                Err(_) => continue,
+            }
+            let why = format!(
+                "{} has its current data, and the newest restore point lacks what was written since {}",
+                Machine::of(node, names),
+                describe_time(point.made.unix_ms)
+            );
+            let todo = format!(
+                "to go back to that point, name its time with `--at {}`, or add {}",
+                timestamp(point.made.unix_ms),
+                Risk::LostData
+            );
+            return Err(CliError::new(Code::Refused, &self.what, why, todo));
+        }
+        Ok(())
     }
 
     /// Returns words like `the state of db 1.4 on db-1 from TIME, 3 GB`.

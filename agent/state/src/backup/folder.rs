@@ -17,8 +17,11 @@ use groundswell_delta::{EntryKind, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::directive::Directive;
+use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::{read_json, write_json, write_many};
@@ -41,6 +44,16 @@ pub struct BackupFolder {
     _lock: File,
 }
 
+/// The operators' standing orders, lifted ones too. They are not signed: a restore shows them, and signs them again.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct SavedOrders {
+    /// The fleet's policy at the time.
+    pub policy: u32,
+    pub kills: Vec<Kill>,
+    pub pins: Vec<Pin>,
+    pub directives: Vec<Directive>,
+}
+
 /// What `backup.json` holds. Each digest names a blob.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Contents {
@@ -55,6 +68,8 @@ pub struct Contents {
     /// The sequences of releases that only files have carried.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exported: BTreeMap<String, ReleaseOrder>,
+    #[serde(default)]
+    pub orders: SavedOrders,
     /// What could not be saved.
     pub gaps: Vec<String>,
     /// Components that had state, and no copy of it.

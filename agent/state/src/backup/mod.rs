@@ -14,4 +14,4 @@ pub mod s3;
 mod tests;
 
 pub use error::{BackupError, BucketFault, FolderFault};
-pub use folder::{BackupFolder, Contents, SavedRelease};
+pub use folder::{BackupFolder, Contents, SavedOrders, SavedRelease};

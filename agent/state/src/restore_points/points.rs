@@ -246,6 +246,11 @@ impl History {
         })
     }
 
+    /// Returns the machine that owns the point's dataset now.
+    pub fn present_owner(&self, point: &Point) -> Option<NodeId> {
+        Some(self.claim_to(point.dataset()?)?.owner)
+    }
+
     /// Whether the dataset is from another environment than the target's, which has one of its own.
     fn is_foreign(&self, dataset: DatasetId, target: &Target) -> bool {
         let Some(environment) = target.environments.get(&target.node) else { return false };

@@ -199,7 +199,8 @@ fn a_retired_machine_starts_its_state_again_when_it_is_enrolled_even_after_a_res
     let mut fleet = fleet_with_copied_state();
     let node = fleet.machine("b").node();
     fleet.stop("b", Signal::TERM);
-    fleet.ok("fleet retire b @a");
+    fleet.says("fleet retire b @a", 6, &["swell fleet replace b"]);
+    fleet.ok("fleet retire b --accept lost-data @a");
     fleet.start("b");
     until_held_as_retired(&fleet, "b");
 
@@ -306,4 +307,25 @@ fn a_move_takes_along_the_last_write_of_a_replica_that_shares_the_state() {
     fleet.ok("component move web --to b --yes @a");
     until("the state", || fleet.path("b/data/state/web/media/job").exists());
     assert_eq!(fleet.read("b/data/state/web/media/job"), "last\n");
+}
+
+#[test]
+fn a_machine_is_retired_only_after_its_data_has_moved() {
+    let fleet = fleet_with_copied_state();
+    fleet.says("fleet retire b --force @a", 6, &["b has the data of web", "component move web --from b"]);
+
+    // Nor does a retirement that was signed without an agent get through.
+    let bundle = std::fs::read(fleet.path("fleet/fleet.bundle")).unwrap();
+    fleet.ok("fleet retire b --agent none");
+    for command in
+        ["fleet sync --force", "fleet enrol a --labels rack=1", "fleet admit --all", "fleet rotate"]
+    {
+        fleet.says(&format!("{command} @a"), 6, &["b has the data of web"]);
+    }
+    assert_eq!(fleet.status("a").node.members.len(), 2);
+
+    fleet.write("fleet/fleet.bundle", bundle);
+    fleet.ok("fleet enrol a --labels class=db @a");
+    fleet.ok("component move web --from b --to a --yes @a");
+    fleet.ok("fleet retire b @a");
 }

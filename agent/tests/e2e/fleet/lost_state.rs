@@ -47,6 +47,9 @@ fn a_service_without_its_data_stays_down_until_an_operator_decides() {
     write_and_wait_for_copy(&fleet, "one");
     let earlier = jiff::Timestamp::now();
     write_and_wait_for_copy(&fleet, "two");
+    for at in ["now", "2999-01-01T00:00Z"] {
+        fleet.says(&format!("snapshot restore web --at {at} --yes @a"), 6, &["b has its current data"]);
+    }
 
     lose_data(&mut fleet);
     assert!(!fleet.run("snapshot export web empty.tar @a").status.success());

@@ -28,6 +28,7 @@ mod remote;
 mod retirement;
 mod s3;
 mod self_update;
+mod standing_orders;
 mod unknown_versions;
 
 use crate::support::{Fleet, SLEEPS};

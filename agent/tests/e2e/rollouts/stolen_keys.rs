@@ -99,13 +99,14 @@ fn a_policy_that_was_signed_without_an_agent_undoes_no_outcome_unless_forced() {
 
     abort("3");
     replace_key(&fleet, "operator", 3, "--agent none");
-    fleet.says("fleet sync --force @a", 0, &["policy 7", "web 3 was aborted"]);
+    fleet.says("fleet sync --force @a", 6, &["web 3 was aborted", "--accept lost-orders"]);
+    fleet.says("fleet sync --accept lost-orders @a", 0, &["policy 7", "web 3 was aborted"]);
     fleet.ok("rollout abort web --yes @a");
     until("its end", || ending("3").is_some());
 }
 
 #[test]
-fn a_policy_that_was_signed_without_an_agent_ends_no_order_unless_forced() {
+fn a_policy_that_was_signed_without_an_agent_ends_no_order_without_consent() {
     let fleet = Fleet::joined(&["a", "b"]);
     fleet.write("web/component.toml", "name = 'web'\nrun = ['sleep', '600']");
     fleet.write("plan.toml", "bake_s = 0\ntrial_s = 600");
@@ -116,17 +117,20 @@ fn a_policy_that_was_signed_without_an_agent_ends_no_order_unless_forced() {
         fleet.ok("pin web --until 3d --reason audit @a");
         fleet.ok("fleet drain b --reason disk @a");
     };
-    let orders = ["web 1 is paused", "1 pin (\"audit\")", "the drain of b"];
+    let orders = ["the pause of web 1", "the pin \"audit\"", "the drain of b"];
 
     give_orders();
     replace_key(&fleet, "operator", 2, "--agent none");
-    fleet.says("fleet sync @a", 6, &orders);
+    fleet.says("fleet sync --force @a", 2, &orders);
     assert_eq!(fleet.status("a").node.policy, 2);
-    fleet.says("fleet sync --force @a", 0, &orders);
+    fleet.says("fleet sync --accept lost-orders @a", 0, &orders);
+    assert!(fleet.status("a").node.pins.is_empty());
 
     give_orders();
     replace_key(&fleet, "operator", 3, "--agent none");
     fleet.says("fleet rotate @a", 0, &orders);
+    let status = fleet.status("a").node;
+    assert!(status.rollouts[0].paused && status.pins[0].in_force && !status.placement.directives.is_empty());
 
     replace_key(&fleet, "release", 1, "--agent none");
     fleet.says("fleet sync @a", 6, &["the rollout of web 1 stops"]);

@@ -5,6 +5,7 @@ use groundswell_application::homes::left_behind;
 use groundswell_application::{Relabelling, environment};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::pin::Machines;
 use groundswell_protocol::trust::policy::Policy;
 use groundswell_release::audiences::{UNNAMED, describe, options};
 use groundswell_release::rollback::Renaming;
@@ -16,6 +17,7 @@ use super::reissue::Reissuer;
 use super::{Survey, refusal};
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::stale_limits;
 
@@ -70,6 +72,7 @@ impl RelabelArgs {
             return Ok(notes);
         };
 
+        refuse_lost_pins(&renaming, survey, context)?;
         let Renaming { from, to } = &renaming;
         let steps = survey.model.plan_renaming(&renaming).map_err(|error| refusal(UNCHANGED, &error))?;
         let reissuer = Reissuer {
@@ -196,6 +199,26 @@ impl RelabelArgs {
         notes.push(format!("machines and guests that join with {label} no longer get these applications"));
         Ok(notes)
     }
+}
+
+/// A pin names its environment, so it would not hold under the new name.
+fn refuse_lost_pins(renaming: &Renaming, survey: &Survey<'_>, context: &Context) -> Result<(), CliError> {
+    if context.accepts(Risk::LostOrders) {
+        return Ok(());
+    }
+    let Renaming { from, to } = renaming;
+    let pins_of = |name: &str| {
+        let machines = Machines::Ring(name.to_owned());
+        survey.node.pins.iter().filter(move |signed| signed.in_force && signed.pin.machines == machines)
+    };
+    for signed in pins_of(from) {
+        if pins_of(to).all(|other| other.pin.component != signed.pin.component) {
+            let why = format!("the pin {:?} is for {from}, and would not hold in {to}", signed.pin.reason);
+            let todo = format!("add {}, and repeat `swell pin` for {to} afterwards", Risk::LostOrders);
+            return Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a move that is more likely a mistake than not.

@@ -24,7 +24,7 @@ use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_state::backup::freshness::{Owner, Shortfall, shortfall};
 use groundswell_state::backup::s3::{Bucket, Series, Writer, prune_all};
-use groundswell_state::backup::{BackupError, BackupFolder, Contents, SavedRelease};
+use groundswell_state::backup::{BackupError, BackupFolder, Contents, SavedOrders, SavedRelease};
 use groundswell_state::copies::Head;
 use groundswell_state::copies::member::Member;
 use groundswell_state::copies::store::{Store, TransferError, transfer};
@@ -36,10 +36,13 @@ use groundswell_units::clock::{unix_ms, unix_seconds};
 use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
+use super::orders;
 use crate::backups::{Place, backup_error, copy_error, temporary_folder, unlock};
+use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, newest};
 use crate::daemon::Daemon;
+use crate::fleet::departures::expected_state;
 use crate::members::{Machine, describe_members, members_of};
 
 /// Backs up everything that is needed to restore the fleet, except keys
@@ -235,6 +238,7 @@ impl Backup<'_> {
     fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
         let mut machines = Admitted::read(directory)?.with_names_in(&self.status);
         let mut releases = Vec::new();
+        let mut earlier_orders = SavedOrders::default();
         let mut exported = directory.all_exported()?;
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
 
@@ -252,6 +256,7 @@ impl Backup<'_> {
             history.extend(before.history.into_iter().filter(|record| !known.contains(&record.rollout)));
             history.truncate(ROLLOUTS_MAX);
             releases = before.releases;
+            earlier_orders = before.orders;
         }
 
         let inventory = bundle.encode_inventory().map(|bytes| self.folder.add_blob(&bytes)).transpose();
@@ -263,6 +268,7 @@ impl Backup<'_> {
             history,
             machines,
             exported,
+            orders: orders::save(&self.status, earlier_orders),
             gaps: Vec::new(),
             uncopied: Vec::new(),
             unused: Vec::new(),
@@ -511,6 +517,7 @@ impl Backup<'_> {
                 contents.gaps.extend(self.describe_shortfall(head, &views, &contents.machines));
             }
         }
+        self.report_unseen(&views, &heads, contents)?;
         Self::report_uncopied(views, &heads, contents, report);
         if !silent.is_empty() {
             report.notes.push(format!("{} did not answer", describe_members(&silent, &contents.machines)));
@@ -607,6 +614,29 @@ impl Backup<'_> {
             }
         }
         has_ended.unwrap_or(has_moved)
+    }
+
+    /// Reports as a gap the state that members without a view should have, and that is not among the saved `heads`.
+    fn report_unseen(&self, views: &Views, heads: &[Head], contents: &mut Contents) -> Result<(), CliError> {
+        let mut unseen: Vec<_> = self.status.members.iter().map(|member| &member.enrolment).collect();
+        // A device is expected to be off.
+        unseen.retain(|machine| !views.contains_key(&machine.node) && !machine.is_device());
+        if unseen.is_empty() {
+            return Ok(());
+        }
+        let fleet = model::read(Agent { daemon: self.daemon, node: &self.status })?;
+        for machine in unseen {
+            for component in expected_state(machine, &fleet, &self.status) {
+                if heads.iter().all(|head| head.owner != machine.node || head.component != component) {
+                    let name = Machine::of(machine.node, &contents.machines);
+                    contents.gaps.push(format!(
+                        "the state of {component} on {name}: it does not answer, and has no copy"
+                    ));
+                    contents.uncopied.push((machine.node, component));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reports as a gap the state in `views` that is not among the saved `heads`.

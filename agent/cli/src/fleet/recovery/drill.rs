@@ -32,6 +32,7 @@ use groundswell_units::formatting::{count, span};
 use serde::Serialize;
 
 use super::backup;
+use super::orders::MissingOrders;
 use super::plan::Resources;
 use super::reseal;
 use super::restore::{make_plan, restore_directory};
@@ -53,7 +54,8 @@ const RESTORE_MAX: Duration = Duration::from_secs(2 * 3_600);
 #[command(
     after_help = "The drill uses your keys to restore the backup into three isolated agents on this machine. They \
 build the releases and fetch state, but start no program. Exits with 1 if that takes over 2 hours, if over 30 \
-minutes of data would be lost, or if the backup is stale or lacks something.
+minutes of data would be lost, if the backup is stale or lacks something, or if your keys cannot \
+restore all of it.
 
 EXAMPLES:
   swell fleet drill /backup/shop                   # is this backup good?
@@ -89,7 +91,6 @@ struct DrillReport {
     lost_ms: u64,
     oldest: String,
     gaps: Vec<String>,
-    warnings: Vec<String>,
 }
 
 /// A drill under way, with the steps that it has timed so far.
@@ -121,8 +122,8 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
 
     let bundle = folder.bundle(contents).map_err(backup_error)?;
     let directory = scratch_directory(&scratch, &bundle, contents, real)?;
-    let mut members =
-        directory.read_bundle()?.census().map(|census| census.member_ids().nodes).unwrap_or_default();
+    let newest = directory.read_bundle()?;
+    let mut members = newest.census().map(|census| census.member_ids().nodes).unwrap_or_default();
     let heads = folder.newest_state_of(&members);
     let in_use: Vec<Head> = heads.iter().filter(|head| contents.is_in_use(head)).cloned().collect();
     // Only the first few members are replaced, so those with state go first.
@@ -139,14 +140,13 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
             gaps.push(format!("a part of the state of {} on {owner}", head.component));
         }
     }
-    let locked = reseal::check(folder, &bundle, &args.secrets_key, context).map_err(backup_error)?;
-    let mut warnings = Vec::from_iter(locked);
-    // Scheduled drills of a folder have always passed without the key for secrets.
-    if matches!(place, Place::Bucket(_)) {
-        gaps.append(&mut warnings);
+    gaps.extend(reseal::check(folder, &bundle, &args.secrets_key, context).map_err(backup_error)?);
+    // The drill's agents get no orders, since a pin or a drain would keep releases from them.
+    if let Err(error) = MissingOrders::find(&contents.orders, None, &newest, context) {
+        gaps.push(error.why);
     }
 
-    let report = DrillReport { warnings, ..DrillReport::new(drill.steps, gaps, contents, &in_use, now_ms) };
+    let report = DrillReport::new(drill.steps, gaps, contents, &in_use, now_ms);
     Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.passed))
 }
 
@@ -184,7 +184,7 @@ impl DrillReport {
         let passed = gaps.is_empty()
             && Duration::from_millis(restore_ms) <= RESTORE_MAX
             && Duration::from_millis(lost_ms) <= LOSS_MAX;
-        Self { passed, steps, restore_ms, lost_ms, oldest, gaps, warnings: Vec::new() }
+        Self { passed, steps, restore_ms, lost_ms, oldest, gaps }
     }
 }
 
@@ -396,7 +396,6 @@ fn render(report: &DrillReport, screen: Screen) -> String {
         text += "hint: back up every 15 minutes, and see `copies` in `swell status` on that machine\n";
     }
     text.extend(report.gaps.iter().map(|gap| screen.bad(&format!("also lost   {gap}\n"))));
-    text.extend(report.warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}\n"))));
     let verdict = if report.passed { screen.good("passed\n") } else { screen.bad("FAILED\n") };
     text + &verdict
 }

@@ -7,12 +7,14 @@
 //! | `reseal` | gives new machines the keys of secrets that were sealed for lost ones |
 //! | `plan` | puts new machines in the place of lost ones, with their state |
 //! | `heirs` | gives them the replicas with state that the lost ones had |
+//! | `orders` | saves kills, pins and other standing orders, and gives them again |
 //! | `upload` | hands a backup's releases and history to an agent |
 //! | `scratch` | runs the agents of a drill |
 
 pub(super) mod backup;
 pub(super) mod drill;
 mod heirs;
+mod orders;
 mod plan;
 pub(super) mod replace;
 mod reseal;

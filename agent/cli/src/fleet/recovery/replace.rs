@@ -18,6 +18,7 @@ use groundswell_terminal::screen::CommandOutput;
 use super::heirs::{check_movable, member_as_heir};
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
+use super::restore::report_outcome;
 use crate::backups::{Place, backup_error, parse_at};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey};
@@ -105,13 +106,10 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
     // The command can be repeated for as long as the dead machine is a member.
     plan.move_replicas(&editor, &[], context)?;
     plan.finish(&mut editor, &resources)?;
-    let notes = reseal::hand_over(&editor, &plan, backup.as_ref(), &args.secrets_key, context);
+    let gaps = reseal::hand_over(&editor, &plan, backup.as_ref(), &args.secrets_key, context);
 
-    let mut shown = if args.yes { plan.describe() } else { String::new() };
-    shown.extend(notes.iter().map(|note| format!("note: {note}\n")));
-    let mut report = plan.to_json();
-    report["notes"] = notes.into();
-    Ok(CommandOutput::new(shown + "done: it now installs the completed releases\n", &report))
+    let shown = if args.yes { plan.describe() } else { String::new() };
+    Ok(report_outcome(shown, &plan, Vec::new(), gaps, "it now installs the completed releases", context))
 }
 
 impl ReplaceArgs {

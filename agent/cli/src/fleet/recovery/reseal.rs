@@ -70,7 +70,7 @@ impl Sealed {
     }
 }
 
-/// Runs after the plan was carried out. Returns notes on what stays locked; the command may be repeated to mend that.
+/// Runs after the plan was carried out. Returns a line for each thing that stays locked; the command may be repeated to mend that.
 pub(super) fn hand_over(
     editor: &Editor,
     plan: &Plan,
@@ -96,7 +96,7 @@ pub(super) fn hand_over(
             continue;
         }
         let audience = &sealed.binding.header.audience;
-        if audience.only.is_some_and(|node| !editor.is_member(&node)) {
+        if plan.replaced.iter().any(|(lost, _)| audience.only == Some(lost.named.node)) {
             notes.insert(format!(
                 "{} has a secret for one lost machine: set it for its successor",
                 sealed.release
@@ -141,7 +141,6 @@ pub(super) fn hand_over(
 }
 
 /// Returns a line for each release whose secrets a restore could not hand over.
-#[cfg(target_os = "linux")]
 pub(super) fn check(
     backup: &BackupFolder,
     fleet: &FleetBundle,

@@ -19,18 +19,23 @@ use groundswell_state::restore_points::{At, gather};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use groundswell_units::formatting::shell_word;
 
+use super::orders::MissingOrders;
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
 use super::upload::upload_releases;
 use crate::backups::{OpenBackup, Place, at_text, backup_error, parse_at};
+use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey};
 use crate::fleet::agent;
+use crate::fleet::departures::expected_state;
 use crate::fleet::editor::Editor;
+use crate::losses::bound_to;
 use crate::members::{find, list};
+use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 
 /// Restores the fleet from a surviving machine or from a backup
@@ -39,6 +44,7 @@ use crate::secrets_key::SecretsKeyArgs;
     after_help = "Run `swell join` on the new machines first, and do not admit them. Each replaces the lost member \
 with the same name. If the fleet directory is lost too, the first run recreates it; then put your keys into it.
 It leaves the data of members that answer as it is; `swell snapshot restore` takes that back to an earlier time.
+Exits with 1 if it could not restore everything.
 
 EXAMPLES:
   swell fleet restore --agent ssh://survivor
@@ -118,10 +124,20 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
         if let Some(OpenBackup { contents, .. }) = &backup {
             plan.check_complete(contents)?;
         }
+        check_survivors_have_copies(&plan, &editor)?;
     }
     plan.check(&recovery)?;
+    let mut orders = MissingOrders::default();
+    if let Some(OpenBackup { folder, contents, .. }) = &backup {
+        check_secrets_open(folder, &editor, &args.secrets_key, context)?;
+        orders = MissingOrders::find(&contents.orders, Some(&editor.status.node), &editor.bundle, context)?;
+    }
 
     let mut text = plan.describe();
+    let wording = context.wording(&editor.status.node);
+    text.extend(
+        orders.orders.iter().map(|order| format!("repeat  {}\n", literal(&order.describe(&wording)))),
+    );
     if args.dry_run {
         return Ok(CommandOutput::new(text + "nothing was changed\n", &plan.to_json()));
     }
@@ -141,10 +157,11 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     plan.carry_out(&mut editor, &resources)?;
 
     let mut notes = notes_on_running_rollouts(&editor.status.node);
-    // The keys come first, so that no release fails for want of them.
-    notes.extend(reseal::hand_over(&editor, &plan, folder, &args.secrets_key, context));
+    // Orders and keys come first, so that no release starts with a killed flag on, or fails for want of its secrets.
+    orders.submit(&editor)?;
+    let mut gaps = reseal::hand_over(&editor, &plan, folder, &args.secrets_key, context);
     if let Some(OpenBackup { folder, contents, .. }) = &backup {
-        notes.extend(upload_releases(&editor, folder, contents, screen)?);
+        gaps.extend(upload_releases(&editor, folder, contents, screen)?);
     }
     plan.move_replicas(&editor, &folder.map(BackupFolder::state).unwrap_or_default(), context)?;
     if matches!(args.backup, Some(Place::Bucket(_))) {
@@ -153,12 +170,66 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     // The agent that was remembered may be among the lost.
     text += &agent::remember(context);
+    let done = "the machines now install the completed releases; see `swell status`";
+    Ok(report_outcome(text, &plan, notes, gaps, done, context))
+}
+
+/// Ends the report of a plan that was carried out. It is a failure if there are gaps, unless the operator accepts them.
+pub(super) fn report_outcome(
+    mut text: String,
+    plan: &Plan,
+    mut notes: Vec<String>,
+    gaps: Vec<String>,
+    done: &str,
+    context: &Context,
+) -> CommandOutput {
+    text.extend(gaps.iter().map(|gap| context.screen.bad(&format!("missing: {gap}\n"))));
+    let verdict = if gaps.is_empty() { "done" } else { "incomplete" };
+    let success = gaps.is_empty() || context.accepts(Risk::LostData);
+
     let mut report = plan.to_json();
+    report["gaps"] = gaps.clone().into();
+    notes.extend(gaps);
     report["notes"] = notes.into();
-    Ok(CommandOutput::new(
-        text + "done: the machines now install the completed releases; see `swell status`\n",
-        &report,
-    ))
+    CommandOutput::new(format!("{text}{verdict}: {done}\n"), &report).with_success(success)
+}
+
+/// Refuses to begin if no member is left that could hand over the secrets, and the operator's key cannot either.
+fn check_secrets_open(
+    backup: &BackupFolder,
+    editor: &Editor,
+    secrets_key: &SecretsKeyArgs,
+    context: &Context,
+) -> Result<(), CliError> {
+    if editor.agent_has_documents() || context.accepts(Risk::LostData) {
+        return Ok(());
+    }
+    let locked = reseal::check(backup, &editor.bundle, secrets_key, context).map_err(backup_error)?;
+    let Some(why) = locked.first() else { return Ok(()) };
+    let todo = format!(
+        "put secrets.key into {}, or restore without those secrets with {}",
+        context.directory.keys_path().display(),
+        Risk::LostData
+    );
+    Err(Problem::refused("nothing was restored", why, todo).into())
+}
+
+/// Fails if the members that are left know of state on a replaced machine, and no copy of it was found.
+fn check_survivors_have_copies(plan: &Plan, editor: &Editor) -> Result<(), CliError> {
+    if !editor.agent_has_documents() {
+        return Ok(());
+    }
+    let status = &editor.status.node;
+    let fleet = model::read(Agent { daemon: &editor.daemon, node: status })?;
+    for (lost, _) in &plan.replaced {
+        let expected = expected_state(&lost.enrolment, &fleet, status);
+        if let Some(component) = expected.iter().find(|component| !lost.has_copy_of(component)) {
+            let why = format!("there is no copy of {component} on {}, so that would start empty", lost.named);
+            let todo = "start the other members, name a backup, or say --without-state";
+            return Err(Problem::usage("nothing was restored", why, todo).into());
+        }
+    }
+    Ok(())
 }
 
 /// Refuses to go back to a time while members that answer have state, since that would stay as it is.
@@ -255,7 +326,7 @@ pub(super) fn restore_directory(
 fn report_directory_only(directory: &FleetDirectory) -> Result<CommandOutput, Problem> {
     let bundle = directory.read_bundle()?;
     let text = format!(
-        "{} has the documents of fleet {} {}; no machine was changed\nnext: put your keys in {} and any secrets.key beside that, run `swell fleet token`, join the new machines, and run this again with --agent\n",
+        "{} has the documents of fleet {} {}; no machine was changed\nnext: put your keys in {}, run `swell fleet token`, join the new machines, and run this again with --agent\n",
         directory.path().display(),
         bundle.newest_policy().name,
         bundle.fleet().0.short(),
@@ -295,6 +366,15 @@ pub(super) fn make_plan(
         plan.replaced.extend(old.zip(successor));
     }
     match_by_name(&mut plan, lost, new)?;
+
+    // Without a copy, the only data may be on a machine that comes back.
+    let contents = backup.map(BackupFolder::contents).transpose().map_err(backup_error)?.flatten();
+    let uncopied = contents.map(|contents| contents.uncopied).unwrap_or_default();
+    let has_data = |lost: &mut Lost| {
+        let node = lost.named.node;
+        uncopied.iter().any(|(owner, _)| *owner == node) || !bound_to(&editor.status.node, &node).is_empty()
+    };
+    plan.kept.extend(plan.retired.extract_if(.., has_data));
     Ok(plan)
 }
 

@@ -15,7 +15,7 @@ use crate::fleet::editor::Editor;
 /// The position of the manifest among a saved release's facts. The census comes before it.
 const MANIFEST_INDEX: usize = 1;
 
-/// Uploads everything. Returns notes on what the fleet did not take, and on what the backup lacks.
+/// Uploads everything. Returns what the fleet did not take, and what the backup lacks.
 pub(super) fn upload_releases(
     editor: &Editor,
     folder: &BackupFolder,

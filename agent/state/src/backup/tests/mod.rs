@@ -184,6 +184,7 @@ fn back_up(bucket: &Bucket, originals: &[&Original]) -> Vec<u64> {
         machines: Default::default(),
         exported: BTreeMap::new(),
         gaps: Vec::new(),
+        orders: super::SavedOrders::default(),
         uncopied: Vec::new(),
         unused: Vec::new(),
     };
