@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use groundswell_api::command::Operator;
 use groundswell_config::logging::{self, LogFormat};
 use groundswell_config::web::{WebConfig, parse_listen};
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::disk::write_new;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
@@ -34,6 +35,7 @@ use crate::operations::operator::ConsoleOperator;
 
 /// The default port. An agent's own page may have 9747.
 const USUAL_PORT: u16 = 9748;
+const TOKEN_FILE: &str = "web.token";
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 
 /// Serves the fleet's web page locally. With an operator's key, the page can also run commands
@@ -249,7 +251,7 @@ fn open_link_file(program: &str, url: &str) -> io::Result<tempfile::NamedTempFil
 }
 
 /// Serves an agent's own page. Nothing about it stops the agent: a port or a certificate may come later.
-pub async fn serve_for_agent(config: WebConfig, socket: PathBuf) {
+pub async fn serve_for_agent(config: WebConfig, data: PathBuf, socket: PathBuf) {
     let client = Client::new(socket);
     // Once this very process answers, logging is set up.
     while !client.status().await.is_ok_and(|status| status.pid == std::process::id()) {
@@ -258,7 +260,7 @@ pub async fn serve_for_agent(config: WebConfig, socket: PathBuf) {
 
     let mut logged = None;
     let (access, listener) = loop {
-        let problem = match listen(&config).await {
+        let problem = match listen(&config, &data).await {
             Ok(ready) => break ready,
             Err(problem) => problem,
         };
@@ -276,8 +278,21 @@ pub async fn serve_for_agent(config: WebConfig, socket: PathBuf) {
     server::serve(listener, site).await;
 }
 
-async fn listen(config: &WebConfig) -> Result<(Access, TcpListener), Problem> {
-    let access = Access::new(config.clone(), None)?;
+async fn listen(config: &WebConfig, data: &Path) -> Result<(Access, TcpListener), Problem> {
+    let mut config = config.clone();
+    // Every user and service of the machine can reach loopback.
+    if !config.has_credentials() {
+        config.token_file = Some(own_token_file(data)?);
+    }
     let listener = server::bind(config.listen).await?;
-    Ok((access, listener))
+    Ok((Access::new(config, None)?, listener))
+}
+
+/// Returns the file with the token of an agent's page, and makes it if it is missing.
+fn own_token_file(data: &Path) -> Result<PathBuf, Problem> {
+    let path = data.join(TOKEN_FILE);
+    if !path.exists() {
+        write_new(&path, format!("{}\n", groundswell_web::random_token()).as_bytes(), 0o600)?;
+    }
+    Ok(path)
 }

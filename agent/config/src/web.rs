@@ -24,8 +24,6 @@ pub struct WebConfig {
     pub operator_token_file: Option<PathBuf>,
     pub operator_authority: Option<PathBuf>,
     pub admin_token_file: Option<PathBuf>,
-    /// Further names of a page that asks for no token, as behind a proxy.
-    pub hosts: Vec<String>,
 }
 
 impl WebConfig {
@@ -40,7 +38,6 @@ impl WebConfig {
             operator_token_file: None,
             operator_authority: None,
             admin_token_file: None,
-            hosts: Vec::new(),
         }
     }
 
@@ -100,11 +97,13 @@ pub(super) struct WebFile {
     certificate: Option<PathBuf>,
     /// The certificate's private key, as PEM. It may be the same file.
     certificate_key: Option<PathBuf>,
-    /// The tokens that may read the page. Each line has a name and a token of at least 16 characters.
+    /// The tokens that may read the page. Each line has a name and a token of at least 16 characters. Default,
+    /// without `client_authority`: `web.token` in the data directory, which the agent creates.
     token_file: Option<PathBuf>,
     /// A certificate authority whose client certificates may read the page. It needs `certificate`.
     client_authority: Option<PathBuf>,
-    /// Host names other than `localhost` at which a page without tokens is served, for example behind a proxy.
+    /// Has no effect: every page asks for a token or a certificate, and then answers to any host name.
+    #[expect(dead_code, reason = "files that have the key must still be read")]
     hosts: Option<Texts>,
 }
 
@@ -120,7 +119,6 @@ impl Short<WebFile> {
             certificate_key: path(file.certificate_key),
             token_file: path(file.token_file),
             client_authority: path(file.client_authority),
-            hosts: Texts::all(file.hosts.as_ref()).into_iter().map(str::to_lowercase).collect(),
             ..WebConfig::at(parse_listen(file.listen.as_deref().unwrap_or("127.0.0.1:9747"))?)
         };
         config.check(|name| format!("`{name}`"))?;

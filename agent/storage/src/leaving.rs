@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 5] = ["state", "cache", "logs", "snapshots", "datasets"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 42] = [
+const OF_MEMBERSHIP: [&str; 43] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -61,6 +61,7 @@ const OF_MEMBERSHIP: [&str; 42] = [
     "stock.json",
     "takeovers",
     "usage.json",
+    "web.token",
 ];
 /// The entries of a membership that also occur with a further extension, such as `journal.new`.
 const WITH_VARIANTS: [&str; 4] = ["audit.jsonl", "journal", "memory", "neighbours"];

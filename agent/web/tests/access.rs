@@ -139,18 +139,12 @@ fn with_tokens(agent: &TestServer) -> WebConfig {
 }
 
 #[tokio::test]
-async fn without_tokens_it_answers_only_to_its_own_names_and_signs_nothing() {
+async fn without_tokens_nobody_gets_in() {
     locally(async {
-        let served = serve(|_| WebConfig { hosts: vec!["fleet.example".to_owned()], ..loopback() }).await;
-        for (host, expected) in [
-            ("localhost:8000", "200"),
-            ("[::1]:9747", "200"),
-            ("Fleet.example", "200"),
-            ("other.example", "421"),
-        ] {
-            assert_eq!(status(&served.ask(&format!("GET /\nHost: {host}"), "").await), expected, "{host}");
+        let served = serve(|_| loopback()).await;
+        for path in ["/", "/changes", "/history", "/?token="] {
+            assert_eq!(status(&served.ask(&format!("GET {path}"), "").await), "401", "{path}");
         }
-        assert_eq!(status(&served.ask(&format!("GET /sign?order=abort&{}", served.id), "").await), "403");
     })
     .await;
 }
@@ -258,10 +252,12 @@ async fn wrong_tries_are_slowed_and_a_removed_token_ends_its_stream() {
 #[tokio::test(start_paused = true)]
 async fn a_browser_that_never_reads_loses_its_place() {
     locally(async {
-        let served = serve(|_| loopback()).await;
+        let served = serve(with_tokens).await;
         let mut stream = TcpStream::connect(served.address).await.unwrap();
         // More pages than the sockets' buffers take.
-        let requests = "GET /page.js HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1_000);
+        let requests =
+            format!("GET /page.js HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {READER}\r\n\r\n")
+                .repeat(1_000);
         let ends = async { while stream.write_all(requests.as_bytes()).await.is_ok() {} };
         tokio::time::timeout(Duration::from_secs(86_400), ends).await.expect("the server hangs up");
     })

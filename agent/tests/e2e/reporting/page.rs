@@ -117,6 +117,8 @@ fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_shows(
     fleet.plan = "trial_s = 600".to_owned();
     publish(&fleet, "3", SLEEPS, "third");
     browser.open(&own);
+    browser.until_text("main", "web.token");
+    browser.open(&format!("{own}?token={}", fleet.read("n02/data/web.token").trim()));
     browser.follow("#rollouts .card a");
     browser.until_text("#actions", "is read-only");
     let status = browser

@@ -145,27 +145,11 @@ impl Access {
         blake3::keyed_hash(&self.cookie_key, token.as_bytes())
     }
 
-    /// Whether anybody may read the page.
-    pub(crate) fn is_open(&self) -> bool {
-        !self.config.has_credentials() && self.own_token.is_none()
-    }
-
     pub(crate) fn takes_tokens(&self) -> bool {
         self.config.token_file.is_some()
             || self.config.operator_token_file.is_some()
             || self.config.admin_token_file.is_some()
             || self.own_token.is_some()
-    }
-
-    /// Whether the page answers to this name. Without tokens, a foreign site could point its own name at 127.0.0.1 and
-    /// read the page.
-    pub(crate) fn knows_host(&self, host: &str) -> bool {
-        let name = host_name(host);
-        let host = host.to_lowercase();
-        name == "localhost"
-            || name.ends_with(".localhost")
-            || name.parse::<IpAddr>().is_ok()
-            || self.config.hosts.iter().any(|known| *known == name || *known == host)
     }
 
     pub(crate) fn by_cookie(&self, cookie: &str) -> Option<Visitor> {

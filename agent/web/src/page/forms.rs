@@ -42,7 +42,7 @@ pub(crate) fn login(why: Option<&str>, then: &str, takes_tokens: bool) -> String
                 input type="hidden" name="then" value=(then);
                 button { "Sign in" }
             }
-            p.soft { "It is in the link that " code { "swell web" } " prints, or comes from whoever runs this fleet." }
+            p.soft { "It is in the link that " code { "swell web" } " prints, or in " code { "web.token" } " in the agent's data directory, or it comes from whoever runs this fleet." }
             @if why.is_none() { script src="login.js" {} }
         } @else {
             p { "This page needs a client certificate, and your browser has shown none." }

@@ -21,7 +21,7 @@ use url::form_urlencoded;
 
 use super::room::{self, Room};
 use super::{Peer, Site};
-use crate::access::{Denial, Role, Visitor};
+use crate::access::{Denial, Visitor};
 use crate::page::forms;
 
 /// Nothing is loaded from elsewhere, and no text can become a script.
@@ -45,9 +45,6 @@ fn cookie_name(peer: &Peer) -> String {
 /// Finds the visitor by certificate or cookie, whichever allows more. This is cheap enough to repeat while a stream
 /// runs.
 pub(super) fn known_visitor(site: &Site, peer: &Peer, headers: &HeaderMap) -> Option<Visitor> {
-    if site.access.is_open() {
-        return Some(Visitor { role: Role::Reader, name: String::new() });
-    }
     let name = cookie_name(peer);
     let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
     let cookies = lines
@@ -100,14 +97,6 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 /// Refuses the request, signs its visitor in, or passes it to its route with the [`Visitor`] attached.
 async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Response {
     let host = header(request.headers(), HOST.as_str()).to_owned();
-    if site.access.is_open() && !site.access.knows_host(&host) {
-        let why = format!("it has no token, and is not called {host:?}");
-        let todo = "open it as localhost, or add the name to `hosts` in [web]";
-        return refusal(
-            StatusCode::MISDIRECTED_REQUEST,
-            &Problem::refused("this page does not answer", why, todo),
-        );
-    }
     let is_from_other_site =
         matches!(header(request.headers(), "sec-fetch-site"), "cross-site" | "same-site");
     if request.method() == Method::POST && is_from_other_site {
@@ -122,9 +111,7 @@ async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Re
 
     let query = request.uri().query().unwrap_or_default().as_bytes();
     let here = target_without_token(request.uri());
-    if let Some(token) = field(query, "token")
-        && !site.access.is_open()
-    {
+    if let Some(token) = field(query, "token") {
         let again = request.uri().path_and_query().map_or("/", |target| target.as_str());
         let Room(room) = request.extensions().get().cloned().unwrap_or_default();
         return sign_in(site, peer, &Arrival { host: &host, room, again }, &token, &here);
