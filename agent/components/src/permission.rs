@@ -6,8 +6,7 @@
 
 use std::ops::Deref;
 
-use groundswell_config::ComponentConfig;
-use groundswell_config::own_user;
+use groundswell_config::{ComponentConfig, own_user, runs_as_agent};
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::{Definition, FRONT_USER, Privilege, check_upgrade_name};
@@ -157,7 +156,8 @@ fn check_account(
     let user = definition.user.clone().unwrap_or_else(own_user);
     let is_allowed =
         limits.allow_user(&user) || find_user(&user).is_some_and(|found| limits.allow_user(&found.name));
-    if !is_allowed {
+    let is_agent_allowed = runs_as_agent(definition) && limits.allow_user(&own_user());
+    if !is_allowed && !is_agent_allowed {
         return refuse(format!("its programs run as {user}"), "change `user` of the component");
     }
     if limits.allow_user("root") {

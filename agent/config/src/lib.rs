@@ -40,7 +40,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 
 pub use acme::AcmeBinding;
-pub use component::{Allow, ComponentConfig, ReadyConfig, own_user};
+pub use component::{Allow, ComponentConfig, ReadyConfig, own_user, runs_as_agent};
 pub use device::DeviceConfig;
 pub use dns::Dns;
 pub use front::FrontConfig;

@@ -52,6 +52,9 @@ fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String>
         let line = "it runs as its unit says, by default as root; `User=www-data` in the unit narrows it";
         return Some(line.to_owned());
     }
+    if definition.user.is_some() && (definition.has_process() || has_commands) {
+        return Some("it runs as root, as its `user` says; `user = \"swell-NAME\"` narrows it".to_owned());
+    }
     if definition.has_process() || has_commands {
         return Some(format!("it runs {WHERE}; {LINE}"));
     }

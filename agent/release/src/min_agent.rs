@@ -2,6 +2,8 @@
 
 use groundswell_protocol::version::AgentVersion;
 
+use crate::definition::Definition;
+
 /// Returns the version that a new manifest states. `floors` are the versions that its builder asks for, and those of the
 /// documents and releases that it rests on.
 ///
@@ -9,6 +11,14 @@ use groundswell_protocol::version::AgentVersion;
 /// release that uses a newer key or value must bring [`AgentVersion::UNRELEASED`] as a floor.
 pub fn for_release(floors: impl IntoIterator<Item = AgentVersion>) -> AgentVersion {
     floors.into_iter().fold(AgentVersion::PREVIOUS, Ord::max)
+}
+
+/// Returns the floor that a new release's definition brings.
+pub fn for_definition(definition: &Definition) -> AgentVersion {
+    if definition.container().is_some_and(|container| container.keeps_files) {
+        return AgentVersion::UNRELEASED;
+    }
+    AgentVersion::PREVIOUS
 }
 
 #[cfg(test)]

@@ -94,6 +94,10 @@ pub(super) fn add_components(
     for name in names {
         if known.insert(name.clone()) {
             added += &format!("\n[[component]]\nname = \"{name}\"\n");
+            // Otherwise `[allow]` decides.
+            if config.allow.is_none() {
+                added += "allow.root = false\n";
+            }
         }
     }
 

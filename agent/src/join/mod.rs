@@ -82,10 +82,10 @@ pub(crate) struct JoinArgs {
     /// Read the token from this file, or with `-` from standard input
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Accept only these components [default: any that is released to its labels, but none as root]
+    /// Accept only these components [default: any that is released to its labels]
     #[arg(long, value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
-    /// What releases may use: `containers`, and for containers also `privileged`, `engine-socket`, `gpus`,
+    /// What releases may use: `root`, `containers`, and for containers also `privileged`, `engine-socket`, `gpus`,
     /// `host-network`, `host-pid`, a path, a device or a capability. `run` lets operators use `swell run` and `swell
     /// forward` on this machine, and `run=KEY` allows that for one key. `upgrades` allows `swell fleet upgrade` and
     /// `swell fleet reboot`

@@ -6,7 +6,8 @@ use groundswell_release::nearest::nearest;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike};
 
 /// The words of `--allow`, besides paths, devices and capabilities.
-const WORDS: [&str; 11] = [
+const WORDS: [&str; 12] = [
+    "root",
     "run",
     "upgrades",
     "containers",
@@ -45,6 +46,7 @@ pub(super) fn parse(text: &str) -> Result<Permission, String> {
         "run" => Permission::Run("operator".to_owned()),
         "containers" | "container" | "images" | "docker" | "podman" => Permission::Flag("images"),
         "upgrades" | "upgrade" => Permission::Upgrades,
+        "root" => Permission::Flag("root"),
         "privileged" => Permission::Flag("privileged"),
         "engine-socket" => Permission::Flag("engine_socket"),
         "gpus" => Permission::Flag("gpus"),
@@ -156,6 +158,14 @@ mod tests {
         let read: toml::Table = after.parse().unwrap();
         assert_eq!(read["run_keys"], toml::Value::from(vec!["operator", key.as_str()]));
         assert!(parse("run=anna").is_err());
+    }
+
+    #[test]
+    fn root_is_allowed_where_joining_has_excluded_it() {
+        for before in ["[allow]\nroot = false\n", "[[component]]\nname = 'web'\nallow.root = false\n"] {
+            let after = add(before, &[parse("root").unwrap()]).unwrap();
+            assert_eq!(after.parse::<toml::Table>(), before.replace("false", "true").parse());
+        }
     }
 
     #[test]

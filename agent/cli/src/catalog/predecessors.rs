@@ -16,6 +16,7 @@ use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::{Past, PastRelease};
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_release::users::UnaskedChange;
 
 use super::released_files::Holders;
 use super::{Agent, is_under_way_or_done, rollouts_of, title_of, tracked_rollout};
@@ -228,6 +229,16 @@ impl<'a> Predecessors<'a> {
         Ok(lost.into_iter().map(|(loss, _)| loss).collect())
     }
 
+    /// Refuses a manifest's `definition` whose default user would take data or a port from what runs.
+    pub(crate) fn check_user(&self, definition: &str, what: &str) -> Result<(), Problem> {
+        for PastRelease { manifest, .. } in &self.in_force {
+            if let Some(change) = UnaskedChange::between(manifest.definition.as_deref(), definition) {
+                return Err(change.refusal(what, &title_of(manifest)));
+            }
+        }
+        Ok(())
+    }
+
     fn definitions(&self) -> impl Iterator<Item = EarlierDefinition> {
         let released = self.in_force.iter().filter_map(|release| {
             let text = release.manifest.definition.clone()?;
@@ -260,6 +271,9 @@ pub(crate) fn check_losses(
         to_end_service: END_SERVICE_OPTION,
     };
     before.check(&successor, what)?;
+    if let Some(definition) = &manifest.definition {
+        before.check_user(definition, what)?;
+    }
     Ok(())
 }
 

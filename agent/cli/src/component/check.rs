@@ -11,6 +11,7 @@ use groundswell_release::definition::{Definition, OpenedBy, SwitchMode, find_cyc
 use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::disk::parent;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_release::users::{lacks_user, own_user_of};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde::Serialize;
@@ -141,7 +142,11 @@ fn check_against_config(report: &FileReport, config: &Config) -> Result<(), Stri
     let component = settings_for(report.name.as_ref(), config)?;
     let Some(definition) = &report.definition else { return Ok(()) };
 
-    component.check_allowed(definition)?;
+    let mut released = definition.clone();
+    if lacks_user(definition) {
+        released.user = Some(own_user_of(&component.name));
+    }
+    component.check_allowed(&released)?;
     for need in definition.all_needs() {
         if !need.optional && config.component(&need.component).is_none() {
             return Err(format!("it needs {}, which is not in agent.toml", need.component));

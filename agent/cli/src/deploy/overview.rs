@@ -253,7 +253,7 @@ fn root_warning(manifest: &Manifest, session: &Session) -> Option<String> {
     let mut warning = exposure::as_root(manifest, session.fleet.newest_policy())?;
     let is_container = definition_of(manifest).is_some_and(|definition| definition.container().is_some());
     if session.node.takes_all && !is_container {
-        warning += "; machines that joined without --component refuse root";
+        warning += "; machines that joined without `--allow root` refuse root";
     }
     Some(warning)
 }

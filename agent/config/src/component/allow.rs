@@ -20,13 +20,13 @@ use super::ComponentConfig;
 #[serde(deny_unknown_fields, default)]
 pub struct Allow {
     /// Allows running as root, and a `group` or `no_new_privileges = false`, which can be equivalent to root. Default:
-    /// `false` if the file has `[allow]`, otherwise `true`.
+    /// `false` if the file has `[allow]`, otherwise `true`. `swell join` writes `false`, unless it is given `--allow root`.
     root: Option<bool>,
     /// The ports that a release may open, such as `[80, "8000-9999"]`. A `host` counts as 80 and 443. This is not a
     /// firewall. Default: any.
     ports: Option<Vec<PortRange>>,
     /// The users and groups that a release may use for all that it runs: the service, hooks, probes and the commands of
-    /// its plan. A release without `user` runs as the agent's. Default: any that `root` allows.
+    /// its plan. A release without `user` runs as `swell-NAME`. Default: any that `root` allows.
     users: Option<Vec<String>>,
     /// Absolute paths below which a release may have `writable` paths, state directories, and volumes of a container.
     pub(super) paths: Vec<PathBuf>,
@@ -170,7 +170,7 @@ impl ComponentConfig {
         if matches!(first, Violation::Root(_)) {
             return Err(format!(
                 "it asks for {first}, and `allow.root` in agent.toml is not true: write user = \"swell-{}\" in its \
-                 definition, with no `group`",
+                 definition, with no `group`, or run `swell join --allow root` there",
                 self.name
             ));
         }
@@ -325,7 +325,8 @@ impl ComponentConfig {
             return None;
         }
         let user = resolved.user.clone().unwrap_or_else(own_user);
-        if !self.allow.lists_account(&user) {
+        let is_agent_listed = runs_as_agent(resolved) && self.allow.lists_account(&own_user());
+        if !self.allow.lists_account(&user) && !is_agent_listed {
             return Some(format!("the user {user}"));
         }
         self.forbidden_escalation(resolved)
@@ -434,6 +435,11 @@ fn is_root(user: &str) -> bool {
         Ok(Some(found)) => found.uid.is_root(),
         _ => user.parse::<u32>() == Ok(0),
     }
+}
+
+/// Whether the definition has a `swell-` user, and the agent stands in for that because it is not root.
+pub fn runs_as_agent(resolved: &Definition) -> bool {
+    resolved.has_own_user() && !nix::unistd::geteuid().is_root()
 }
 
 /// The name of the agent's user.

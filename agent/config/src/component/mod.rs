@@ -18,7 +18,7 @@ use groundswell_release::definition::{
 };
 use serde::{Deserialize, Deserializer};
 
-pub use self::allow::{Allow, own_user};
+pub use self::allow::{Allow, own_user, runs_as_agent};
 
 /// One component on this machine. What is written here overrides a release's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -42,7 +42,7 @@ pub struct ComponentConfig {
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
     /// The user that its programs run as. With it, the definition's `group` and `no_new_privileges` do not apply.
-    /// Default: the agent's user.
+    /// Default: the definition's, or without a definition the agent's user.
     #[serde(default, deserialize_with = "name_or_number")]
     pub user: Option<String>,
     /// The group that its programs run as. Default: the user's own.

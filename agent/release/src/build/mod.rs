@@ -49,7 +49,7 @@ use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use crate::tree_files::Directory;
-use crate::{contents, limits, min_agent, size};
+use crate::{contents, limits, min_agent, size, users};
 
 const CANNOT_BUILD: &str = "cannot build the release";
 
@@ -118,7 +118,14 @@ impl BuildRequest<'_> {
     }
 
     fn min_agent(&self) -> AgentVersion {
-        min_agent::for_release([self.needs_agent, self.fleet.needs_agent()])
+        let of_definition = self.parsed_definition().map(min_agent::for_definition);
+        min_agent::for_release([self.needs_agent, self.fleet.needs_agent()].into_iter().chain(of_definition))
+    }
+
+    /// Returns the definition for the manifest, with the defaults that only new releases get.
+    fn released_text(&self) -> Option<String> {
+        let text = text_for_new_release(&self.definition?.text);
+        Some(users::with_default_user(&text, &self.component, &self.plan))
     }
 
     fn parsed_definition(&self) -> Option<&Definition> {
@@ -240,7 +247,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         note: request.note.clone(),
         needs_agent: request.min_agent(),
         left_out,
-        definition: request.definition.map(|source| text_for_new_release(&source.text)),
+        definition: request.released_text(),
         rolls_back: false,
         migrates: definition.is_some_and(Definition::migrates),
         changes: definition.map(Definition::changes).unwrap_or_default(),

@@ -9,7 +9,7 @@ use toml::Value;
 use crate::tree_files::Directory;
 
 const OPTIONS: &str = r#"
-# user = "www-data"              # without it, the agent's user: usually root
+# user = "www-data"              # without it, a user of its own that each machine creates
 # read_only_root = true          # it can write only to $STATE_DIRECTORY, $CACHE_DIRECTORY, $LOGS_DIRECTORY and /tmp
 # instances = { min = 1, max = 4 }
 

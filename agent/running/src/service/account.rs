@@ -100,8 +100,10 @@ impl RunAs {
         if wanted.starts_with(OWN_USER_PREFIX) {
             if geteuid().is_root() {
                 own_user::make_if_missing(&wanted)?;
-            } else {
+            } else if self.group.is_none() {
                 // Such an agent has no other user to give.
+                return Ok(Account::of_agent(self.no_new_privileges));
+            } else {
                 wanted = geteuid().as_raw().to_string();
             }
         }
@@ -163,6 +165,30 @@ fn find_group(name: &str) -> Result<nix::unistd::Gid, String> {
 }
 
 impl Account {
+    /// Returns the ids that the agent runs with. In a container, the user database may not know them.
+    fn of_agent(no_new_privileges: bool) -> Self {
+        let user = nix::unistd::geteuid();
+        let group = nix::unistd::getegid();
+        let mut account = Self {
+            name: user.to_string(),
+            home: "/".into(),
+            shell: "/bin/sh".into(),
+            rights: Rights {
+                user: user.as_raw(),
+                group: group.as_raw(),
+                groups: vec![group.as_raw()],
+                no_new_privileges,
+            },
+        };
+        let Ok(Some(found)) = User::from_uid(user) else { return account };
+        if let Ok(name) = CString::new(found.name.as_str())
+            && let Ok(groups) = getgrouplist(&name, group)
+        {
+            account.rights.groups = groups.into_iter().map(nix::unistd::Gid::as_raw).collect();
+        }
+        Self { name: found.name, home: found.dir, shell: found.shell, ..account }
+    }
+
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name

@@ -26,4 +26,5 @@ mod schedules;
 mod showing;
 mod switches;
 mod takeover;
+mod users;
 mod variables;

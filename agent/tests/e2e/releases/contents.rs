@@ -28,7 +28,7 @@ fn no_kind_of_release_carries_a_key() {
 #[test]
 fn a_plan_that_sets_only_times_keeps_the_usual_rules() {
     let fleet = offline();
-    fleet.write("web/component.toml", "run = ['sleep', '600']");
+    fleet.write("web/component.toml", "run = ['sleep', '600']\nuser = 'root'");
     fleet.says(&build("1"), 0, &[]);
     fleet.says(&format!("release sign web-1.release {KEY}"), 0, &["(usual rule)", "as root", "`user = "]);
     fleet.write("plan.toml", "trial = '5 s'\njudge = 1");

@@ -230,7 +230,7 @@ impl Fleet {
         machine.link = link;
         machine.command = "join --run".to_owned();
         self.ok(&format!(
-            "join {} --config {name}/agent.toml --listen {link} --name {name} --component web --no-start {options}",
+            "join {} --config {name}/agent.toml --listen {link} --name {name} --component web --allow root --no-start {options}",
             self.token
         ));
         let machine = self.machine(name);

@@ -12,6 +12,7 @@ mod publishing;
 pub(crate) mod recordings;
 mod runtime;
 pub(crate) mod s3;
+mod users;
 mod waiting;
 mod workspace;
 

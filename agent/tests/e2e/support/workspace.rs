@@ -9,6 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::until;
+use super::users::with_tests_user;
 
 pub(crate) const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 
@@ -17,11 +18,11 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Makes the folders above it too. A script becomes executable.
+/// Makes the folders above it too. A script becomes executable, and a definition gets the tests' user.
 pub(crate) fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) {
     let path = path.as_ref();
     fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
-    fs::write(path, &content).expect("written");
+    fs::write(path, with_tests_user(path, content.as_ref())).expect("written");
     if content.as_ref().starts_with(b"#!") {
         set_mode(path, 0o755);
     }

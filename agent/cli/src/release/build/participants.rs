@@ -24,6 +24,7 @@ pub(super) fn choose(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<Pa
     let Inputs { args, fleet, context, .. } = inputs;
     let mut floors = vec![fleet.needs_agent()];
     floors.extend(args.needs_agent);
+    floors.extend(inputs.definition().map(min_agent::for_definition));
     if let Some(node) = &inputs.node {
         floors.extend(requires.iter().filter_map(|required| needed_by(required, node)));
     }

@@ -9,6 +9,7 @@ use groundswell_release::contents::{Survey, name_some, programs};
 use groundswell_release::definition::Definition;
 use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
+use groundswell_release::users::with_default_user;
 
 use super::UNBUILT;
 use super::inputs::Inputs;
@@ -35,6 +36,9 @@ pub(super) fn take(
     let before = Predecessors::find(&args.component, &inputs.select, &inputs.fleet, holders, &args.from);
     warnings.extend(before.higher_version(&args.release_version));
     let losses = check_losses(inputs, &before, warnings)?;
+    if let Some(source) = &inputs.source {
+        before.check_user(&with_default_user(&source.text, &args.component, plan), UNBUILT)?;
+    }
     warnings.extend(check_programs(inputs, plan, &before)?);
 
     let survey = Survey::of(args.tree(), inputs.is_settings());

@@ -84,6 +84,11 @@ pub struct Container {
     /// With `"may"`, the container may exit with 0 and is then not started again. With `"must"`, it is ready only once it
     /// has done so. Such a container has no ports. Default: `"never"`.
     pub completes: Completes,
+    /// A restart starts the same container again, so what it has written outside its volumes lasts until the next
+    /// version or a change of its variables or secrets. Old and new then cannot overlap in a restart. Default: `false`,
+    /// and `true` for the services of a Compose project.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_files: bool,
     /// By the names of `[ports]`: where the program listens, if not at the same number.
     #[serde(skip)]
     pub inside: BTreeMap<String, u16>,
