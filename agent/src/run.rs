@@ -141,7 +141,7 @@ fn run_event_loop(args: &AgentArgs) -> Result<ExitCode, CliError> {
     if let Ok(config) = Config::read(&args.config) {
         wait_until_unlocked(&config.data);
         if let Some(web) = config.web {
-            runtime.spawn(groundswell_cli::web::serve_for_agent(web, config.socket));
+            runtime.spawn(groundswell_cli::web::serve_for_agent(web, config.data, config.socket));
         }
     }
     let ended = runtime.block_on(event_loop::run(&args.config, options));
@@ -206,6 +206,7 @@ pub(crate) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, CliError> {
 pub(crate) fn exec_service(program: impl IntoIterator<Item = OsString>) -> ExitCode {
     let error = service::exec_shim(program);
     service::print_error(&error);
+    service::drain_output();
     ExitCode::from(NOT_EXECUTED)
 }
 
@@ -226,6 +227,7 @@ pub(crate) fn front(file: &Path) -> ExitCode {
 pub(crate) fn proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
     let server: Vec<String> = server.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let ended = groundswell_proxy::process::run(&server).inspect_err(|error| service::print_error(error));
+    service::drain_output();
     ExitCode::from(ended.unwrap_or(NOT_EXECUTED))
 }
 

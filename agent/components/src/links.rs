@@ -13,6 +13,8 @@ use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
+use groundswell_release::disk::parent;
+use groundswell_running::service::systemd::refresh_masks;
 use groundswell_settings::variables::read_by;
 use groundswell_storage::access::replace_link;
 
@@ -61,7 +63,11 @@ impl Links {
     }
 
     pub(crate) fn point_at(&self, offer: &Offer) -> io::Result<()> {
-        self.point(&offer.component, &offer.files, offer.secrets_folder.as_deref())
+        self.point(&offer.component, &offer.files, offer.secrets_folder.as_deref())?;
+        if offer.secrets_folder.is_some() {
+            refresh_masks(parent(&self.components));
+        }
+        Ok(())
     }
 
     /// Points the two links for these settings at `files` and `secrets`.

@@ -9,7 +9,7 @@ use groundswell_api::output::without_output;
 use groundswell_api::reports::{Downtime, Traits};
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, SwitchMode};
 
 use crate::record::ComponentRecord;
 
@@ -33,7 +33,7 @@ pub(crate) fn traits(
         downtime: if record.shortage.is_some() {
             Some(Downtime::ConnectionsWait)
         } else {
-            Downtime::of(definition)
+            downtime_of_restart(definition)
         },
         shortage: record.shortage.clone(),
         instances: (definition.instances.min, definition.instances.max),
@@ -50,6 +50,14 @@ pub(crate) fn traits(
         ports: definition.ports.clone(),
         host_port: host_port(definition),
     }
+}
+
+/// A container that is started again cannot overlap with itself.
+fn downtime_of_restart(definition: &Definition) -> Option<Downtime> {
+    if definition.container().is_some_and(|container| container.keeps_files) {
+        return Downtime::of(&Definition { switch: Some(SwitchMode::InTurn), ..definition.clone() });
+    }
+    Downtime::of(definition)
 }
 
 fn user_of(definition: &Definition) -> Option<String> {

@@ -166,6 +166,18 @@ fn is_in_memory(_: &Path) -> bool {
     false
 }
 
+/// Returns the known secrets that `text` holds as they are.
+pub fn known_in(text: &[u8]) -> Vec<Vec<u8>> {
+    read_changed_files();
+    let text = String::from_utf8_lossy(text);
+    let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner);
+    let is_in_text = |secret: &&Vec<u8>| {
+        let secret = String::from_utf8_lossy(secret.trim_ascii());
+        !secret.is_empty() && text.contains(&*secret)
+    };
+    known.secrets.iter().filter(is_in_text).cloned().collect()
+}
+
 /// Replaces each known secret in `text` by `[secret]`.
 pub fn mask(text: &str) -> Cow<'_, str> {
     mask_cut(text, false)

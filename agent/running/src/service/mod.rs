@@ -10,6 +10,7 @@
 //! | ports | `binding`, `traffic`, `port_owner`, `connection_owner`, [`inner_ports`] |
 //! | runners | [`runner`], [`systemd`], [`process`], `backoff`, `batches` |
 //! | inside a keeper | `keeper`, `shim`, [`sandbox`], `readiness`, `output`, [`stamps`] |
+//! | inside a unit | `masking` |
 //! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
 //! | what a program is given | `account`, [`own_user`], `user_files`, `folders`, `ownership`, `environment`, `variables` |
 //! | containers and packages | [`image`], [`package`] |
@@ -37,6 +38,7 @@ pub mod inner_ports;
 mod keeper;
 pub mod lease;
 pub mod leftovers;
+mod masking;
 pub(crate) mod nft;
 mod one_shot;
 mod output;
@@ -73,6 +75,7 @@ pub use error::ServiceError;
 pub use folders::{Folders, check_access, create_writable};
 pub use group::Descendants;
 pub use keeper::KILL_NOW;
+pub use masking::drain_output;
 pub(crate) use one_shot::OneShotCommand;
 pub use output::rotate as rotate_output;
 pub use own_copy::own_copy;

@@ -4,7 +4,9 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
+use groundswell_release::disk::parent;
 use groundswell_storage::access::OWN_COPY;
 
 use super::{ServiceError, selinux};
@@ -30,9 +32,47 @@ pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError>
     copied.await.map_err(failed)
 }
 
+/// Returns a further name of the copy, for units that mask their output. It stays when an agent that cannot do so comes
+/// back and replaces the copy, so those units can still restart.
+pub(super) async fn masking_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError> {
+    static LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _guard = LOCK.lock().await;
+    let copy = own_copy(shim, data).await?;
+    // No component can have this name.
+    let link = copy.with_file_name("services").join("_swell");
+    match relink(shim, &copy, &link) {
+        Err(error) if !link.exists() => Err(ServiceError::Machine {
+            what: format!(
+                "cannot write {}: {error}; check its permissions and the free space",
+                link.display()
+            ),
+        }),
+        _ => Ok(link),
+    }
+}
+
+fn relink(original: &Path, copy: &Path, link: &Path) -> io::Result<()> {
+    let wanted = size_and_time(original)?;
+    if size_and_time(link).ok() == Some(wanted) {
+        return Ok(());
+    }
+    if size_and_time(copy)? != wanted {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    fs::create_dir_all(parent(link))?;
+    let partial = link.with_extension("partial");
+    let _ = fs::remove_file(&partial);
+    fs::hard_link(copy, &partial)?;
+    fs::rename(partial, link)
+}
+
+fn size_and_time(path: &Path) -> io::Result<(u64, SystemTime)> {
+    let found = path.metadata()?;
+    Ok((found.len(), found.modified()?))
+}
+
 /// Replaces the copy atomically, unless it has the original's size and time.
 fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
-    let size_and_time = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
     let (length, modified) = size_and_time(original)?;
     if size_and_time(copy).ok() == Some((length, modified)) {
         selinux::label(copy);

@@ -9,7 +9,7 @@ use super::account::{ACCOUNT_VARIABLE, Rights};
 use super::keeper::run_keeper;
 use super::record::record_self;
 use super::sandbox::Confinement;
-use super::{attached, freeze, image, lease, package, watcher};
+use super::{attached, freeze, image, lease, masking, package, watcher};
 use groundswell_storage::access::OWN_COPY;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::ffi::{CStr, OsStr, OsString};
@@ -44,6 +44,12 @@ pub(super) const CONTAINER_FLAG: &str = "--container";
 pub(super) const INSIDE_FLAG: &str = "--inside";
 /// Removes the containers of killed processes.
 pub(super) const CLEANUP_FLAG: &str = "--remove-containers";
+/// Becomes a service whose output is masked.
+pub(super) const MASKED_SERVICE_FLAG: &str = "--masked-service";
+/// Runs a hook or a task whose output is masked.
+pub(super) const MASKED_COMMAND_FLAG: &str = "--masked-command";
+/// Masks that output.
+pub(super) const FILTER_FLAG: &str = "--filter";
 /// Passes the records directory to the keeper; hidden from the service.
 pub(super) const RECORDS_VARIABLE: &str = "SWELL_PROCESS_RECORDS";
 /// A keeper's name, as `top` shows it.
@@ -88,6 +94,9 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         CONTAINER_FLAG,
         INSIDE_FLAG,
         CLEANUP_FLAG,
+        MASKED_SERVICE_FLAG,
+        MASKED_COMMAND_FLAG,
+        FILTER_FLAG,
     ];
     let flag = flags.into_iter().find(|flag| words.next_if(|word| word == flag).is_some());
     let argv: Vec<OsString> = words.skip_while(|word| word == "--").collect();
@@ -104,9 +113,12 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         Some(GUARD_FLAG) => block_on(lease::run_guard(&argv)),
         Some(THAW_FLAG) => freeze::run_guard(&argv),
         Some(INSTALL_FLAG) => Ok(install(&argv)),
-        Some(CONTAINER_FLAG) => block_on(image::run_container(&argv)),
+        Some(CONTAINER_FLAG) => block_on(image::run_container(&argv)).inspect(|_| masking::drain_output()),
         Some(INSIDE_FLAG) => block_on(image::run_inside(&argv)),
         Some(CLEANUP_FLAG) => block_on(image::clean_up(&argv)).map(|()| 0),
+        Some(MASKED_SERVICE_FLAG) => Err(masking::become_service(&argv)),
+        Some(MASKED_COMMAND_FLAG) => block_on(masking::run_command(&argv)),
+        Some(FILTER_FLAG) => block_on(masking::run_filter(&argv)),
         _ => become_service(program, arguments).map(|never| match never {}),
     };
     match ended {

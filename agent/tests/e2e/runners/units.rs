@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use groundswell_release::definition::{Resources, Sandbox};
 use groundswell_running::service::RunAs;
 use groundswell_running::service::runner::{InstanceState, Program};
-use groundswell_running::service::systemd::journal_arguments;
+use groundswell_running::service::systemd::{journal_arguments, refresh_masks};
 
 use super::fixture::*;
 use super::sockets::{identity, two_on_one_port};
-use crate::support::until_async;
+use crate::support::{DEADLINE, until_async};
 
 #[tokio::test]
 #[ignore = "needs systemd"]
@@ -40,6 +40,42 @@ async fn a_unit_has_its_limits_and_its_journal() {
     stop(first).await;
     assert_eq!(wanted(), ["50", "1048576"]);
     stop(second).await;
+}
+
+#[tokio::test]
+#[ignore = "needs systemd"]
+async fn no_secret_reaches_the_journal() {
+    let fixture = Fixture::on_systemd();
+    let file = fixture.data.path().join("key");
+    let set_secret = |value: &str| {
+        std::fs::write(&file, value).expect("written");
+        groundswell_secrets::mask::learn(value.as_bytes());
+    };
+    set_secret("Tz5-first-value");
+    let user = RunAs { user: Some("nobody".to_owned()), group: None, no_new_privileges: true };
+    let account = Some(user.look_up().await.expect("user"));
+    let with_secret = |script: &str| Program {
+        account: account.clone(),
+        secrets: [("key".to_owned(), file.clone())].into(),
+        ..fixture.script(script)
+    };
+    let matches = journal_arguments("web", fixture.data.path());
+    let arguments: Vec<&str> = matches.iter().map(String::as_str).chain(["--output=cat"]).collect();
+
+    let hook = with_secret("printf 'hook %s' $(cat $CREDENTIALS_DIRECTORY/key) >/dev/stderr; exit 3");
+    let failure = fixture.runner.run_once("migrate", hook, DEADLINE).await.expect_err("it fails");
+    assert_eq!(failure.code, Some(3));
+    until_async("the hook's line", || run("journalctl", &arguments) == "hook [secret]").await;
+
+    let script = "echo first $(cat $CREDENTIALS_DIRECTORY/key); until [ -e go ]; do sleep 0.1; done; \
+                  echo second $(cat ../key); exec sleep 300";
+    let instance = fixture.start(with_secret(script)).await;
+    until_async("the first line", || run("journalctl", &arguments).ends_with("first [secret]")).await;
+    set_secret("Wq9-second-one");
+    refresh_masks(fixture.data.path());
+    std::fs::write(fixture.slot.join("go"), "").expect("written");
+    until_async("the second line", || run("journalctl", &arguments).ends_with("second [secret]")).await;
+    stop(instance).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 # Stands in for docker. A container is a file, so like a real one it outlives its client.
 PATH=/usr/bin:/bin
 cd "$(dirname "$0")"
-mkdir -p containers
+mkdir -p containers places
 touch images
 echo "$*$FROM_RELEASE" >>calls
 for last; do :; done
@@ -24,10 +24,15 @@ load)
 network) ;;
 tag) tag "$2" "$3" ;;
 rmi) untag "$2" ;;
-ps) ls containers ;;
+ps) for name in $(ls containers); do echo "$name $name |$(cat "places/$name" 2>/dev/null)"; done ;;
 create)
     echo '[{}]' >"containers/${2#--name=}"
-    for word; do case $word in --env-file=*) cp "${word#*=}" environment ;; esac; done ;;
+    for word; do
+        case $word in
+        --env-file=*) cp "${word#*=}" environment ;;
+        --label=swell.place=*) echo "${word#*place=}" >"places/${2#--name=}" ;;
+        esac
+    done ;;
 start)
     echo "[{ \"State\": { \"Running\": true, \"Pid\": $$ } }]" >"containers/$last"
     while grep -q true "containers/$last"; do sleep 0.05; done ;;

@@ -9,7 +9,9 @@ use std::time::Duration;
 use groundswell_release::definition::Definition;
 use groundswell_release::image::sha256;
 use groundswell_running::service::KILL_NOW;
-use groundswell_running::service::image::{Engine, LoadError, Setup, load, on_machine, prune, wrap};
+use groundswell_running::service::image::{
+    Engine, LoadError, Role, Serving, Setup, load, on_machine, prune, wrap,
+};
 use groundswell_running::service::runner::Program;
 use rustix::process::Signal;
 use serde_json::json;
@@ -197,6 +199,41 @@ async fn a_definition_applies_to_the_container_and_not_to_the_engine() {
     let (_, socket) = before.rsplit_once("--volume=").expect("its source");
     UnixDatagram::unbound().and_then(|sender| sender.send_to(b"READY=1", socket)).expect("sent");
     assert_eq!(keeper.report(), "ready");
+}
+
+#[tokio::test]
+async fn a_kept_container_is_started_again_until_its_values_or_its_version_go() {
+    let Some(root) = machine() else { return };
+    let archive = docker_archive(&root, "a.tar");
+    let definition = Definition::parse("image = 'a.tar'\ncontainer.keeps_files = true").expect("valid");
+    let mut setup = Setup::of(&definition, "web", &root).expect("a container");
+    setup.role = Role::Service(Serving::of(&definition, definition.container().expect("one"), String::clone));
+    let secrets = [("key".to_owned(), root.join("key"))].into();
+    let container = Some(Box::new(setup));
+    let mut program = on_machine(Program { container, secrets, ..shell(&root, "serve") });
+    program.command[0] = SWELL.to_owned();
+
+    let created = || read(root.join("calls")).matches("create --name").count();
+    let containers = || root.join("containers").read_dir().expect("containers").count();
+    let run_until = |signal| {
+        let mut keeper = Keeper::start(&program);
+        assert_eq!(keeper.report(), "ready", "{}", keeper.output());
+        keeper.signal(signal);
+        let _ = keeper.finish();
+    };
+    write(&root.join("key"), "first");
+    for signal in [Signal::TERM, KILL_NOW, Signal::TERM] {
+        run_until(signal);
+        prune("web", &root, vec![archive.clone()]).await;
+        assert_eq!([created(), containers()], [1, 1]);
+    }
+
+    write(&root.join("key"), "second");
+    run_until(Signal::TERM);
+    prune("web", &root, vec![archive]).await;
+    assert_eq!([created(), containers()], [2, 1]);
+    prune("web", &root, Vec::new()).await;
+    assert_eq!(containers(), 0);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! stops it through the engine. The container is created under the name of the service's main process, so that others
 //! can remove it after a kill.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use groundswell_release::definition::Completes;
 use rustix::process::{Pid, getpid, getppid, set_parent_process_death_signal};
+use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::engine::{ContainerInfo, Engine, RENAMED_LABEL};
 use super::gate::Gate;
+use super::kept::{Kept, Place};
 use super::links::LinkTable;
 use super::naming::Naming;
 use super::note::leave_note;
@@ -46,10 +48,12 @@ const KILLED_EXIT_CODE: u8 = 137;
 /// The state of the wrapper.
 struct Container {
     engine: Engine,
-    /// The name under which the container is created.
+    /// The identity of the service's main process.
+    owner: String,
+    /// The name under which a new container is created.
     name: String,
-    /// The container's id, if it may be renamed.
-    id: OnceLock<String>,
+    /// The container, once it exists.
+    created: OnceLock<Kept>,
     gate: OnceLock<Gate>,
     program: Program,
     /// Receives the container's sd_notify(3) messages.
@@ -88,11 +92,12 @@ pub(crate) async fn run_container(words: &[OsString]) -> io::Result<u8> {
         notify: NotifySocket::open(private.path())?,
         links: Mutex::new(LinkTable::new(&name)),
         ending: CancellationToken::new(),
-        id: OnceLock::new(),
+        created: OnceLock::new(),
         gate: OnceLock::new(),
         pid: OnceLock::new(),
         signalled_at: OnceLock::new(),
         engine,
+        owner,
         name,
         program,
         private,
@@ -142,7 +147,7 @@ impl Container {
 
     /// Returns what the engine knows the container by for all its life.
     fn id(&self) -> &str {
-        self.id.get().unwrap_or(&self.name)
+        self.created.get().map_or(&self.name, |created| &created.id)
     }
 
     /// Returns whether the service may, or must, exit with 0 instead of running on.
@@ -160,7 +165,8 @@ impl Container {
         }
         warn_if_not_removed(self.engine.remove_abandoned().await);
 
-        let code = match self.create(image).await {
+        let place = Place::take(&self.engine, &self.program, &self.owner).await?;
+        let code = match self.create(image, place.as_ref()).await {
             Ok(_) if self.ending.is_cancelled() => Ok(0),
             Ok(network_lock) => self.run(network_lock).await,
             Err(error) => Err(error),
@@ -168,7 +174,7 @@ impl Container {
 
         self.proxy.hang_up();
         self.links.lock().await.remove().await;
-        let removed = self.engine.remove(self.id()).await;
+        let removed = self.remove_or_keep(place.as_ref()).await;
         let code = code?;
         warn_if_not_removed(removed);
 
@@ -179,6 +185,13 @@ impl Container {
             self.ending.cancelled().await;
         }
         Ok(code)
+    }
+
+    async fn remove_or_keep(&self, place: Option<&Place>) -> Result<(), String> {
+        let Some(place) = place else { return self.engine.remove(self.id()).await };
+        let is_kept = place.kept().is_some_and(|kept| kept.id == self.id());
+        let removed = if is_kept { Ok(()) } else { self.engine.remove(self.id()).await };
+        place.leave(&self.engine).await.map_err(|error| error.to_string()).and(removed)
     }
 
     /// Waits until the engine answers. Its outage is no fault of the release, so it must not use up the restarts.
@@ -195,14 +208,26 @@ impl Container {
         }
     }
 
-    /// Creates the container, with its volumes and networks. `image` is an id, or for a container of its own a path.
-    /// Returns the lock that keeps its networks from being removed before it runs.
-    async fn create(&self, image: &str) -> io::Result<Option<std::fs::File>> {
+    /// Creates the container with its volumes and networks, unless its `place` has it. `image` is an id, or for a
+    /// container of its own a path. Returns the lock that keeps its networks from being removed before it runs.
+    async fn create(&self, image: &str, place: Option<&Place>) -> io::Result<Option<std::fs::File>> {
         let engine = &self.engine;
         let mut command = self.engine.command();
         let mut id = image.to_owned();
         let mut lock = None;
+        let mut networks = Vec::new();
+        let mut notify = self.notify.path().to_owned();
         command.arg("create").arg(format!("--name={}", self.name));
+        if let Some(wanted) = self.setup().and_then(Setup::wanted_name) {
+            command.arg(format!("--label={RENAMED_LABEL}={wanted}/{}", self.name));
+        }
+        let naming_words = command.as_std().get_args().len();
+
+        if let Some(place) = place {
+            self.private.set_alias(place.link("private", self.private.path())?);
+            notify = place.link("notify", &notify)?;
+            command.arg(place.label_option());
+        }
         if let Some(setup) = self.setup() {
             let files = self.program.slot.join(image);
             id = super::load(&files, &setup.component, &setup.data).await.map_err(io::Error::other)?;
@@ -210,25 +235,51 @@ impl Container {
             command.args(self.prepare_health_check(setup, &id).await?);
             if !setup.container.networks.is_empty() {
                 lock = Some(network::lock(&setup.data).await?);
-                network::make_missing(engine, setup).await?;
+                networks = network::make_missing(engine, setup).await?;
             }
             command.args(network::create_options(setup));
             command.args(self.links.lock().await.add_links(setup).await);
         }
+        options::add_all(&mut command, engine, &id, &self.program, &self.private, &notify)?;
 
-        let wanted_name = self.setup().and_then(Setup::wanted_name);
-        if let Some(wanted) = wanted_name {
-            command.arg(format!("--label={RENAMED_LABEL}={wanted}/{}", self.name));
-        }
-        options::add_all(&mut command, engine, &id, &self.program, &self.private, self.notify.path())?;
-        let printed = tool::output(&mut command, tool::SLOW).await.map_err(io::Error::other)?;
-        if wanted_name.is_some() {
-            self.id.get_or_init(|| printed.trim().to_owned());
-        }
-        if let Some(setup) = self.setup() {
-            network::connect_remaining(engine, setup, &self.name).await?;
+        let settings = command.as_std().get_args().skip(naming_words);
+        let fingerprint = fingerprint_of(settings.chain(networks.iter().map(OsStr::new)));
+        if !self.resume(place, &fingerprint).await? {
+            self.create_new(command, fingerprint, place).await?;
         }
         Ok(lock)
+    }
+
+    /// Takes up the container of `place`, if the engine still has that and it was created in the same way.
+    async fn resume(&self, place: Option<&Place>, fingerprint: &str) -> io::Result<bool> {
+        let Some(kept) = place.and_then(Place::kept) else { return Ok(false) };
+        let why = if !self.engine.has(&kept.id).await.map_err(io::Error::other)? {
+            "was removed from the engine"
+        } else if kept.fingerprint != fingerprint {
+            "has other options or networks"
+        } else {
+            self.created.get_or_init(|| kept);
+            return Ok(true);
+        };
+        print_error(&format_args!("a new container is made, since the last one {why}"));
+        Ok(false)
+    }
+
+    async fn create_new(
+        &self,
+        mut command: Command,
+        fingerprint: String,
+        place: Option<&Place>,
+    ) -> io::Result<()> {
+        let printed = tool::output(&mut command, tool::SLOW).await.map_err(io::Error::other)?;
+        let may_be_renamed = self.setup().and_then(Setup::wanted_name).is_some();
+        let id = if may_be_renamed { printed.trim().to_owned() } else { self.name.clone() };
+        let slot = self.program.slot.clone();
+        let created = self.created.get_or_init(|| Kept { name: self.name.clone(), id, fingerprint, slot });
+        if let Some(setup) = self.setup() {
+            network::connect_remaining(&self.engine, setup, &self.name).await?;
+        }
+        place.map_or(Ok(()), |place| place.keep(created))
     }
 
     /// Returns the options for the engine's health check. The agent runs the program's checks itself, so it is only a gate.
@@ -348,7 +399,8 @@ impl Container {
     }
 
     async fn hold_name(&self, setup: &Setup) -> ! {
-        let naming = Naming { engine: &self.engine, setup, id: self.id(), own_name: &self.name };
+        let own_name = self.created.get().map_or(&self.name, |created| &created.name);
+        let naming = Naming { engine: &self.engine, setup, id: self.id(), own_name };
         naming.hold_until(&self.ending).await;
         std::future::pending().await
     }
@@ -455,6 +507,14 @@ impl Container {
             }
         }
     }
+}
+
+fn fingerprint_of<'a>(words: impl Iterator<Item = &'a OsStr>) -> String {
+    let mut hasher = blake3::Hasher::new();
+    for word in words {
+        hasher.update(word.as_encoded_bytes()).update(&[0]);
+    }
+    hasher.finalize().to_string()
 }
 
 /// Sends an sd_notify(3) message to systemd or to the keeper.

@@ -12,6 +12,7 @@ use rustix::process::Pid;
 use serde_json::Value;
 use tokio::process::Command;
 
+use super::kept::{PLACE_LABEL, Place};
 use super::links;
 use crate::service::base_environment;
 use crate::service::identity::is_alive;
@@ -52,8 +53,10 @@ pub(super) struct ContainerInfo(pub(super) Value);
 
 /// One of a component's containers.
 pub(super) struct Listed {
-    /// The identity of the process that runs it.
+    /// The identity of the process that runs it. It is empty for one that is kept, and waits for its next start.
     pub(super) owner: String,
+    /// Its place, if it is kept.
+    pub(super) place: Option<Place>,
     /// What the engine knows it by for all its life: its name or, if that may change, its id.
     pub(super) id: String,
 }
@@ -226,10 +229,18 @@ impl Engine {
     /// Lists the component's containers. `options` are passed to `ps`.
     pub(super) async fn containers(&self, options: &[&str]) -> Result<Vec<Listed>, String> {
         let look_up = if self.is_podman() { "index .Labels" } else { ".Label" };
-        let format = format!("--format={{{{.Names}}}} {{{{.ID}}}} {{{{{look_up} {RENAMED_LABEL:?}}}}}");
+        let [renamed, place] =
+            [RENAMED_LABEL, PLACE_LABEL].map(|label| format!("{{{{{look_up} {label:?}}}}}"));
+        let format = format!("--format={{{{.Names}}}} {{{{.ID}}}} {renamed}|{place}");
         let lines = self.run(&[&["ps", "--no-trunc", &format], options].concat()).await?;
         let prefix = self.container_prefix();
         Ok(lines.lines().filter_map(|line| Listed::parse(line, &prefix)).collect())
+    }
+
+    /// Returns whether the component has a container with this [`Listed::id`]. Unlike a failure to inspect one, an answer
+    /// is certain.
+    pub(super) async fn has(&self, id: &str) -> Result<bool, String> {
+        Ok(self.containers(&["--all"]).await?.iter().any(|listed| listed.id == id))
     }
 
     /// Returns the [`Listed::id`] of the container that the process with the identity `owner` runs.
@@ -238,20 +249,37 @@ impl Engine {
         found.map(|listed| listed.id).ok_or_else(|| "its container does not run".to_owned())
     }
 
-    /// Removes the component's containers whose process was killed, or lost in a power cut.
+    /// Removes the component's containers whose process was killed, or lost in a power cut. Those that are kept are only
+    /// stopped.
     pub(super) async fn remove_abandoned(&self) -> Result<(), String> {
         links::remove_abandoned(&self.container_prefix()).await;
         let mut outcome = Ok(());
         for listed in self.containers(&["--all"]).await?.iter().filter(|listed| !is_alive(&listed.owner)) {
-            outcome = outcome.and(self.remove(&listed.id).await);
+            let ended = match &listed.place {
+                Some(place) => place.vacate_if_abandoned(self).await.map_err(|error| error.to_string()),
+                None => self.remove(&listed.id).await,
+            };
+            outcome = outcome.and(ended);
         }
         outcome
     }
 }
 
 impl Listed {
-    /// Reads a container's name, id and [`RENAMED_LABEL`]. Returns `None` unless its own name begins with `prefix`.
+    /// Reads a container's name, id, [`RENAMED_LABEL`] and [`PLACE_LABEL`]. Returns `None` unless its own name begins
+    /// with `prefix`.
     fn parse(line: &str, prefix: &str) -> Option<Self> {
+        let (names, place) = line.split_once('|').unwrap_or((line, ""));
+        let listed = Self::parse_names(names, prefix)?;
+        let Some(place) = Place::of_label(place) else { return Some(listed) };
+        if place.kept().is_none_or(|kept| kept.id != listed.id) {
+            return Some(listed);
+        }
+        // Its name is that of its first owner.
+        Some(Self { owner: place.owner().unwrap_or_default(), place: Some(place), ..listed })
+    }
+
+    fn parse_names(line: &str, prefix: &str) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         // Docker adds a name with a slash for each `--link` to it.
         let name = words.first()?.split(',').find(|name| !name.contains('/'))?;
@@ -260,9 +288,13 @@ impl Listed {
             && let Some((wanted, own)) = label.split_once('/')
             && (name == wanted || name == own)
         {
-            return Some(Self { owner: own.strip_prefix(prefix)?.to_owned(), id: id.to_owned() });
+            return Some(Self {
+                owner: own.strip_prefix(prefix)?.to_owned(),
+                id: id.to_owned(),
+                place: None,
+            });
         }
-        Some(Self { owner: name.strip_prefix(prefix)?.to_owned(), id: name.to_owned() })
+        Some(Self { owner: name.strip_prefix(prefix)?.to_owned(), id: name.to_owned(), place: None })
     }
 }
 

@@ -26,7 +26,8 @@ pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<
     Ok(found)
 }
 
-/// Returns whether the engine answers, and has no container of the component.
+/// Returns whether the engine answers, and has no container of the component but those that wait for their next start.
 pub async fn has_no_container(component: &str, data: &Path) -> bool {
-    Engine::of(component, data).containers(&["--all"]).await.is_ok_and(|listed| listed.is_empty())
+    let all = Engine::of(component, data).containers(&["--all"]).await;
+    all.is_ok_and(|all| all.iter().all(|listed| listed.owner.is_empty()))
 }

@@ -13,6 +13,7 @@
 //! | `loading` | loads images into the engine, and removes them |
 //! | `setup`, `options` | the settings of a container of its own; the engine's options for a program |
 //! | `container` | the wrapper |
+//! | `kept` | keeps a stopped container, with its files, for the next start |
 //! | `readiness`, `proxy_channel` | waits until a container can serve; tells the proxy so |
 //! | `note` | gives the agent a warning to show |
 //! | `labels`, `gate` | tell Traefik how to route to a container, and when |
@@ -29,6 +30,7 @@ mod first_processes;
 pub mod foreign;
 mod gate;
 mod inside;
+mod kept;
 mod labels;
 mod links;
 mod loading;
@@ -137,13 +139,17 @@ fn inherited_program() -> io::Result<Program> {
     })
 }
 
-/// Whether both are wrappers, whose containers must not run at once because of their labels.
-pub(super) fn routes_conflict(old: &Program, new: &Program) -> bool {
-    let setup_of = |wrapper: &Program| {
-        let text = wrapper.environment.get(PROGRAM_VARIABLE)?;
-        serde_json::from_str::<Program>(text).ok()?.container
-    };
-    setup_of(old).zip(setup_of(new)).is_some_and(|(old, new)| labels::routes_conflict(&old, &new))
+/// Returns what runs in the container, if `wrapper` is one.
+pub(super) fn contained_program(wrapper: &Program) -> Option<Program> {
+    serde_json::from_str(wrapper.environment.get(PROGRAM_VARIABLE)?).ok()
+}
+
+/// Whether both are wrappers whose containers must not run at once: because of their labels, or because the new one is
+/// to start the very container that runs.
+pub(super) fn must_take_turns(old: &Program, new: &Program) -> bool {
+    let (Some(old), Some(new)) = (contained_program(old), contained_program(new)) else { return false };
+    let (Some(old_setup), Some(new_setup)) = (&old.container, &new.container) else { return false };
+    labels::routes_conflict(old_setup, new_setup) || kept::is_occupied(&new)
 }
 
 /// Returns the path of `swell` and the engine, if `command` ends in a wrapper's. A proxy or a watcher may stand before
@@ -190,7 +196,11 @@ pub async fn container_pid(program: &Program, main: u32) -> Result<u32, String> 
 
 /// Returns the path that exists if the component has ever had an image. Other components never call the engine.
 fn images_marker(component: &str, data: &Path) -> std::path::PathBuf {
-    data.join("services").join(component).join("has-images")
+    service_folder(component, data).join("has-images")
+}
+
+fn service_folder(component: &str, data: &Path) -> std::path::PathBuf {
+    data.join("services").join(component)
 }
 
 /// Loads the image at `path`, unless the engine has it. Returns its id there.
@@ -204,8 +214,9 @@ pub async fn load(path: &Path, component: &str, data: &Path) -> Result<String, L
     Ok(id)
 }
 
-/// Gives up the component's images but those at `keep`. What fails is tried again next time.
+/// Gives up the component's images but those at `keep`, and their kept containers. What fails is tried again next time.
 pub async fn prune(component: &str, data: &Path, keep: Vec<std::path::PathBuf>) {
+    kept::give_up_others(&service_folder(component, data), &keep);
     if has_images(component, data)
         && let Err(error) = loading::prune(&Engine::of(component, data), data, keep).await
     {
@@ -221,6 +232,7 @@ pub fn has_images(component: &str, data: &Path) -> bool {
 /// processes must have ended.
 pub async fn remove_all(component: &str, data: &Path) -> Result<(), String> {
     let engine = Engine::of(component, data);
+    kept::give_up_others(&service_folder(component, data), &[]);
     if engine.is_installed() {
         loading::prune(&engine, data, Vec::new()).await?;
     }

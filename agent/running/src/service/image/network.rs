@@ -31,17 +31,22 @@ pub(super) async fn lock(data: &Path) -> io::Result<File> {
     tokio::task::spawn_blocking(move || file.lock().map(|()| file)).await?
 }
 
-/// Creates those of the container's networks that do not exist yet. The caller holds the [`lock`].
-pub(super) async fn make_missing(engine: &Engine, setup: &Setup) -> io::Result<()> {
+/// Creates those of the container's networks that do not exist yet, and returns the ids of all. The caller holds the
+/// [`lock`].
+pub(super) async fn make_missing(engine: &Engine, setup: &Setup) -> io::Result<Vec<String>> {
+    let mut ids = Vec::new();
     for network in &setup.container.networks {
         let name = name_in_engine(setup, network);
-        let exists = engine.run(&["network", "inspect", &name]).await.is_ok();
-        if !exists {
+        let inspect = ["network", "inspect", "--format={{.ID}}", &name];
+        let mut id = engine.run(&inspect).await;
+        if id.is_err() {
             let label = format!("--label={}", agent_label(&setup.data));
             engine.run(&["network", "create", &label, &name]).await.map_err(io::Error::other)?;
+            id = engine.run(&inspect).await;
         }
+        ids.push(id.map_err(io::Error::other)?);
     }
-    Ok(())
+    Ok(ids)
 }
 
 /// Returns the names by which other containers reach this one. Only the service has any, not its hooks and tasks.
@@ -80,5 +85,12 @@ pub(super) async fn connect_remaining(engine: &Engine, setup: &Setup, container:
 pub(super) async fn remove_unused(engine: &Engine, data: &Path) {
     let Ok(_lock) = lock(data).await else { return };
     let filter = format!("--filter=label={}", agent_label(data));
-    let _ = engine.run(&["network", "prune", "--force", &filter]).await;
+    let names = engine.run(&["network", "ls", "--format={{.Name}}", &filter]).await.unwrap_or_default();
+    // Docker's `prune` would also take the network of a stopped container, which then could not start again.
+    for name in names.lines() {
+        let members = engine.run(&["ps", "--all", "--quiet", &format!("--filter=network={name}")]).await;
+        if members.is_ok_and(|members| members.trim().is_empty()) {
+            let _ = engine.run(&["network", "rm", name]).await;
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use groundswell_release::placeholders::{Part, parts};
 use groundswell_secrets::memory::is_in_memory;
@@ -32,7 +33,10 @@ pub(crate) enum Reader {
 /// A temporary folder that is named after this process. It is removed on drop or, if the process is killed, by
 /// [`remove_abandoned`].
 #[derive(Debug)]
-pub(crate) struct PrivateFolder(TempDir);
+pub(crate) struct PrivateFolder {
+    folder: TempDir,
+    alias: OnceLock<PathBuf>,
+}
 
 impl PrivateFolder {
     pub(crate) fn create() -> io::Result<Self> {
@@ -41,13 +45,18 @@ impl PrivateFolder {
         let mut builder = tempfile::Builder::new();
         builder.prefix(&prefix).permissions(Permissions::from_mode(0o700));
         let made = parents().iter().find_map(|parent| builder.tempdir_in(parent).ok());
-        made.map(Self).ok_or_else(|| {
+        made.map(|folder| Self { folder, alias: OnceLock::new() }).ok_or_else(|| {
             io::Error::other("no private directory can be made in /run, /dev/shm or /tmp: make one writable")
         })
     }
 
     pub(crate) fn path(&self) -> &Path {
-        self.0.path()
+        self.alias.get().map_or(self.folder.path(), PathBuf::as_path)
+    }
+
+    /// Goes by the path of this link to the folder from now on.
+    pub(crate) fn set_alias(&self, link: PathBuf) {
+        self.alias.get_or_init(|| link);
     }
 
     /// Copies the secrets into a subfolder that `reader` can read, and returns its path.

@@ -71,7 +71,7 @@ impl Supervisor {
         let old_overlaps = match &self.current {
             Some(current) => {
                 current.service.switch_mode == SwitchMode::Overlap
-                    && !image::routes_conflict(&current.service.program, &service.program)
+                    && !image::must_take_turns(&current.service.program, &service.program)
             }
             // Only the agent's own runner can take over an orphan's sockets.
             None => service.runner == RunnerKind::Agent,

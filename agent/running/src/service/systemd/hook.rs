@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::masks::with_filter;
 use super::names::Label;
 use super::units::write_unit;
 use super::{SystemdRunner, exit, journal, program};
 use crate::service::ServiceError;
 use crate::service::runner::{CommandFailure, Program};
+use crate::service::shim::MASKED_COMMAND_FLAG;
 
 /// Runs the hook `name` in a new unit, and removes that again. Cancelling `stop` ends it early.
 pub(super) async fn run(
@@ -43,7 +45,9 @@ async fn run_unit(
     let mut text = program::prepare(&units.names, unit, &description, program)?;
     // `mixed` kills what the command leaves behind at once, so that this cannot turn success into a timeout.
     text.set("Type", "oneshot").set("KillMode", "mixed").time("TimeoutStartSec", timeout);
-    text.command("ExecStart", &program::command(program, &runner.passer.data)?);
+    let command = program::command(program, &runner.passer.data)?;
+    let command = with_filter(&runner.passer, unit, &mut text, program, MASKED_COMMAND_FLAG, command).await?;
+    text.command("ExecStart", &command);
     write_unit(unit, &text)?;
     units.update_slice().await?;
 

@@ -6,7 +6,7 @@
 //! | modules | job |
 //! |---|---|
 //! | `instance`, `hook`, `sockets`, `existing`, [`timers`] | one kind of unit each |
-//! | `program`, `restarts`, `syntax` | write the text of units |
+//! | `program`, `masks`, `restarts`, `syntax` | write the text of units |
 //! | `units`, `names`, `slices`, `leftovers` | name, create and remove units |
 //! | `watch`, `runs`, `exit`, `journal` | tell what a unit does, how it ended and what it printed |
 //! | `socket_passer` | passes sockets from systemd to the agent or to a program |
@@ -23,6 +23,7 @@ mod instance;
 mod journal;
 mod leftovers;
 mod manager;
+mod masks;
 mod names;
 pub mod needrestart;
 mod program;
@@ -47,6 +48,7 @@ use tokio_util::sync::CancellationToken;
 use self::instance::WatchedUnit;
 pub use self::leftovers::AgentUnits;
 use self::manager::Manager;
+pub use self::masks::refresh_masks;
 pub(super) use self::names::slice_of;
 use self::names::{Label, Names};
 use self::runs::RunTracker;
@@ -57,6 +59,7 @@ pub use self::version::check_version;
 use self::watch::{UnitState, UnitWatch};
 use super::ServiceError;
 use super::runner::{CommandFailure, Instance, Program, Runner, Socket, SocketSpec};
+use super::shim::MASKED_SERVICE_FLAG;
 
 /// Says why this agent cannot run programs as units, if that is so.
 pub fn is_available() -> Result<(), String> {
@@ -148,6 +151,8 @@ impl SystemdRunner {
         let mut text = program::prepare(names, unit, &description, program)?;
         let command = program::command(program, &self.passer.data)?;
         let command = self.passer.with_ordered_sockets(sockets, command).await?;
+        let command =
+            masks::with_filter(&self.passer, unit, &mut text, program, MASKED_SERVICE_FLAG, command).await?;
         text.command("ExecStart", &command);
         program::add_instance_settings(&mut text, program, sockets);
         restarts::configure(&self.units, unit, &mut text, program.restart_limit()).await?;
