@@ -11,7 +11,7 @@ use groundswell_application::volumes::{borrowed, how_to_move};
 use groundswell_project::BuildOutput;
 use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
 use groundswell_project::container::{TreeContents, write_trees};
-use groundswell_project::image::{CachedImage, Images};
+use groundswell_project::image::{CachedImage, Images, PullPolicy};
 use groundswell_project::tools::Tools;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
@@ -93,11 +93,6 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     }
     parts.warnings.splice(..0, project.check()?);
     parts.warnings.extend(deployment.describe_leftovers(&deployed, &rough));
-    if deployed.is_empty() {
-        let warning =
-            "what a container writes outside its volumes is lost at each restart, unlike under Compose";
-        parts.warnings.push(warning.to_owned());
-    }
     parts.audience = deployment.audience.clone();
     parts.add_certificates(&args.folder)?;
     roll_out(&parts, &project.name)
@@ -284,7 +279,24 @@ impl<'a> Deployment<'a> {
         for resolved in services {
             self.add_service(parts, resolved, &images)?;
         }
+        // Whoever has pushed an image under the same tag would wonder.
+        if parts.built.is_empty() {
+            parts.warnings.extend(self.chosen.iter().filter_map(|service| self.describe_kept_image(service)));
+        }
         Ok(())
+    }
+
+    fn describe_kept_image(&self, service: &Service) -> Option<String> {
+        let name = self.project.image_name(service);
+        let present = self.image_kept_for_data(service, &name)?;
+        if self.project.is_built(service) || present.pinned == name {
+            return None;
+        }
+        Some(format!(
+            "{} keeps its image for the sake of data, even if the tag {name} has moved. To update it, name another \
+             tag, or write `pull_policy: always`, or `never` for the local engine's image",
+            service.name
+        ))
     }
 
     /// Gives each new volume of a job to a service that runs on. Only their images tell which is which.
@@ -400,38 +412,46 @@ impl<'a> Deployment<'a> {
                 (None, Some(present)) => present.fetch(self.session, policy, &platforms, images),
                 (None, None) => project.fetch(source, platforms, images),
             };
-            let mut image = outcome.map_err(|error| CliError {
+            let image = outcome.map_err(|error| CliError {
                 what: format!("{}, since {} has no image", error.what, service.name),
                 ..error
             })?;
             fetched.insert(key, image.clone());
 
-            if builder.is_none() {
-                let before = PresentImage::find(
-                    self.session,
-                    &service.component,
-                    self.audience_of(&service.name),
-                    &name,
-                );
-                let moved = before.iter().find_map(|present| present.describe_move(&service.name, &image));
-                image.warnings.extend(moved);
-            }
             services.push(Resolved { service, translated: project.translate(service, &image, fleet), image });
         }
         Ok(services)
     }
 
-    /// Returns the fleet's image of that name, if the service's `pull_policy` keeps it. A new service gets the one that
+    /// Returns the fleet's image of that name, if the service's data or `pull_policy` keeps it. A new service gets the one that
     /// another service runs on its machines.
     fn image_to_keep(&self, service: &Service, name: &str) -> Option<PresentImage> {
         let project = self.project;
         let audience = self.audience_of(&service.name);
+        if let Some(present) = self.image_kept_for_data(service, name) {
+            return Some(present);
+        }
         let sharing = project.services.iter().filter(|other| project.image_name(other) == name);
         let present = std::iter::once(service)
             .chain(sharing)
             .flat_map(|holder| PresentImage::find(self.session, &holder.component, audience, name))
             .next()?;
         if project.pull_policy(service).keeps(&present.pinned) { Some(present) } else { None }
+    }
+
+    /// Returns the image of that name that a service with data runs. Others that name no policy stay with it, since
+    /// they may be parts of one program.
+    fn image_kept_for_data(&self, service: &Service, name: &str) -> Option<PresentImage> {
+        let project = self.project;
+        if project.pull_policy(service) != PullPolicy::Newest {
+            return None;
+        }
+        let sharing = project.services.iter().filter(|other| project.image_name(other) == name);
+        std::iter::once(service).chain(sharing).find_map(|holder| {
+            let present =
+                PresentImage::find(self.session, &holder.component, self.audience_of(&service.name), name);
+            present.into_iter().find(|present| present.stays_for_data(project.pull_policy(holder)))
+        })
     }
 
     fn add_service(

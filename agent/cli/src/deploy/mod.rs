@@ -229,6 +229,9 @@ impl DeployArgs {
         parts.add_project_settings(&project.definition, self)?;
 
         let output = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen)?;
+        if let Some(image) = &output.image {
+            parts.refuse_moved_tag(name, &project.definition, image)?;
+        }
         parts.add_project_output(name, output, &project.folder, self.release_version.as_deref())
     }
 }

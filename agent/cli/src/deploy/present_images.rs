@@ -8,6 +8,7 @@ use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::UNDEPLOYED;
+use super::parts::Parts;
 use super::same_as::Original;
 use super::session::Session;
 use crate::catalog::{definition_of, tracked_rollout};
@@ -43,6 +44,11 @@ impl PresentImage {
         found
     }
 
+    /// Another image may convert or refuse a service's data, so that takes a policy which asks for it.
+    pub(super) fn stays_for_data(&self, policy: PullPolicy) -> bool {
+        self.has_data && policy == PullPolicy::Newest
+    }
+
     /// Gets it from the machines, or else by its digest from its registry. It never falls back on the tag.
     pub(super) fn fetch(
         &self,
@@ -53,7 +59,7 @@ impl PresentImage {
     ) -> Result<CachedImage, CliError> {
         let mut why = match self.fetch_from_machines(session, wanted, images) {
             Ok(image) => return Ok(image),
-            Err(why) => format!("its pull_policy keeps {}, and {why}", self.pinned),
+            Err(why) => format!("it keeps {}, and {why}", self.pinned),
         };
         if policy != PullPolicy::Never {
             match images.fetch_by(PullPolicy::Always, &self.pinned, wanted) {
@@ -84,16 +90,34 @@ impl PresentImage {
         let trees = original.fetch(session).map_err(|problem| problem.why)?;
         images.load_released(&self.pinned, &trees).map_err(|error| error.why)
     }
+}
 
-    /// Warns if the same tag now brings another image to a service's data.
-    pub(super) fn describe_move(&self, service: &str, new: &CachedImage) -> Option<String> {
-        if !self.has_data || self.pinned == new.name {
-            return None;
+impl Parts<'_> {
+    /// Refuses an image that a registry now has under the same tag, for a component that has data. Unlike a Compose file,
+    /// its definition has no word for what should happen then.
+    pub(super) fn refuse_moved_tag(
+        &self,
+        component: &ComponentName,
+        definition: &Definition,
+        image: &CachedImage,
+    ) -> Result<(), CliError> {
+        let Some(ImageSource::Named(written)) = definition.image() else { return Ok(()) };
+        if image.is_made_here() || without_digest(written) != written {
+            return Ok(());
         }
-        Some(format!(
-            "the tag {} has moved, so {service} gets another image, which may convert or refuse its data: `pull_policy: missing` keeps the one that runs",
-            without_digest(&self.pinned)
-        ))
+        let name = without_digest(&image.name);
+        let present = PresentImage::find(self.session, component, &self.audience, name);
+        let Some(old) = present.iter().find(|old| old.has_data && old.pinned != image.name) else {
+            return Ok(());
+        };
+        let why = format!(
+            "the tag {name} has moved, and another image may convert or refuse the data of {component}"
+        );
+        let todo = format!(
+            "write `image = \"{}\"` to keep the one that runs, or `image = \"{}\"` to update",
+            old.pinned, image.name
+        );
+        Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
     }
 }
 

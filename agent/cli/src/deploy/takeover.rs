@@ -255,7 +255,8 @@ impl Takeover {
             if let Some(pinned) = &old.pinned {
                 text += &format!(", or write `image: {pinned}`");
             }
-            let is_to_stay = policy == PullPolicy::Missing && without_digest(&image.name) == old.name;
+            let keeps_image = matches!(policy, PullPolicy::Missing | PullPolicy::Newest);
+            let is_to_stay = keeps_image && without_digest(&image.name) == old.name;
             add(if is_to_stay { &mut self.obstacles } else { &mut self.remarks }, node, text);
         }
     }

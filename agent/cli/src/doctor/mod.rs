@@ -1,5 +1,6 @@
 //! `swell doctor`: looks for what will hurt later, on the operator's side and in the fleet.
 
+mod compose;
 mod environments;
 mod fleet;
 mod hosts;

@@ -1,9 +1,9 @@
-//! Sees to it that what a service writes to is in some snapshot, or warns.
+//! Sees to it that what a service writes to is in some snapshot, unless its file excludes that.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::{Container, Definition, Source};
-use toml_edit::Item;
+use toml_edit::{Array, Item};
 
 use super::keys::Keys;
 use super::translation::Translation;
@@ -14,7 +14,53 @@ use crate::image::defaults::section;
 const NO_DATA: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/tmp", "/lib/modules", "/etc/localtime", "/etc/timezone"];
 
+/// These hold much more than a service's data, so a restore would wreck the machine.
+const SHARED_BY_ALL: [&str; 8] =
+    ["/", "/etc", "/home", "/root", "/var", "/var/lib", "/var/log", "/var/cache"];
+/// The same goes for everything below these.
+const OF_THE_SYSTEM: [&str; 6] =
+    ["/boot", "/lib", "/usr", "/var/lib/containers", "/var/lib/docker", "/var/lib/groundswell"];
+/// These endings tell a file from a directory such as `example.org`, without a look at the machine.
+const FILE_ENDINGS: [&str; 16] = [
+    "cfg", "cnf", "conf", "crt", "db", "env", "ini", "json", "key", "log", "pem", "sqlite", "sqlite3",
+    "toml", "yaml", "yml",
+];
+
+fn holds_no_data(path: &Path) -> bool {
+    let is_socket = path.extension().is_some_and(|ending| ending == "sock" || ending == "socket");
+    is_socket || NO_DATA.iter().any(|folder| path.starts_with(folder))
+}
+
+/// Says why a path of the machine cannot be state unless the file asks for that.
+fn why_no_state(path: &Path) -> Option<&'static str> {
+    let is_shared = SHARED_BY_ALL.iter().any(|folder| path == Path::new(folder));
+    if is_shared || OF_THE_SYSTEM.iter().any(|folder| path.starts_with(folder)) {
+        return Some("belongs to the system");
+    }
+    let is_file = path.extension().is_some_and(|ending| FILE_ENDINGS.iter().any(|known| ending == *known));
+    is_file.then_some("looks like a file, and only directories have snapshots")
+}
+
 impl Compose {
+    /// Returns whether the list `key` of a service's `state` has the machine's `path`, or a directory above it.
+    fn lists(&self, service: &str, key: &str, path: &Path) -> bool {
+        let entries = self.extension_of(service)["state"][key].as_array().into_iter().flatten();
+        entries
+            .filter_map(serde_json::Value::as_str)
+            .any(|entry| entry.starts_with('/') && path.starts_with(entry))
+    }
+
+    /// Returns the outermost directory around `path` that the service writes to, and would save by default.
+    fn mount_around(&self, service: &str, path: &Path) -> Option<&Path> {
+        let mounts = self.model["services"][service]["volumes"].as_array().into_iter().flatten();
+        let writable = mounts.filter(|mount| mount["type"] == "bind" && mount["read_only"] != true);
+        let sources = writable.filter_map(|mount| mount["source"].as_str()).map(Path::new);
+        let around = sources.filter(|source| path.starts_with(source) && !self.is_in_project(source));
+        around
+            .filter(|source| why_no_state(source).is_none() && !self.lists(service, "exclude", source))
+            .min()
+    }
+
     /// Returns whether the file says how the service's state is saved, or which replicas have it.
     pub fn configures_state(&self, service: &Service) -> bool {
         let block = self.extension_of(&service.name);
@@ -55,29 +101,98 @@ impl Translation<'_> {
         names.any(|name| owners.get(&name) == Some(&self.service.component))
     }
 
-    pub(super) fn note_unsaved_folders(&self, keys: &Keys<'_>) {
+    /// Makes state of the machine's directories that the service writes to.
+    pub(super) fn save_machines_folders(&mut self, keys: &Keys<'_>) {
+        let name = &self.service.name;
+        let mut saved = Vec::new();
         for volume in self.volumes.iter().filter(|volume| !volume.is_read_only) {
             let Source::Machine(path) = &volume.source else { continue };
-            if NO_DATA.iter().any(|folder| path.starts_with(folder)) || self.is_saved(path) {
+            if holds_no_data(path)
+                || self.project.lists(name, "exclude", path)
+                || self.is_saved_otherwise(path)
+            {
                 continue;
             }
-            let path = path.display();
-            let why = format!(
-                "{path} of the machine has no backup: for a directory of data, add `x-swell: {{state: {{folders: \
-                 [{path}]}}}}`; if it is only read, add `:ro`"
-            );
-            keys.note("volumes", why);
+            match self.obstacle_to_saving(path) {
+                Some(why) => {
+                    let path = path.display();
+                    let choices = format!(
+                        "add `:ro` if it is only read, or `x-swell: {{state: {{exclude: [{path}]}}}}` if it needs no \
+                         backup"
+                    );
+                    keys.refuse("volumes", format!("{path} of the machine {why}; or {choices}"));
+                }
+                None if saved.contains(path) => {}
+                None => saved.push(path.clone()),
+            }
+        }
+
+        self.drop_exclusions_outside(&saved);
+        if saved.is_empty() {
+            return;
+        }
+        let folders = section(&mut self.definition, "state").entry("folders").or_insert(Array::new().into());
+        if let Some(folders) = folders.as_array_mut() {
+            folders.extend(saved.iter().map(|path| path.to_string_lossy().into_owned()));
         }
     }
 
-    /// Returns whether a service on the same machines has `path` in its state.
-    fn is_saved(&self, path: &Path) -> bool {
-        self.project.services.iter().any(|other| {
-            let folders = self.project.extension_of(&other.name)["state"]["folders"].as_array();
-            let mut folders = folders.into_iter().flatten().filter_map(serde_json::Value::as_str);
-            folders.any(|folder| !folder.is_empty() && path.starts_with(folder))
-                && (self.fleet.runs_beside)(&other.name, &self.service.name)
-        })
+    /// Says why the path cannot become state by default, and how it could.
+    fn obstacle_to_saving(&self, path: &Path) -> Option<String> {
+        if let Some(why) = why_no_state(path) {
+            return Some(format!("{why}: mount a directory that holds only its data"));
+        }
+        let machines = (self.fleet.machines)(&self.service.name);
+        if machines > 1 && self.service.placement.may_have_home() {
+            return Some(format!(
+                "would have other data on each of {machines} machines: choose one by \
+                 `deploy.placement.constraints`, write `deploy.mode: global` if that is meant"
+            ));
+        }
+        None
+    }
+
+    /// Returns whether `path` is in a list of `folders`, in a wider mount, or in the state of another service that
+    /// writes to it. Of several such services the first saves it, and a job comes last.
+    fn is_saved_otherwise(&self, path: &Path) -> bool {
+        let project = self.project;
+        let mut writers = Vec::new();
+        for (index, other) in project.services.iter().enumerate() {
+            if other.name != self.service.name && !(self.fleet.runs_beside)(&other.name, &self.service.name) {
+                continue;
+            }
+            if project.lists(&other.name, "folders", path) {
+                return true;
+            }
+            if let Some(mount) = project.mount_around(&other.name, path) {
+                writers.push((project.is_job(&other.name), mount, index));
+            }
+        }
+        let Some((_, mount, index)) = writers.into_iter().min() else { return false };
+        mount != path || project.services[index].name != self.service.name
+    }
+
+    /// Takes out of `state.exclude` the machine's paths that lie in no saved directory, since a definition refuses those.
+    /// `saved` are the directories that the file does not list.
+    fn drop_exclusions_outside(&mut self, saved: &[PathBuf]) {
+        let project = self.project;
+        let service = self.service;
+        let is_inside = |above: &Path| {
+            project.lists(&service.name, "folders", above)
+                || saved.iter().any(|folder| above.starts_with(folder))
+        };
+        let Some(state) = self.definition.get_mut("state").and_then(Item::as_table_like_mut) else { return };
+        let Some(excluded) = state.get_mut("exclude").and_then(Item::as_array_mut) else { return };
+        excluded.retain(|entry| {
+            let path = Path::new(entry.as_str().unwrap_or_default());
+            path.is_relative() || path.parent().is_some_and(is_inside)
+        });
+        if excluded.is_empty() {
+            state.remove("exclude");
+        }
+        if state.is_empty() {
+            self.definition.remove("state");
+        }
     }
 }
 
@@ -91,21 +206,67 @@ mod tests {
     use crate::compose::Fleet;
     use crate::compose::tests::{project, translate_on};
 
-    #[test]
-    fn a_folder_of_the_machine_is_warned_of_until_it_joins_the_volumes() {
-        let text = "services:
-  a:
-    volumes: [{ type: bind, source: /srv, target: /srv }, { type: volume, source: data, target: /data }]
-    x-off: { state: { folders: [/srv] } }";
-        let folder = tempfile::tempdir().unwrap();
-        let unsaved = project(folder.path(), text, &[]);
-        translate_on(1, &unsaved, &json!({}));
-        assert!(unsaved.check().unwrap()[0].contains("x-swell: {state: {folders: [/srv]}}"));
+    fn bind(path: &str) -> String {
+        format!("{{ type: bind, source: {path}, target: /in{path} }}")
+    }
 
-        let saved = project(folder.path(), text, &[("x-off", "x-swell")]);
-        let state = translate_on(1, &saved, &json!({})).remove(0).0.state.unwrap();
-        assert_eq!(state.folders, ["/srv", "volumes"].map(Path::new));
-        assert!(saved.check().unwrap().is_empty());
+    /// Returns the state folders of each service, or why the project is refused.
+    fn folders_on(machines: usize, services: &str) -> Result<Vec<Option<Vec<PathBuf>>>, String> {
+        let folder = tempfile::tempdir().unwrap();
+        let project = project(folder.path(), &format!("services: {{ {services} }}"), &[]);
+        let all = translate_on(machines, &project, &json!({}));
+        project.check().map_err(|error| error.why)?;
+        Ok(all.into_iter().map(|(definition, _)| Some(definition.state?.folders)).collect())
+    }
+
+    fn some(folders: &[&str]) -> Option<Vec<PathBuf>> {
+        Some(folders.iter().map(PathBuf::from).collect())
+    }
+
+    #[test]
+    fn a_folder_of_the_machine_is_saved_once_unless_it_is_excluded() {
+        let [data, inner, socket] = ["/srv/data", "/srv/data/inner", "/opt/app.sock"].map(bind);
+        let volume = "{ type: volume, source: data, target: /data }";
+        let state = |keys: &str| format!("x-swell: {{ state: {{ {keys} }} }}");
+        for (services, expected) in [
+            (
+                format!("a: {{ volumes: [{data}, {inner}, {socket}, {volume}] }}"),
+                vec![some(&["/srv/data", "volumes"])],
+            ),
+            (
+                format!("a: {{ volumes: [{inner}] }}, b: {{ volumes: [{data}] }}"),
+                vec![None, some(&["/srv/data"])],
+            ),
+            (
+                format!("a: {{ volumes: [{data}] }}, b: {{ volumes: [{data}] }}"),
+                vec![some(&["/srv/data"]), None],
+            ),
+            (format!("a: {{ volumes: [{data}], {} }}", state("folders: [/srv]")), vec![some(&["/srv"])]),
+            (
+                format!("a: {{ volumes: [{data}], {} }}", state("exclude: [/srv/data/tmp]")),
+                vec![some(&["/srv/data"])],
+            ),
+            (format!("a: {{ volumes: [{data}], {} }}", state("exclude: [/srv/data]")), vec![None]),
+            (
+                format!("a: {{ volumes: [{data}, {volume}], {} }}", state("exclude: [/srv/data]")),
+                vec![some(&[])],
+            ),
+        ] {
+            assert_eq!(folders_on(1, &services), Ok(expected), "{services}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_saved_takes_the_files_word() {
+        for (machines, path, why) in
+            [(1, "/etc", "the system"), (1, "/srv/acme.json", "a file"), (2, "/srv/data", "each of 2")]
+        {
+            let volumes = format!("volumes: [{}]", bind(path));
+            let refusal = folders_on(machines, &format!("a: {{ {volumes} }}")).unwrap_err();
+            assert!(refusal.contains(why) && refusal.contains(&format!("exclude: [{path}]")), "{refusal}");
+            let excluded = format!("a: {{ {volumes}, x-swell: {{ state: {{ exclude: [{path}] }} }} }}");
+            assert_eq!(folders_on(machines, &excluded), Ok(vec![None]));
+        }
     }
 
     #[test]

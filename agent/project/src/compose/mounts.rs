@@ -110,6 +110,11 @@ impl Compose {
         Some(state_name(&location.release_folder(), location.relative))
     }
 
+    /// Returns whether a mounted path is in or beside the project, and so no path of the machines.
+    pub(super) fn is_in_project(&self, path: &Path) -> bool {
+        path.starts_with(&self.folder) || self.source_files.is_relative(path)
+    }
+
     /// Returns whether a file's content is sealed, so that it must not travel in the open with a folder that has it.
     fn is_private(&self, path: &Path) -> bool {
         let mut secrets = self.model["secrets"].as_object().into_iter().flatten();
@@ -315,7 +320,7 @@ impl Translation<'_> {
     /// Decides what a bind mount becomes: a path of the machine, a secret, state, or files of the release.
     fn bind_mount(&mut self, mount: &Mount<'_>, path: &Path) -> Option<Source> {
         let project = &self.project.folder;
-        if !path.starts_with(project) && !self.project.source_files.is_relative(path) {
+        if !self.project.is_in_project(path) {
             return Some(Source::Machine(path.to_owned()));
         }
 

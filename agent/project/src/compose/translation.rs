@@ -151,6 +151,8 @@ impl<'a> Translation<'a> {
         }
         if keys.flag("read_only") == Some(true) {
             self.definition["read_only_root"] = true.into();
+        } else if !self.project.is_job(&self.service.name) {
+            self.set_in_container("keeps_files", true.into());
         }
         let replicas = deploy.number::<i64>("replicas").or(keys.number("scale"));
         if let Some(count @ 2..) = replicas {
@@ -171,8 +173,8 @@ impl<'a> Translation<'a> {
     fn finish(mut self, keys: &Keys<'_>) -> Translated {
         self.write_lists();
         defaults::add_volumes(&mut self.definition, self.image);
+        self.save_machines_folders(keys);
         self.keep_volumes_in_snapshots();
-        self.note_unsaved_folders(keys);
 
         let text = self.definition.to_string();
         match Definition::parse(&text) {

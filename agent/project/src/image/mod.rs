@@ -47,6 +47,8 @@ pub struct WantedPlatforms {
     pub has_unknown: bool,
 }
 
+const LOCAL_ENGINE: &str = "the local engine";
+
 /// An image whose layers are in the cache.
 #[derive(Clone)]
 pub struct CachedImage {
@@ -129,6 +131,11 @@ impl Choice {
 }
 
 impl CachedImage {
+    /// Returns whether it was built on this computer, now or earlier, so that no registry has chosen it.
+    pub fn is_made_here(&self) -> bool {
+        self.tag.is_none() || self.origin == LOCAL_ENGINE
+    }
+
     /// Whether one of its builds consists of exactly these layers.
     pub fn has_layers(&self, layers: &[String]) -> bool {
         self.builds.iter().any(|build| build.config.layers == layers)
@@ -247,7 +254,7 @@ impl<'a> Images<'a> {
         Ok(CachedImage {
             name: pinned(without_digest(name), &builds),
             tag: reference.tag().map(str::to_owned),
-            origin: "the local engine",
+            origin: LOCAL_ENGINE,
             builds,
             warnings: Vec::new(),
         })

@@ -68,7 +68,7 @@ fn deploy(fleet: &Fleet, registry: &str, services: &Value, options: &str) -> Str
 }
 
 #[test]
-fn a_moved_tag_is_announced_or_kept_from_the_database() {
+fn a_moved_tag_reaches_a_database_only_if_its_file_says_so() {
     let (fleet, registry) = begin_with_registry();
     let says = |services: &Value, options: &str, expected: &str| {
         let said = deploy(&fleet, &registry, services, options);
@@ -86,14 +86,31 @@ fn a_moved_tag_is_announced_or_kept_from_the_database() {
     assert!(!first.contains("shop-web"), "{first}");
 
     fleet.write("pushed", "seventeen");
-    says(&services, "--service db --dry-run", "has moved");
-    let alone = says(&services, "--service web --dry-run", "nothing was signed");
-    assert!(!alone.contains("has moved"), "{alone}");
-    for policy in ["missing", "never"] {
+    for policy in ["", "missing", "never"] {
         services["db"]["pull_policy"] = policy.into();
-        let kept = says(&services, "--service db --dry-run", "from the fleet");
-        assert!(!kept.contains("has moved"), "{kept}");
+        says(&services, "--service db --dry-run", "from the fleet");
     }
+    services["db"]["pull_policy"] = "always".into();
+    says(&services, "--service db --dry-run", "from its registry");
+}
+
+#[test]
+fn a_moved_tag_stops_the_deployment_of_an_image_with_data() {
+    let (fleet, registry) = begin_with_registry();
+    let deploy_image = |image: &str, options: &str| {
+        let definition = format!("name = 'db'\nimage = '{image}'\ncontainer.volumes = ['data:/data']");
+        fleet.write("shop/component.toml", definition);
+        deploy(&fleet, &registry, &json!({}), options)
+    };
+    let tag = format!("{registry}/db:stable");
+    assert!(deploy_image(&tag, "--yes --detach").contains("rollout wait"));
+
+    fleet.write("pushed", "seventeen");
+    let refusal = deploy_image(&tag, "--dry-run");
+    let choices: Vec<&str> = refusal.split('"').filter(|part| part.starts_with(&tag)).collect();
+    assert!(refusal.contains("has moved") && choices.len() == 2, "{refusal}");
+    let updated = deploy_image(choices[1], "--dry-run");
+    assert!(updated.contains("nothing was signed"), "{updated}");
 }
 
 #[test]

@@ -131,13 +131,13 @@ fn a_restore_restarts_the_service_that_shares_the_volume() {
     fleet.write("shop/compose.yaml", PROJECT.replace(r#""web": {"#, sharing).as_str());
     deploy(&fleet, "--take-over", true);
     until_ended(&fleet);
-    let starts = || fleet.read("bin/calls").matches("create --name=swell-shop-web").count();
+    let starts = || fleet.read("bin/calls").matches("start --attach swell-shop-web").count();
     let before = starts();
 
     fleet.write("imported/rows", "imported");
     fleet.ok("snapshot import shop-db imported --volume data --yes @n01");
     assert_eq!(read(fleet.data(ROWS)), "imported");
-    until("a new container", || starts() > before);
+    until("another start", || starts() > before);
 }
 
 #[test]
