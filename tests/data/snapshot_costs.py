@@ -48,7 +48,7 @@ STATE = Path("owner/data/state/db")
 # Five minutes at 20 a second.
 TRANSACTIONS = 6_000
 SQLITE_ROWS, CHANGED_ROWS = 500_000, 1_000
-IDLE = 'run = ["sleep", "infinity"]\n'
+IDLE = 'user = "root"\nrun = ["sleep", "infinity"]\n'
 PLAN = 'waves = ["100%"]\ntrial = "1 s"\nbake = "0 s"\n'
 HEARTBEAT = """import sys, time
 with open(sys.argv[1], "a", buffering=1) as beats:
@@ -362,7 +362,8 @@ def files(fleet: OwnerAndHolder, options: argparse.Namespace) -> Row:
     beats = Path("beats").absolute()
     Path("app").mkdir()
     Path("app/heartbeat.py").write_text(HEARTBEAT)
-    fleet.deploy_db(f"run = {json.dumps([sys.executable, '-IS', 'heartbeat.py', str(beats)])}\n", copies=0)
+    command = json.dumps([sys.executable, "-IS", "heartbeat.py", str(beats)])
+    fleet.deploy_db(f'user = "root"\nrun = {command}\n', copies=0)
     for number in range(options.files):
         folder = STATE / str(number // 1000)
         if number % 1000 == 0:

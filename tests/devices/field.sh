@@ -73,7 +73,7 @@ publish_web() {
     [ -e data ] || head -c 4M /dev/urandom >data
     mkdir "v$1" && cp data "v$1/"
     printf '#!/bin/sh\n# %s\n%s\nexec sleep 100000\n' "$1" "$2" >"v$1/server" && chmod +x "v$1/server"
-    echo 'run = ["./server"]' >"v$1/component.toml"
+    printf 'run = ["./server"]\nuser = "root"\n' >"v$1/component.toml"
     local last=(--from "$(cat last 2>/dev/null)"); [ -e last ] || last=()
     SWELL_AGENT=$(socket_of hub1) publish web "$1" --tree "v$1" --plan plan.toml "${last[@]}" "${@:3}"
     echo "web-$1.release" >last

@@ -36,6 +36,8 @@ join_folder() {
     local enter=(at "$1")
     [ "$1" != $$ ] || enter=()
     quietly "${enter[@]}" "${joiner:-swell}" join "$3" --config "$2/agent.toml" --name "${2##*/}" --component web --no-start "${@:4}"
+    # Its service names root as its user, so that none is added to this host.
+    sed -i 's/^allow.root = false/allow.root = true/' "$2/agent.toml"
     echo "runner = 'agent'" >>"$2/agent.toml"
 }
 

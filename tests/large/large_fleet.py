@@ -115,6 +115,8 @@ class LargeFleet(Fleet):
         machine.join(token, *words)
 
         text = f"log.level = '{options.log}'\n{machine.config.read_text()}"
+        # The previous release, which may have written this file, does not know `--allow root`.
+        text = text.replace("allow.root = false", "allow.root = true")
         text += f"\n[front]\nhttp = '{machine.address}:80'\nhttps = '{machine.address}:443'\n"
         if options.links_max:
             text = f"links_max = {options.links_max}\n{text}"

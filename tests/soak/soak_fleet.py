@@ -134,7 +134,7 @@ class SoakFleet(Fleet):
     def connect(self, machine: NetworkMachine, components: str = COMPONENTS) -> None:
         """Boots it, and lets it ask to join."""
         machine.boot()
-        options = ["--component", components, "--allow", "run"]
+        options = ["--component", components, "--allow", "run,root"]
         if isinstance(machine, SystemdMachine):
             options += ["--allow", "upgrades"]
         for other in self.all():
