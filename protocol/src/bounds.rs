@@ -433,6 +433,10 @@ pub const PORTS_MAX: usize = 256;
 pub const DIRECTIVES_MAX: u16 = 4_096;
 /// Each holder sends every heartbeat to all of them.
 pub const GRANTORS_MAX: usize = 7;
+/// Voters of which a machine remembers the census that they have adopted. Only members of committees are asked.
+pub const ADOPTIONS_MAX: usize = 1_024;
+/// How long an agent that starts waits for the voters of other environments, which may know what its disk has lost.
+pub const OTHER_ENVIRONMENTS_AWAITED: Span = Span::seconds(3);
 /// Machines that keep a release's files without running it, beyond one for each replica.
 pub const SPARES_MIN: u64 = 8;
 pub const HEARTBEAT_EVERY: Span = Span::seconds(1);

@@ -168,6 +168,10 @@ mutations! {
     SeatsNeverEnd: ["L7"];
     /// Replicas are moved as if they were failing.
     HealthyMoved: ["L8"];
+    /// New grantors give an exclusive seat while the earlier ones still may.
+    PredecessorsIgnored: ["S27"];
+    /// An environment's committees are drawn from all voters of the fleet.
+    VotersShared: ["L11"];
     /// A grantor gives a duty that another machine has.
     DutyGivenTwice: ["S17"];
     /// A grantor forgets who has a duty when it restarts.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use groundswell_protocol::committee::Committee;
+use groundswell_protocol::committee::{Committee, OWN_VOTERS_SINCE};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
@@ -224,6 +224,25 @@ impl Fleet {
         self.sign_next_census()
     }
 
+    /// Returns the census that gives each ring its own voters.
+    pub fn give_own_voters(&mut self) -> SignedFact {
+        self.census_document.needs_agent = OWN_VOTERS_SINCE;
+        self.sign_next_census()
+    }
+
+    /// Signs the first census anew, so that each ring has its own voters from the start. Call it before any release.
+    pub fn begin_with_own_voters(&mut self) {
+        self.census_document.needs_agent = OWN_VOTERS_SINCE;
+        let census =
+            Fact::sign(self.id, Statement::Census(self.census_document.clone().into()), &[&self.enrol_key]);
+        self.census_id = census.id;
+        self.census = census.signed;
+    }
+
+    pub fn has_own_voters(&self) -> bool {
+        self.census_document.has_own_voters()
+    }
+
     pub fn census_version(&self) -> u32 {
         self.census_document.version
     }
@@ -236,6 +255,7 @@ impl Fleet {
             &self.labels,
             &self.keys,
         );
+        let next = Census { needs_agent: self.census_document.needs_agent, ..next };
         let fact = Fact::sign(self.id, Statement::Census(next.clone().into()), &[&self.enrol_key]);
         self.census_document = next;
         self.census_id = fact.id;
@@ -442,16 +462,14 @@ impl Fleet {
         Fact::sign(self.id, Statement::Directive(directive.into()), &[&self.operator_key]).signed
     }
 
-    pub fn grantors(&self) -> Vec<u32> {
-        Committee::SeatGrantors
-            .members(&self.census_document)
-            .into_iter()
-            .filter_map(|node| self.index_of(node))
-            .collect()
+    /// Returns the machines that grant a release's seats.
+    pub fn grantors(&self, release: &Release) -> Vec<u32> {
+        let grantors = self.committee(Committee::SeatGrantors, &release.spec.select.rings);
+        grantors.into_iter().filter_map(|node| self.index_of(node)).collect()
     }
 
-    pub fn committee(&self, committee: Committee) -> Vec<NodeId> {
-        committee.members(&self.census_document)
+    pub fn committee(&self, committee: Committee, rings: &[String]) -> Vec<NodeId> {
+        committee.members_for(&self.census_document, rings)
     }
 
     pub fn is_enrolled(&self, index: u32) -> bool {

@@ -22,6 +22,10 @@ use crate::members::may_answer;
 /// In a larger audience, the others count as silent.
 const ASKED_FOR_STATE_MAX: usize = 256;
 
+fn has_half_answered(witnesses: &[NodeId], answered: &BTreeSet<NodeId>) -> bool {
+    witnesses.iter().filter(|witness| !answered.contains(witness)).count() <= witnesses.len() / 2
+}
+
 /// What is known of the data of one component that is bound to machines.
 #[derive(Debug, Default)]
 pub(crate) struct Datasets {
@@ -32,17 +36,27 @@ pub(crate) struct Datasets {
 impl Datasets {
     /// Asks the witnesses, the agent and the `suspects`, which know best of their own data. Fails unless half of the
     /// witnesses answer, since the others may be the ones that know of a move.
+    ///
+    /// They are those of the environments in `rings`, or the whole fleet's if it is empty or theirs are lost.
     pub(crate) fn ask(
         agent: Agent<'_>,
         component: &ComponentName,
+        rings: &[String],
         suspects: &BTreeSet<NodeId>,
     ) -> Result<Self, CliError> {
         let Agent { daemon, node: status } = agent;
         let bundle = daemon.bundle()?;
-        let witnesses =
-            bundle.census().map(|census| Committee::Witnesses.members(census)).unwrap_or_default();
+        let census = bundle.census();
+        let of_fleet = census.map(|census| Committee::Witnesses.members(census)).unwrap_or_default();
+        let mut committees = Vec::new();
+        if let Some(census) = census {
+            committees.extend(rings.iter().map(|ring| Committee::Witnesses.members_in(census, ring)));
+        }
+        if committees.is_empty() {
+            committees.push(of_fleet.clone());
+        }
         let mut asked = suspects.clone();
-        asked.extend(&witnesses);
+        asked.extend(committees.iter().flatten().chain(&of_fleet));
         asked.insert(status.node);
         let (likely, unlikely): (Vec<NodeId>, Vec<NodeId>) = asked
             .into_iter()
@@ -50,7 +64,7 @@ impl Datasets {
 
         let request = request::Datasets { component: Some(component.clone()), claims: Vec::new() };
         let mut ledger = Ledger::default();
-        let mut silent = witnesses.clone();
+        let mut answered = BTreeSet::new();
         // A call to a dead machine takes long, so those are tried only if they are needed.
         for machines in [likely, unlikely] {
             for (node, answer) in daemon.ask_each(&machines, &request) {
@@ -58,13 +72,20 @@ impl Datasets {
                 for claim in claims.iter().filter_map(open_claim) {
                     ledger.merge(claim, ());
                 }
-                silent.retain(|witness| *witness != node);
+                answered.insert(node);
             }
-            if silent.len() <= witnesses.len() / 2 {
+            if committees.iter().all(|witnesses| has_half_answered(witnesses, &answered)) {
                 return Ok(Self::new(ledger.claims_of(component)));
             }
         }
+        if has_half_answered(&of_fleet, &answered) {
+            return Ok(Self::new(ledger.claims_of(component)));
+        }
 
+        let witnesses =
+            committees.iter().find(|witnesses| !has_half_answered(witnesses, &answered)).unwrap_or(&of_fleet);
+        let silent: Vec<NodeId> =
+            witnesses.iter().copied().filter(|witness| !answered.contains(witness)).collect();
         let what = format!("cannot tell which machine has the data of {component}");
         let why = format!(
             "half of the {} voters that record this must answer, and there is no answer from {}",

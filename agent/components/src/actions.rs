@@ -83,6 +83,7 @@ async fn start_as_is(component: &mut Lifecycle) -> Result<ActionOutcome, ActionE
         let version = installed.load(tree).await?;
         if version.definition.state.is_none() && !version.definition.is_removal() {
             installed.clearance.ignores_retirement = true;
+            installed.clearance.is_accepted = true;
             return start(component, tree).await;
         }
         version.prepare_folders().await?;
@@ -94,7 +95,8 @@ async fn start_as_is(component: &mut Lifecycle) -> Result<ActionOutcome, ActionE
         std::io::ErrorKind::PermissionDenied => ActionError::Refused(error.to_string()),
         _ => ActionError::Failed(error.to_string()),
     })?;
-    installed.clearance = Clearance { is_cleared: !is_accepted, ignores_retirement: !is_accepted };
+    installed.clearance =
+        Clearance { is_cleared: !is_accepted, ignores_retirement: !is_accepted, is_accepted };
     installed.set_restoring(None);
     installed.outbox().set_held(None);
     installed.note(ServiceStep::Command, "its data was accepted as it is by an operator".to_owned()).await;

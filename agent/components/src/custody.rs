@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::state::hearing::{Answers, Hearing, PATIENCE};
+use groundswell_protocol::state::hearing::Answers;
 use groundswell_protocol::state::ownership::{Consent, Files, Obstacle, Origin, Situation, Verdict};
 use groundswell_protocol::state::{Claim, DatasetId, Position};
-use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::contents::name_some;
 use groundswell_state::dataset::{DatasetRecord, Directories};
 use groundswell_state::snapshots::{Reason, Snapshot, Snapshots};
 use groundswell_storage::blocking;
@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 const BRIEFLY: Duration = Duration::from_secs(3);
 /// How long a machine that has just joined may need for its links.
 const LINKING_MAX: Duration = Duration::from_secs(15);
+/// How long one attempt to start waits for the witnesses. The status then says why it stays down, until the next one.
+const ATTEMPT_MAX: Duration = Duration::from_secs(20);
 /// How often a wait looks at what may end it without an answer, such as a retirement.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -72,7 +74,10 @@ pub struct FleetView {
     pub is_single: bool,
     pub census: Option<Arc<Census>>,
     pub is_retired: bool,
+    /// Those of its environment, whose answers count.
     pub witnesses: Vec<NodeId>,
+    /// Any other machine is asked, even if only a witness of another environment.
+    pub has_partners: bool,
     pub known: Vec<Claim>,
     /// A new random number.
     pub random: u64,
@@ -91,10 +96,8 @@ impl FleetView {
 
 /// Why data may not be used.
 pub(crate) enum Refusal {
-    /// An operator must decide. The text names the commands.
+    /// An operator must decide, or more witnesses must answer. The text names the commands.
     Held(String),
-    /// Too few witnesses have answered to start without any data.
-    Unheard,
     Failed(io::Error),
 }
 
@@ -111,6 +114,18 @@ pub(crate) struct Circumstances {
     pub(crate) is_running: bool,
     /// An operator wants it to run although the machine was retired.
     pub(crate) ignores_retirement: bool,
+    /// An operator has said that it is to start on its data as it is, whoever answers.
+    pub(crate) is_accepted: bool,
+    /// It has a failover's lease, which rules a successor out.
+    pub(crate) has_lease: bool,
+}
+
+impl Circumstances {
+    /// Whether a service on recorded data may start without the witnesses. With a lease it still gives them a while,
+    /// since they may know that its disk is an old image.
+    fn need_no_witness(self, inquiry: &Inquiry) -> bool {
+        self.is_accepted || (self.has_lease && inquiry.is_over())
+    }
 }
 
 /// The word that a service may start.
@@ -119,8 +134,6 @@ pub(crate) struct Permission {
     circumstances: Circumstances,
     /// The owner before, if the claim takes the dataset over.
     former_owner: Option<NodeId>,
-    /// The witnesses could not be reached.
-    pub(crate) is_unconfirmed: bool,
     /// The record says that this machine owns the data already, in its present environment.
     pub(crate) is_recorded: bool,
 }
@@ -188,8 +201,19 @@ impl Inquiry {
     }
 
     fn answers<'a>(&'a self, view: &'a FleetView) -> Answers<'a> {
-        let waited = Span(u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX));
-        Answers { me: view.me, witnesses: &view.witnesses, answered: &self.answered, waited }
+        Answers { me: view.me, witnesses: &view.witnesses, answered: &self.answered }
+    }
+
+    fn is_over(&self) -> bool {
+        self.began.elapsed() >= ATTEMPT_MAX
+    }
+
+    /// Whether a machine that is its own only witness should wait a little for those of other environments. They may be
+    /// off, but if they are on, they know whether it was replaced.
+    fn awaits_outsider(&self, view: &FleetView) -> bool {
+        let is_only_witness = view.witnesses == [view.me];
+        let may_come = view.has_partners && self.answered.is_empty() && self.began.elapsed() < LINKING_MAX;
+        view.placed.is_some() && is_only_witness && may_come
     }
 }
 
@@ -203,17 +227,21 @@ impl Custody {
         loop {
             let mut evidence = self.gather(inquiry.has_copy == Some(true)).await?;
             evidence.view.is_retired &= !circumstances.ignores_retirement;
+            if evidence.record.is_in_force() && circumstances.need_no_witness(&inquiry) {
+                evidence.view.witnesses.clear();
+            }
             let (verdict, last_owner) =
                 self.judge(&evidence, &inquiry, circumstances.is_running, |situation| {
                     (situation.decide(), situation.last_owner())
                 });
-            let answers = inquiry.answers(&evidence.view);
             match verdict {
                 Verdict::Hold(obstacle) => {
                     return Err(Refusal::Held(self.describe(obstacle, &evidence.view)));
                 }
-                Verdict::Wait if answers.waited >= PATIENCE => return Err(Refusal::Unheard),
+                Verdict::Wait if inquiry.is_over() => return Err(self.unheard(&inquiry, &evidence.view)),
                 Verdict::Wait => {}
+                Verdict::Start(_) if !circumstances.is_running && inquiry.awaits_outsider(&evidence.view) => {
+                }
                 Verdict::Start(claim) => {
                     let Evidence { view, record, .. } = &evidence;
                     let is_same_line = |own: &Claim| {
@@ -224,10 +252,6 @@ impl Custody {
                     let holding = &record.holding;
                     return Ok(Permission {
                         former_owner: (last_owner != view.me && view.placed.is_some()).then_some(last_owner),
-                        is_unconfirmed: matches!(
-                            answers.hearing(last_owner),
-                            Hearing::TooFew | Hearing::Nobody
-                        ),
                         is_recorded: holding.consent.is_none()
                             && record.is_in_force()
                             && holding.claim.as_ref().is_some_and(is_same_line),
@@ -257,8 +281,13 @@ impl Custody {
         let mut inquiry = Inquiry::new(Some(Arc::clone(&self.fleet).ask(&self.component, false)));
         loop {
             let view = self.fleet.view(&self.component).await?;
-            if inquiry.answers(&view).hearing(former_owner) != Hearing::Pending {
+            if inquiry.answers(&view).are_enough(former_owner)
+                || permission.circumstances.need_no_witness(&inquiry)
+            {
                 break;
+            }
+            if inquiry.is_over() {
+                return Err(self.unheard(&inquiry, &view));
             }
             inquiry.pause().await;
         }
@@ -472,9 +501,8 @@ impl Custody {
     async fn ask_for_consent(&self) -> io::Result<Inquiry> {
         let mut inquiry = self.ask_briefly().await;
         let view = self.fleet.view(&self.component).await?;
-        let others = view.witnesses.iter().filter(|witness| **witness != view.me).count();
         let deadline = inquiry.began + LINKING_MAX;
-        while !inquiry.answered.is_empty() && inquiry.answered.len() + 1 < others {
+        while !inquiry.answered.is_empty() && inquiry.answers(&view).silent().count() > 1 {
             if !inquiry.next(deadline).await {
                 break;
             }
@@ -533,6 +561,19 @@ impl Custody {
             is_running,
             unused_id: DatasetId::from_random(view.random),
         })
+    }
+
+    fn unheard(&self, inquiry: &Inquiry, view: &FleetView) -> Refusal {
+        let silent: Vec<String> =
+            inquiry.answers(view).silent().map(|witness| view.name_of(witness)).collect();
+        Refusal::Held(format!(
+            "it cannot learn whether another machine has taken its data over, since there is no answer from {}: it starts \
+             by itself once they answer; if you know that none has, start it with `swell component start {} --as-is \
+             --machine {}`",
+            name_some(&silent),
+            self.component,
+            view.name_of(&view.me)
+        ))
     }
 
     fn describe(&self, obstacle: Obstacle, view: &FleetView) -> String {
@@ -597,6 +638,7 @@ impl Fleet for Alone {
             census: None,
             is_retired: false,
             witnesses: Vec::new(),
+            has_partners: false,
             known: Vec::new(),
             random: u64::MAX,
         })))

@@ -83,6 +83,8 @@ pub(crate) struct Clearance {
     pub(crate) is_cleared: bool,
     /// An operator has started it although the machine was retired.
     pub(crate) ignores_retirement: bool,
+    /// An operator has started it as it is, so it waits for no witness.
+    pub(crate) is_accepted: bool,
 }
 
 pub(crate) struct Installation {

@@ -70,7 +70,7 @@ impl Wanted {
         match claim {
             Ok(claim) => Ok(Self { claim, ..self }),
             Err(Refusal::Held(why)) if self.reason != Reason::Switch => Err(WorkError::Blocked(why)),
-            Err(Refusal::Held(_) | Refusal::Unheard) => Ok(Self { reason: Reason::BeforeRestore, ..self }),
+            Err(Refusal::Held(_)) => Ok(Self { reason: Reason::BeforeRestore, ..self }),
             Err(Refusal::Failed(error)) => Err(error.into()),
         }
     }

@@ -7,16 +7,14 @@ use groundswell_release::definition::Source;
 
 use crate::custody::{Circumstances, Refusal};
 use crate::error::WorkError;
-use crate::fence::lacks_lease;
+use crate::fence::{lacks_lease, lease_of};
 use crate::installation::Installation;
 use crate::version::Version;
 
-const UNHEARD: &str = "it has no data here, and too few voters answer to tell whether it should have";
 const NO_LEASE: &str = "it has failover, and this machine has no lease: it starts by itself once it reaches its \
     standbys, unless one has taken over";
-const UNCONFIRMED: &str = "it started after a minute without hearing from enough voters, so another machine may have its data by now";
 
-/// Fails unless the version may use its state. That may take a minute if the witnesses do not answer.
+/// Fails unless the version may use its state. That takes a while if the witnesses do not answer.
 pub(crate) async fn admit(
     installed: &mut Installation,
     version: &Version,
@@ -41,11 +39,12 @@ pub(crate) async fn admit(
     }
     let outcome = check(installed, version, is_running).await;
     installed.clearance.is_cleared = outcome.is_ok();
+    // An operator's word is for one start.
+    installed.clearance.is_accepted = false;
     let held = if let Err(Refusal::Held(why)) = &outcome { Some(why.clone()) } else { None };
     installed.outbox().set_held(held);
     outcome.map_err(|refusal| match refusal {
         Refusal::Held(why) => WorkError::Blocked(why),
-        Refusal::Unheard => WorkError::Blocked(UNHEARD.to_owned()),
         Refusal::Failed(error) => WorkError::Blocked(format!(
             "datasets/{}.json in the agent's data directory cannot be used: {error}",
             installed.name()
@@ -86,6 +85,10 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
     let circumstances = Circumstances {
         is_running: is_running || is_cleared,
         ignores_retirement: installed.clearance.ignores_retirement,
+        is_accepted: installed.clearance.is_accepted,
+        // `admit` has seen that it lasts.
+        has_lease: version.definition.has_process()
+            && lease_of(installed.data(), &installed.config().name, &version.definition).is_some(),
     };
     for owner in volume_owners(installed, version) {
         let custody = installed.custody_of_other(&owner).await?;
@@ -113,10 +116,6 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
     let permission = custody.permit(circumstances).await?;
     if is_cleared && permission.is_recorded {
         return Ok(());
-    }
-    // A failover's lease rules a successor out, whatever the witnesses know.
-    if permission.is_unconfirmed && version.definition.failover().is_none() {
-        installed.warn(UNCONFIRMED.to_owned()).await;
     }
     // If this fails, so does the start, with a better message.
     let _ = version.prepare_folders().await;

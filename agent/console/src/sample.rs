@@ -91,6 +91,7 @@ impl SampleFleet {
             facts: 61,
             takes_all: false,
             needs_agent: Vec::new(),
+            environments: Vec::new(),
             pins: Vec::new(),
             kills: Vec::new(),
             placement: Default::default(),

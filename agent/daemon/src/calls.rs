@@ -257,8 +257,8 @@ impl CallServer {
             Call::Scheduled { task, question } => {
                 request::Scheduled::answer(&Arc::clone(&self.runs).answer(caller, task, question).await?)
             }
-            Call::Migration { migration, token, step } => {
-                let request = request::Migration { migration, token, step };
+            Call::Migration { migration, token, step, has_own_voters } => {
+                let request = request::Migration { migration, token, step, has_own_voters };
                 request::Migration::answer(&self.migrations.answer(caller, request).await?)
             }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::Definition;
 
@@ -24,11 +25,10 @@ pub(crate) struct Kept {
 pub(crate) fn releases_to_keep(node: &LocalNode, own: NodeId) -> BTreeMap<RolloutId, Kept> {
     let placement = node.placement(node.now());
     let mut releases = BTreeMap::new();
-    if !placement.grantors.iter().take(KEEPERS).any(|grantor| *grantor == own) {
-        return releases;
-    }
-
     for group in placement.groups.iter().filter(|group| group.is_done) {
+        if !keepers(&placement, group).contains(&own) {
+            continue;
+        }
         let Some(machines) = &group.fixed else { continue };
         if node.installed(&group.component).is_some_and(|slots| slots.active.is_some())
             && machines.contains(&own)
@@ -61,18 +61,22 @@ pub(crate) fn releases_to_keep(node: &LocalNode, own: NodeId) -> BTreeMap<Rollou
 /// Puts the keepers first among the `holders` of a done release, if this machine has yet to start a replica with state.
 pub(crate) fn add_keepers(node: &LocalNode, own: NodeId, holders: &mut Vec<NodeId>) {
     let placement = node.placement(node.now());
-    let is_successor = placement.groups.iter().any(|group| {
+    let is_successor = |group: &&GroupStatus| {
         let is_own = group.fixed.iter().flatten().any(|machine| *machine == own);
         is_own && node.installed(&group.component).is_none_or(|slots| slots.active.is_none())
-    });
-    if !is_successor {
-        return;
-    }
-    for keeper in placement.grantors.into_iter().take(KEEPERS) {
+    };
+    for keeper in placement.groups.iter().filter(is_successor).flat_map(|group| keepers(&placement, group)) {
         if keeper != own && !holders.contains(&keeper) {
             holders.insert(0, keeper);
         }
     }
+}
+
+/// Returns the group's first grantors. The fleet's fill them up, since an environment may have a single machine.
+fn keepers(placement: &PlacementStatus, group: &GroupStatus) -> Vec<NodeId> {
+    let own = placement.grantors_of(group);
+    let others = placement.grantors.iter().filter(|grantor| !own.contains(grantor));
+    own.iter().chain(others).copied().take(KEEPERS).collect()
 }
 
 /// A successor has no earlier version, and the deltas may be gone.

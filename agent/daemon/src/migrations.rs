@@ -1,4 +1,4 @@
-//! Runs a release's migration once for each ring, and never two of a component together.
+//! Runs a release's migration once for each ring, and never two of a component together there.
 //!
 //! The core holds a trial back until it hears how the migration has ended. *Grantors* are the members that give one
 //! machine at a time the lease to run it. Each answers with a [`Standing`]: free, granted, taken by another, or ended.
@@ -24,6 +24,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::lease::duty::{self, Conclusion, Holder, JobEnd, Migration, Standing};
 use groundswell_protocol::node::{DriverError, Event};
+use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::blocking;
 use tokio::sync::mpsc;
@@ -50,7 +51,8 @@ pub(crate) struct Migrations {
 }
 
 enum Command {
-    Begin(RolloutId, ComponentName),
+    /// The census is the one under which the core has allowed it.
+    Begin(RolloutId, ComponentName, Arc<Census>),
     Abort(RolloutId),
     AbortAll,
 }
@@ -86,7 +88,13 @@ impl Migrations {
 
     /// Tries to run a rollout's migration or to learn its outcome, which then reaches the loop as `Request::Migrated`.
     pub(crate) fn begin(&self, rollout: RolloutId, component: ComponentName) {
-        let _ = self.commands.send(Command::Begin(rollout, component));
+        if let Some(census) = self.census() {
+            let _ = self.commands.send(Command::Begin(rollout, component, census));
+        }
+    }
+
+    fn census(&self) -> Option<Arc<Census>> {
+        self.membership.bundle()?.census().cloned()
     }
 
     /// Ends the migration of a rollout that is stopped, so that the next release need not wait for it. A machine that is
@@ -105,6 +113,12 @@ impl Migrations {
         if self.membership.is_retired() {
             return Err(io::Error::other("it was retired, and grants no lease"));
         }
+        // The shared voters' leases must run out, since an environment's own may never hear of them (S27).
+        let is_outdated =
+            !request.has_own_voters && self.census().is_some_and(|census| census.has_own_voters());
+        if is_outdated && request.step == duty::Step::Acquire {
+            return Ok(Standing::Taken);
+        }
         let grantor = Arc::clone(&self.grantor);
         let asker = Holder { node: caller, token: request.token };
         blocking(move || grantor.answer(asker, request.migration, request.step)).await
@@ -116,7 +130,7 @@ impl MigrationRunner {
         while let Some(command) = self.commands.recv().await {
             self.attempts.retain(|_, attempt| !attempt.task.is_finished());
             match command {
-                Command::Begin(rollout, component) => self.begin(rollout, component),
+                Command::Begin(rollout, component, census) => self.begin(rollout, component, &census),
                 Command::Abort(rollout) => {
                     if let Some(attempt) = self.attempts.get(&rollout) {
                         attempt.abort.cancel();
@@ -132,23 +146,29 @@ impl MigrationRunner {
     }
 
     /// Begins an attempt, unless one is under way. The core asks again for as long as it waits.
-    fn begin(&mut self, rollout: RolloutId, component: ComponentName) {
+    fn begin(&mut self, rollout: RolloutId, component: ComponentName, census: &Census) {
         if self.attempts.contains_key(&rollout) || self.membership.is_retired() {
             return;
         }
-        let Some(census) = self.peers.census() else { return };
         let Some(labels) = self.membership.keyring.labels() else { return };
 
-        let migration = Migration { component, rollout, ring: labels.ring };
-        let job = MigrationJob { migration, peers: self.peers.clone(), mailbox: self.mailbox.clone() };
+        let job = MigrationJob {
+            grantors: Committee::DutyGrantors.members_in(census, &labels.ring),
+            has_own_voters: census.has_own_voters(),
+            migration: Migration { component, rollout, ring: labels.ring },
+            peers: self.peers.clone(),
+            mailbox: self.mailbox.clone(),
+        };
         let abort = CancellationToken::new();
-        let task = tokio::spawn(job.attempt(Committee::DutyGrantors.members(&census), abort.clone()));
+        let task = tokio::spawn(job.attempt(abort.clone()));
         self.attempts.insert(rollout, RunningAttempt { task: AbortOnDropHandle::new(task), abort });
     }
 }
 
 struct MigrationJob {
     migration: Migration,
+    grantors: Vec<NodeId>,
+    has_own_voters: bool,
     peers: Peers,
     mailbox: Mailbox,
 }
@@ -157,7 +177,7 @@ impl MigrationJob {
     /// Asks one grantor how the migration stands, and the next ones while that is silent. Any answer will do, and
     /// without one this machine would claim the lease from all, as would many others of its wave.
     async fn look(&self, first: NodeId, call: &request::Migration) -> Option<Standing> {
-        let mut grantors = self.peers.committee(Committee::DutyGrantors);
+        let mut grantors = self.grantors.clone();
         let place = grantors.iter().position(|node| *node == first)?;
         grantors.rotate_left(place);
 
@@ -177,8 +197,8 @@ impl MigrationJob {
     }
 
     /// Makes one attempt, and tells the core if that has found an outcome.
-    async fn attempt(self, grantors: Vec<NodeId>, abort: CancellationToken) {
-        let outcome = match duties::attempt(&self, grantors, abort).await {
+    async fn attempt(self, abort: CancellationToken) {
+        let outcome = match duties::attempt(&self, self.grantors.clone(), abort).await {
             Conclusion::Ended(outcome) => outcome,
             Conclusion::NotStarted(why) => Err(format!("its migration cannot run: {why}")),
             Conclusion::Open => return,
@@ -195,6 +215,7 @@ impl Job for MigrationJob {
             migration: self.migration.clone(),
             token: request.token,
             step: request.step.clone(),
+            has_own_voters: self.has_own_voters,
         };
         if request.step == duty::Step::Look {
             return self.look(request.grantor, &call).await;
@@ -237,11 +258,14 @@ mod tests {
 
         let grantor = migrations.clone();
         members.network.serve(members.node(number), move |incoming| {
-            let Call::Migration { migration, token, step } = incoming.call else { panic!("another call") };
+            let Call::Migration { migration, token, step, has_own_voters } = incoming.call else {
+                panic!("another call")
+            };
             let grantor = grantor.clone();
             async move {
-                let standing =
-                    grantor.answer(incoming.caller, request::Migration { migration, token, step }).await?;
+                let standing = grantor
+                    .answer(incoming.caller, request::Migration { migration, token, step, has_own_voters })
+                    .await?;
                 request::Migration::answer(&standing)
             }
         });
@@ -276,8 +300,16 @@ mod tests {
         members.network.serve(members.node(1), ended);
         let migration =
             Migration { component: web(), rollout: RolloutId(Digest([1; 32])), ring: String::new() };
-        let call = request::Migration { migration: migration.clone(), token: 1, step: duty::Step::Look };
-        let job = MigrationJob { migration, peers: members.peers(2), mailbox: Mailbox::new().0 };
+        let call = request::Migration {
+            migration: migration.clone(),
+            token: 1,
+            step: duty::Step::Look,
+            has_own_voters: false,
+        };
+        let peers = members.peers(2);
+        let grantors = peers.committee(Committee::DutyGrantors);
+        let job =
+            MigrationJob { migration, grantors, has_own_voters: false, peers, mailbox: Mailbox::new().0 };
         assert_eq!(job.look(members.node(4), &call).await, Some(Standing::Ended(Ok(()))));
     }
 
@@ -319,7 +351,8 @@ mod tests {
         timeout(Duration::from_secs(30), lease.stop.cancelled()).await.unwrap();
 
         let migration = Migration { component: web(), rollout, ring: String::new() };
-        let call = request::Migration { migration, token: 1, step: duty::Step::Acquire };
+        let call =
+            request::Migration { migration, token: 1, step: duty::Step::Acquire, has_own_voters: false };
         assert!(migrations.answer(members.node(0), call).await.is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! What the agent does for replicas: it measures this machine's room, writes leases down, and finds out where all are.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use groundswell_components::memory::total_memory_bytes;
 use groundswell_components::status::Statuses;
 use groundswell_protocol::node::{Input, Node};
 use groundswell_protocol::placement::fit::Capacity;
-use groundswell_protocol::placement::status::PlacementStatus;
+use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Resources;
@@ -105,7 +106,7 @@ pub(crate) fn extend_lease(node: &LocalNode, data: &Path, component: &ComponentN
     }
 }
 
-/// How much a view of the placement is worth.
+/// How much a view of a group is worth.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Quality {
     NotFromGrantor,
@@ -113,28 +114,51 @@ enum Quality {
     Complete,
 }
 
-fn quality(placement: &PlacementStatus) -> Quality {
-    if placement.told_by.is_none() {
+fn quality(placement: &PlacementStatus, group: &GroupStatus) -> Quality {
+    if !placement.knows(group) {
         Quality::NotFromGrantor
-    } else if placement.groups.iter().all(|group| group.is_complete && group.has_majority) {
+    } else if group.is_complete && group.has_majority {
         Quality::Complete
     } else {
         Quality::Partial
     }
 }
 
-/// Improves this machine's `own` view by asking grantors, until one has the whole picture.
-pub(crate) async fn complete_placement(peers: &Peers, own: &mut PlacementStatus) {
-    if own.groups.is_empty() || quality(own) == Quality::Complete {
-        return;
-    }
+/// Returns the other grantors of the groups that are not completely known, each with its turn among the group's own.
+fn grantors_to_ask(peers: &Peers, own: &PlacementStatus) -> BTreeMap<NodeId, u32> {
     let linked = peers.linked();
-    let mut grantors = own.grantors.clone();
-    grantors.retain(|node| *node != peers.own_node());
-    grantors.sort_by_key(|node| !linked.contains(node));
+    let mut turns = BTreeMap::new();
+    for group in own.groups.iter().filter(|group| quality(own, group) < Quality::Complete) {
+        let mut grantors = own.grantors_of(group).to_vec();
+        grantors.retain(|node| *node != peers.own_node());
+        grantors.sort_by_key(|node| !linked.contains(node));
+        for (turn, node) in (0..).zip(grantors) {
+            let earliest = turns.entry(node).or_insert(turn);
+            *earliest = turn.min(*earliest);
+        }
+    }
+    turns
+}
 
+/// Takes the groups of which another grantor knows more.
+fn improve(own: &mut PlacementStatus, theirs: &PlacementStatus) {
+    let mut better = Vec::new();
+    for (index, group) in own.groups.iter().enumerate() {
+        let Some(told) = theirs.groups.iter().find(|told| told.id == group.id) else { continue };
+        if quality(theirs, told) > quality(own, group) {
+            better.push((index, told.clone()));
+        }
+    }
+    for (index, told) in better {
+        own.told_by = theirs.told_by;
+        own.groups[index] = told;
+    }
+}
+
+/// Improves this machine's `own` view by asking grantors, until it has the whole picture of every group.
+pub(crate) async fn complete_placement(peers: &Peers, own: &mut PlacementStatus) {
     let mut replies = FuturesUnordered::new();
-    for (turn, node) in (0_u32..).zip(grantors) {
+    for (node, turn) in grantors_to_ask(peers, own) {
         replies.push(async move {
             sleep(GRANTOR_STAGGER * turn).await;
             peers.ask(node, &request::Placement).await
@@ -142,15 +166,11 @@ pub(crate) async fn complete_placement(peers: &Peers, own: &mut PlacementStatus)
     }
 
     let deadline = Instant::now() + GRANTORS_TIMEOUT;
-    while quality(own) < Quality::Complete
+    while own.groups.iter().any(|group| quality(own, group) < Quality::Complete)
         && let Ok(Some(reply)) = timeout_at(deadline, replies.next()).await
     {
-        let Ok(theirs) = reply else { continue };
-        // A grantor that lacks a release which is known here would hide that.
-        let knows_all = own.groups.iter().all(|group| theirs.groups.iter().any(|other| other.id == group.id));
-        if knows_all && quality(&theirs) > quality(own) {
-            own.told_by = theirs.told_by;
-            own.groups = theirs.groups;
+        if let Ok(theirs) = reply {
+            improve(own, &theirs);
         }
     }
 }

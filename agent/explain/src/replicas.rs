@@ -220,15 +220,24 @@ pub fn problems<'a>(
 }
 
 fn problems_of(status: &PlacementStatus, group: &GroupStatus, wording: &Wording) -> Vec<String> {
-    let grantors = wording.machines(&status.grantors);
-    if status.told_by.is_none() {
+    let grantors = wording.machines(status.grantors_of(group));
+    if !status.knows(group) {
         return vec![format!("nothing is known of the replicas: this agent reaches none of {grantors}")];
     }
     if !group.has_majority {
-        let has_exclusive = status.groups.iter().any(|other| other.rules.is_exclusive);
+        let has_exclusive =
+            status.groups.iter().any(|other| other.rules.is_exclusive && other.grantors == group.grantors);
         let more = if has_exclusive { ", and no exclusive one runs," } else { "" };
         return vec![format!(
             "no replica is placed or moved{more} until more than half of {grantors} reach each other"
+        )];
+    }
+
+    if !group.awaited.is_empty() {
+        return vec![format!(
+            "its voters have changed, and no exclusive replica runs until the former ones have the member list: start {}, \
+             or retire those that are gone",
+            wording.machines(&group.awaited)
         )];
     }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use groundswell_protocol::bounds::{CENSUS_MAX, LABELS_MAX, MEMBERS_MAX};
+use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::identity::NodeId;
@@ -126,6 +127,11 @@ pub fn retire<S: Signer>(
     replace_members(bundle, &staying, needs, BundleSource::Current, signers)
 }
 
+/// Returns the minimum agent version that the next census keeps. A new fleet's environments have their own voters.
+pub fn present_min_agent(bundle: &FleetBundle) -> AgentVersion {
+    bundle.census().map_or(OWN_VOTERS_SINCE, |census| census.needs_agent)
+}
+
 /// Enrols and retires in one census, for the same minimum agent version. `may_be_behind` says that the bundle comes from
 /// a backup, and no member is left to ask for a newer one.
 pub fn exchange<S: Signer>(
@@ -135,8 +141,8 @@ pub fn exchange<S: Signer>(
     may_be_behind: bool,
     signers: &[S],
 ) -> Result<CensusChange, Problem> {
-    let (mut nodes, needs) =
-        bundle.census().map(|census| (census.enrolments(), census.needs_agent)).unwrap_or_default();
+    let mut nodes = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+    let needs = present_min_agent(bundle);
     nodes.retain(|node| !leaving.contains(&node.node));
     nodes.extend_from_slice(coming);
     let source = if may_be_behind { BundleSource::Backup } else { BundleSource::Current };

@@ -173,6 +173,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         facts: 100,
         takes_all: false,
         needs_agent: Vec::new(),
+        environments: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),
         placement: Default::default(),

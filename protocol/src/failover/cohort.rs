@@ -58,8 +58,18 @@ impl Participant {
         grantors.extend(standbys);
         let least = grantors.len().max(GRANTORS_MIN);
         let others = [situation.voters, situation.candidates].concat();
-        for machine in self.by_preference(situation, &record.grantors, &others) {
+        let (own, outsiders): (Vec<Incarnation>, Vec<Incarnation>) = self
+            .by_preference(situation, &record.grantors, &others)
+            .into_iter()
+            .partition(|machine| others.contains(&machine.node) || (situation.may_own)(&machine.node));
+        for machine in own {
             if !grantors.contains(&machine) {
+                grantors.push(machine);
+            }
+        }
+        // Former voters from other environments stay only while a takeover needs them.
+        for machine in outsiders {
+            if grantors.len() < least && !grantors.contains(&machine) {
                 grantors.push(machine);
             }
         }

@@ -31,7 +31,7 @@ pub struct Situation<'a> {
     pub may_own: &'a dyn Fn(&NodeId) -> bool,
     /// The other machines that could be standbys, the best first.
     pub candidates: &'a [NodeId],
-    /// The fleet's seat grantors. They all keep the record, and fill up its grantors.
+    /// The [voters](crate::committee::failover_voters) of its environment. They all keep the record, and fill up its grantors.
     pub voters: &'a [NodeId],
     /// How often a machine without a part asks for the record.
     pub look_every: Span,

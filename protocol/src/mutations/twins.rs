@@ -11,7 +11,6 @@ use crate::node::{Node, Outbox};
 use crate::rollout::quorum::Quorum;
 use crate::rollout::roster::Roster;
 use crate::rollout::view::MemberClass;
-use crate::state::hearing::Hearing;
 use crate::time::{Span, Time};
 use crate::trust::policy::Role;
 
@@ -102,6 +101,10 @@ twins! {
     expire_seats() -> Option<Time> { SeatsNeverEnd => None }
     must_move() -> bool { HealthyMoved => true }
 
+    // Committees
+    awaited_predecessors() -> Vec<NodeId> { PredecessorsIgnored => Vec::new() }
+    prefers_own_voters() -> bool { VotersShared => false }
+
     // Duties
     is_duty_taken() -> bool { DutyGivenTwice => false }
     restore_duties() -> () { DutiesForgotten => () }
@@ -114,7 +117,7 @@ twins! {
     obstacle_in<T>() -> Option<T> { FilesUnchecked => None }
     is_remembered() -> bool { LostDataForgotten => false }
     has_moved_on() -> bool { ConsentNeverEnds => false }
-    hearing() -> Hearing { WitnessesUnasked => Hearing::Enough }
+    are_answers_enough() -> bool { WitnessesUnasked => true }
     successor_of<T>() -> Option<T> { SuccessorIgnored => None }
     next_generation(newest: u32) -> u32 { GenerationKept => newest.max(1) }
     stops_when_retired() -> bool { RetiredKeepsState => false }

@@ -94,7 +94,7 @@ impl Node {
             let lately = |node: &NodeId| self.freshness.last(node).is_some_and(|at| now < at + FREEZE_AFTER);
             let elector = |node: &NodeId| *node != self.me && census.is_elector(node);
             let heard = self.freshness.nodes().filter(|node| elector(node) && lately(node)).count();
-            (u32::try_from(heard).unwrap_or(u32::MAX), self.electors().confirmers())
+            (u32::try_from(heard).unwrap_or(u32::MAX), self.own_quorum().confirmers())
         };
         let suspected = heard < needed && !self.links.is_empty();
         if suspected && !self.freeze.suspected {

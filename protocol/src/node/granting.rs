@@ -10,19 +10,43 @@ use super::writes::AfterWrite;
 use crate::bounds::{BEACON_IDLE, DOWN_AFTER_MIN, FRESH_PERIODS, PENDING_MAX};
 use crate::committee::Committee;
 use crate::identity::NodeId;
-use crate::lease::budget::book::{Absent, Entry};
+use crate::lease::budget::book::{Absent, Claimant, Entry};
 use crate::lease::{Answer, Claim};
 use crate::mutations::swappable;
+use crate::rollout::quorum::Quorum;
 use crate::time::Time;
 use crate::wire::frame::Frame;
 
 impl Node {
+    /// The grantors of this machine's environment.
     pub(super) fn grantors(&self) -> &[NodeId] {
-        &self.members.electors[..self.members.electors.len().min(Committee::BudgetGrantors.size_max())]
+        self.grantors_of(&self.me)
+    }
+
+    fn grantors_of(&self, node: &NodeId) -> &[NodeId] {
+        let member = self.trust.newest_census().and_then(|(_, census)| census.member(node));
+        let voters =
+            member.map_or(self.members.electors.as_slice(), |member| self.members.voters_in(member.ring));
+        &voters[..voters.len().min(Committee::BudgetGrantors.size_max())]
+    }
+
+    /// Quorum sizes for the voters of this machine's environment, capped at a full jury.
+    pub(super) fn own_quorum(&self) -> Quorum {
+        Quorum::among(self.grantors().len())
     }
 
     pub(super) fn is_grantor(&self, node: &NodeId) -> bool {
         self.grantors().binary_search(node).is_ok()
+    }
+
+    pub(super) fn grants_to(&self, node: &NodeId) -> bool {
+        self.grantors_of(node).binary_search(&self.me).is_ok()
+    }
+
+    /// Whether two machines count in the same budget. An environment that is off must not use up another's.
+    pub(super) fn share_budget(&self, one: &NodeId, other: &NodeId) -> bool {
+        let Some((_, census)) = self.trust.newest_census() else { return true };
+        !census.has_own_voters() || census.ring_of(one) == census.ring_of(other)
     }
 
     /// Without a claim it is a release.
@@ -49,7 +73,10 @@ impl Node {
             answer = claim.filter(|_| !is_being_written).map(|_| Answer::Granted);
         } else if let Some(claim) = claim {
             self.note_upgrades_in_book();
-            match self.book.judge(from, zone, claim, &self.absent_members(now)) {
+            let claimant =
+                Claimant { node: from, zone, shares_with: &|other| self.share_budget(&from, other) };
+            let verdict = self.book.judge(claimant, claim, &self.absent_members(now));
+            match verdict {
                 // One write for each member, so that none can fill the queue.
                 Answer::Granted if is_being_written || !self.write_lease(from, round, claim, out) => {
                     entry.claim = None;
@@ -85,7 +112,7 @@ impl Node {
     }
 
     fn write_lease(&mut self, node: NodeId, round: u64, claim: Claim, out: &mut impl Outbox) -> bool {
-        self.is_grantor(&self.me)
+        self.grants_to(&node)
             && self.writes.len() < PENDING_MAX / 2
             && self.writes.write(Record::Lease { node, round, claim }, AfterWrite::Grant(node), out)
     }
@@ -130,6 +157,16 @@ impl Node {
         if let Some((_, census)) = self.trust.newest_census() {
             Self::forget_leases(&self.book.follow(census), out);
         }
+        if !self.has_own_voters() {
+            return;
+        }
+        // Their machines give them back only to the grantors of today.
+        let foreign: Vec<NodeId> =
+            self.book.holders().map(|(node, _)| *node).filter(|node| !self.grants_to(node)).collect();
+        for node in &foreign {
+            self.book.entries.release(node);
+        }
+        Self::forget_leases(&foreign, out);
     }
 
     /// A crash may have lost the vote that ended a trial. Once that is overdue, the member's beacon decides.

@@ -132,12 +132,13 @@ impl Node {
         let is_due = self.leasing.deadline.take_if(|at| *at <= now).is_some();
         let Some(request) = &self.leasing.request else {
             self.release_after_upgrade(now, out);
-            if !wanted.is_empty() && self.leasing.deadline.is_none() && !self.uses_lease() {
+            let may_ask = self.leasing.deadline.is_none() && !self.awaits_end_of_shared_leases();
+            if !wanted.is_empty() && may_ask && !self.uses_lease() {
                 self.ask_for_lease(wanted[self.leasing.count as usize % wanted.len()], now, out);
             }
             return;
         };
-        let quorum = self.electors();
+        let quorum = self.own_quorum();
         let refusals_max = if request.only.is_some() { 0 } else { quorum.jurors - quorum.quorum };
         let is_late = is_due && request.gives_up_at.is_none_or(|at| at <= now);
         if request.is_held && self.uses_lease() {
@@ -193,7 +194,7 @@ impl Node {
 
     /// An upgrade takes this machine down, so a majority must be up without it, unless the fleet is too small for that.
     fn grants_needed(&self) -> usize {
-        let quorum = self.electors().quorum as usize;
+        let quorum = self.own_quorum().quorum as usize;
         let Some(request) = &self.leasing.request else { return quorum };
         if !request.claim.is_endless() || !self.is_grantor(&self.me) {
             return quorum;
@@ -211,7 +212,8 @@ impl Node {
         // A share is of the machines with replicas, if the release has them.
         let placed = self.rollouts.get(id).filter(|rollout| rollout.manifest.placement.is_some());
         let counts = |one: &&Member| placed.is_none_or(|rollout| rollout.roster.rank(&one.node).is_some());
-        let counted = || census.always_on().filter(counts);
+        let counted =
+            || census.always_on().filter(counts).filter(|one| self.share_budget(&self.me, &one.node));
         let of_zone = |size: Rung| machines(size, counted().filter(|one| one.zone == zone).count());
         let sizes = (budget.zone.map(of_zone), budget.fleet.map(|size| machines(size, counted().count())));
         let spread = if self.is_large() { self.draw(1 << 20) } else { 0 };

@@ -15,6 +15,7 @@
 //! | `upgrades` | what differs for an upgrade of the operating system |
 //! | `leasing`, `granting`, `roll_call` | leases: asking for them, giving them, and finding who is down in a large fleet |
 //! | `placing`, `replicas` | seats and their messages; this machine's replicas |
+//! | `handing_over` | asks earlier committees whether they have given way |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
 //! | `beacons`, `installed`, `resting`, `quiet` | heartbeats, the component lists in them, their pace while all wait, and their way while idle |
@@ -45,6 +46,7 @@ mod effects;
 pub mod entropy;
 pub mod event;
 mod granting;
+mod handing_over;
 pub mod input;
 mod inquiry;
 pub(crate) mod install;
@@ -184,6 +186,7 @@ pub struct Node {
     book: Book,
     roll: Roll,
     placing: Placing,
+    handover: handing_over::Handover,
     /// When a register other than a beacon last rose.
     last_change: Time,
     freeze: FreezeWatch,
@@ -409,6 +412,7 @@ impl Node {
         }
         self.book.entries.renew_all(now);
         self.freeze.start(now);
+        self.begin_recovery(now);
         if !self.is_device() {
             self.syncs.start(now);
         }

@@ -1,7 +1,7 @@
 //! Connects [placement](crate::placement) to the node: derives its context from the documents, passes its messages, and
 //! runs its timers. `replicas.rs` ties this machine's replicas to its installs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Node;
@@ -11,19 +11,21 @@ use super::record::Record;
 use super::rollout::Rollout;
 use super::writes::AfterWrite;
 use crate::bounds::{CLAIM_WITHIN, COMPONENTS_MAX, GROUPS_MAX, HEARTBEAT_EVERY, HEARTBEAT_PAUSE_MIN};
-use crate::committee::Committee;
+use crate::committee::handover::Predecessor;
 use crate::digest::{Digest, prefix_u64};
 use crate::facts::{Fact, Statement};
 use crate::failover::{self, Binding};
 use crate::identity::NodeId;
-use crate::placement::context::{Context, Group};
-use crate::placement::fit::Capacity;
-use crate::placement::grantor::Grantor;
+use crate::placement::context::{Context, Grantors, Group};
+use crate::placement::desk::Desk;
+use crate::placement::fit::{Capacity, Offer};
+use crate::placement::grantor::{Changes, Grantor};
 use crate::placement::holder::{Phase, Replica};
 use crate::placement::message::{Heartbeat, Message, Outgoing, Report, Round};
 use crate::placement::status::{GroupStatus, PlacementStatus};
 use crate::placement::usage::History;
 use crate::time::Time;
+use crate::trust::census::Census;
 use crate::trust::directive::{Demand, Directive, GroupId};
 use crate::trust::names::ComponentName;
 use crate::wire::frame::Frame;
@@ -49,11 +51,10 @@ pub(super) struct Active {
     /// The group that each component has on this machine.
     pub(super) own_groups: BTreeMap<ComponentName, GroupId>,
     pub(super) replicas: BTreeMap<ComponentName, Replica>,
-    pub(super) grantor: Option<Grantor>,
+    /// The first is for the whole fleet.
+    desks: Vec<Desk>,
     /// The latest heartbeat's time and reports, without their usage.
     sent: (Time, Vec<Report>),
-    /// Heartbeats go on until then, so that giving the last seat back arrives.
-    sends_until: Time,
     /// Since when a reboot waits for the replicas to leave.
     pub(super) reboot_since: Option<Time>,
     pub(super) deadline: Option<Time>,
@@ -71,6 +72,52 @@ impl Active {
         reports.sort_by_key(|report| report.group);
         reports
     }
+
+    /// This machine's books, one for each set of grantors that it is in.
+    pub(super) fn grantors(&self) -> impl Iterator<Item = &Grantor> {
+        self.desks.iter().filter_map(|desk| desk.grantor.as_ref())
+    }
+
+    fn has_heartbeats(&self, now: Time) -> bool {
+        self.desks.iter().any(|desk| now < desk.sends_until)
+    }
+
+    /// Each question has one answer. An offer that nobody has asked for declines an invitation.
+    fn take_offer(&mut self, now: Time, from: NodeId, offer: Offer) {
+        let mut grantors: Vec<&mut Grantor> =
+            self.desks.iter_mut().filter_map(|desk| desk.grantor.as_mut()).collect();
+        if let Some(asker) = grantors.iter_mut().find(|grantor| grantor.awaits_offer(&from)) {
+            asker.take_offer(now, from, offer);
+            return;
+        }
+        for grantor in grantors {
+            grantor.take_offer(now, from, offer.clone());
+        }
+    }
+}
+
+/// Returns the environments of the groups that have other grantors than the whole fleet's.
+///
+/// A group that has ended keeps its grantors while this machine claims a seat in it, since some may still know it.
+fn rings_by_group(
+    before: Option<&Active>,
+    census: &Census,
+    groups: &BTreeMap<GroupId, Group>,
+) -> BTreeMap<GroupId, Vec<String>> {
+    let mut all = BTreeMap::new();
+    if let Some(before) = before {
+        for claim in before.claims() {
+            all.insert(
+                claim.group,
+                Grantors::rings_for(census, &before.context.grantors_of(claim.group).rings),
+            );
+        }
+    }
+    for group in groups.values() {
+        all.insert(group.id, Grantors::rings_for(census, &group.manifest.select.rings));
+    }
+    all.retain(|_, rings| !rings.is_empty());
+    all
 }
 
 impl Node {
@@ -183,30 +230,35 @@ impl Node {
         let (Some(fingerprint), Some((census_id, census))) = (fingerprint, self.trust.newest_census()) else {
             return;
         };
-        let known = before.as_ref().filter(|before| before.census == census_id);
+        let groups = self.derive_groups();
+        let grantors = Self::derive_grantors(before.as_deref(), census_id, census, &groups, now);
+        let mut grantors_by_group = BTreeMap::new();
+        for (group, rings) in rings_by_group(before.as_deref(), census, &groups) {
+            if let Some(own) = grantors.iter().find(|one| one.rings == rings) {
+                grantors_by_group.insert(group, Arc::clone(own));
+            }
+        }
         let context = Context {
             me: self.me,
             census: Arc::clone(census),
-            grantors: known.map_or_else(
-                || Committee::SeatGrantors.members(census),
-                |known| known.context.grantors.clone(),
-            ),
-            groups: self.derive_groups(),
+            grantors: Arc::clone(&grantors[0]),
+            grantors_by_group,
+            groups,
             drained: self.drained().collect(),
         };
         let own_groups = self.derive_own_groups(&context);
-        let (replicas, mut grantor, sent, sends_until, reboot_since) = match before {
-            Some(before) => {
-                (before.replicas, before.grantor, before.sent, before.sends_until, before.reboot_since)
+        let (replicas, former_desks, sent, reboot_since) = match before {
+            Some(mut before) => {
+                if census.has_own_voters() {
+                    for replica in before.replicas.values_mut() {
+                        replica.follow_grantors(&before.context, &context, now);
+                    }
+                }
+                (before.replicas, before.desks, before.sent, before.reboot_since)
             }
             None => Default::default(),
         };
-        if context.grantors.contains(&self.me) {
-            // No lease that it does not know can be younger than its start or the census.
-            grantor.get_or_insert_with(|| Grantor::new(&context, self.census_since)).follow(&context, now);
-        } else {
-            grantor = None;
-        }
+        let desks = self.derive_desks(&context, &grantors, former_desks, now);
         for (group, _) in
             self.placing.histories.extract_if(.., |group, _| !context.groups.contains_key(group))
         {
@@ -220,45 +272,116 @@ impl Node {
             census,
             own_groups,
             replicas,
-            grantor,
+            desks,
             sent,
-            sends_until,
             reboot_since,
             deadline,
         }));
     }
 
+    /// Returns the grantors of each desk, with the whole fleet's first.
+    fn derive_grantors(
+        before: Option<&Active>,
+        census_id: Digest,
+        census: &Census,
+        groups: &BTreeMap<GroupId, Group>,
+        now: Time,
+    ) -> Vec<Arc<Grantors>> {
+        let mut wanted = BTreeSet::from_iter(rings_by_group(before, census, groups).into_values());
+        wanted.insert(Vec::new());
+        let mut all = BTreeMap::new();
+        let is_same_census = before.is_some_and(|before| before.census == census_id);
+        for desk in before.into_iter().flat_map(|before| &before.desks) {
+            let grantors = &desk.context.grantors;
+            if is_same_census {
+                // It stays even without groups, since a new desk counts on its leases being as old as the census.
+                all.insert(grantors.rings.clone(), Arc::clone(grantors));
+            } else if now < desk.sends_until {
+                wanted.insert(Grantors::rings_for(census, &grantors.rings));
+            }
+        }
+        for rings in wanted {
+            all.entry(rings).or_insert_with_key(|rings| Arc::new(Grantors::of(census, rings)));
+        }
+        all.into_values().collect()
+    }
+
+    fn derive_desks(
+        &self,
+        context: &Context,
+        all: &[Arc<Grantors>],
+        mut former: Vec<Desk>,
+        now: Time,
+    ) -> Vec<Desk> {
+        // No lease that a grantor does not know can be younger than its start, the census, or its predecessors' word.
+        let since = self.census_since.max(self.handover.changed_at);
+        let mut desks = Vec::new();
+        for grantors in all {
+            let position = former.iter().position(|desk| desk.context.grantors.rings == grantors.rings);
+            let before = position.map(|position| former.swap_remove(position));
+            let predecessors = self.predecessors_of(grantors, &context.census);
+            let mut desk = Desk::new(context.narrowed_to(grantors), before, predecessors, since, now);
+            desk.review_predecessors(&self.handover.adoptions, now);
+            desks.push(desk);
+        }
+        desks
+    }
+
+    /// Returns the earlier grantors that may have given an exclusive seat. Those before its release's census cannot have.
+    fn predecessors_of(&self, grantors: &Grantors, census: &Census) -> Vec<Predecessor> {
+        if !census.has_own_voters() || !grantors.includes(&self.me) {
+            return Vec::new();
+        }
+        let is_theirs = |rollout: &&Rollout| {
+            rollout.replicas().is_some_and(|replicas| replicas.is_exclusive)
+                && Grantors::rings_for(census, &rollout.manifest.select.rings) == grantors.rings
+        };
+        let pinned =
+            self.rollouts.iter().filter(is_theirs).filter_map(|one| self.trust.census(one.manifest.census));
+        let Some(oldest) = pinned.map(|pinned| pinned.order()).min() else { return Vec::new() };
+        let mut history = self.trust.census_history();
+        history.retain(|earlier| earlier.order() >= oldest);
+        grantors.predecessors(&history)
+    }
+
+    /// Returns the earlier grantors that have yet to give way, and today's, which may have heard from them.
+    pub(super) fn asked_about_seats(&self) -> BTreeSet<NodeId> {
+        let desks = self.placing.active.iter().flat_map(|active| &active.desks);
+        let barred = desks.filter(|desk| !desk.awaited.is_empty());
+        barred.flat_map(|desk| desk.awaited.iter().chain(&desk.context.grantors.members)).copied().collect()
+    }
+
     /// Call before the installs advance.
     pub(super) fn place_if_due(&mut self, now: Time, out: &mut impl Outbox) {
         self.update_placement(now, out);
-        self.run_grantor(now, out);
+        self.run_grantors(now, out);
         self.review_replicas(now, out);
     }
 
-    fn run_grantor(&mut self, now: Time, out: &mut impl Outbox) {
-        let Some(Active { context, grantor: Some(grantor), .. }) = self.placing.active.as_deref_mut() else {
-            return;
-        };
-        if now < grantor.deadline {
-            return;
-        }
+    fn run_grantors(&mut self, now: Time, out: &mut impl Outbox) {
+        let Some(active) = self.placing.active.as_deref_mut() else { return };
         let mut outgoing = Outgoing::new();
-        let changes = grantor.run(
-            context,
-            (now, self.clocks.corrected(now)),
-            &mut self.placing.histories,
-            &mut outgoing,
-        );
-        for (group, from, to) in changes.scaled {
-            let Some(component) = context.groups.get(&group).map(|group| group.component().clone()) else {
+        for desk in &mut active.desks {
+            desk.review_predecessors(&self.handover.adoptions, now);
+            let Desk { context, grantor: Some(grantor), .. } = desk else { continue };
+            if now < grantor.deadline {
                 continue;
-            };
-            let what = format!("its load asks for {to} replicas instead of {from}");
-            out.report(Event::Service { component, step: ServiceStep::Scale, what });
-        }
-        for group in changes.histories {
-            let history = Box::new(self.placing.histories.get(&group).cloned().unwrap_or_default());
-            self.writes.write(Record::Usage { group, history }, AfterWrite::Nothing, out);
+            }
+            let clocks = (now, self.clocks.corrected(now));
+            let Changes { scaled, histories } =
+                grantor.run(context, clocks, &mut self.placing.histories, &mut outgoing);
+            for (group, from, to) in scaled {
+                let Some(component) = context.groups.get(&group).map(|group| group.component().clone())
+                else {
+                    continue;
+                };
+                let what = format!("its load asks for {to} replicas instead of {from}");
+                out.report(Event::Service { component, step: ServiceStep::Scale, what });
+            }
+            for group in histories {
+                let history = Box::new(self.placing.histories.get(&group).cloned().unwrap_or_default());
+                self.writes.write(Record::Usage { group, history }, AfterWrite::Nothing, out);
+            }
         }
         self.send_messages(now, outgoing, out);
     }
@@ -268,8 +391,12 @@ impl Node {
         let Some(active) = self.placing.active.as_deref_mut() else { return };
         let context = &active.context;
         let reports = active.reports(now);
-        if !reports.is_empty() || active.grantor.is_some() && !context.groups.is_empty() {
-            active.sends_until = now + context.period().times(2);
+        for desk in &mut active.desks {
+            let has_claims =
+                reports.iter().any(|report| context.grantors_of(report.group).id == desk.context.grantors.id);
+            if has_claims || desk.grantor.is_some() && !desk.context.groups.is_empty() {
+                desk.sends_until = now + context.period().times(2);
+            }
         }
         let is_news =
             !reports.iter().map(|report| Report { usage: None, ..*report }).eq(active.sent.1.iter().copied());
@@ -280,16 +407,15 @@ impl Node {
         // Answers to a heartbeat from the very moment of a claim would not count.
         let due = active.claims().map(|claim| claim.since).fold(due, Time::max);
         // A retired machine claims no seat, not even from a grantor that has yet to learn of that.
-        let sends = self.enrolled && self.signer.boot().is_some() && now < active.sends_until;
+        let sends = self.enrolled && self.signer.boot().is_some() && active.has_heartbeats(now);
         if sends && now >= due {
-            self.send_heartbeat(now, reports, false, out);
+            self.send_heartbeat(now, &reports, false, out);
         }
         let Some(active) = self.placing.active.as_deref_mut() else { return };
         let context = &active.context;
         let heartbeat = sends.then(|| if now < due { due } else { now + period });
         let replicas = active.replicas.values().filter_map(|replica| replica.deadline(context, now));
-        let next =
-            replicas.chain(heartbeat).chain(active.grantor.as_ref().map(|grantor| grantor.deadline)).min();
+        let next = replicas.chain(heartbeat).chain(active.grantors().map(|grantor| grantor.deadline)).min();
         // Answers to itself may have made more work due.
         let again = self
             .schedule
@@ -299,23 +425,25 @@ impl Node {
         active.deadline = next.into_iter().chain(again).min().map(|at| at.max(Time(now.0 + 1)));
     }
 
-    fn send_heartbeat(&mut self, now: Time, reports: Vec<Report>, is_last: bool, out: &mut impl Outbox) {
+    fn send_heartbeat(&mut self, now: Time, reports: &[Report], is_last: bool, out: &mut impl Outbox) {
         let (Some(active), Some(boot)) = (self.placing.active.as_deref_mut(), self.signer.boot()) else {
             return;
         };
-        let context = &active.context;
         let sent = now.max(Time(active.sent.0.0 + 1));
         active.sent = (sent, reports.iter().map(|report| Report { usage: None, ..*report }).collect());
-        let plans = active.grantor.as_ref().and_then(|grantor| grantor.plans(context, now));
-        let heartbeat = Heartbeat {
-            round: Round { boot, sent },
-            grantors: context.grantors_id(),
-            reports,
-            is_last,
-            plans,
-        };
-        let outgoing =
-            context.grantors.iter().map(|to| (*to, Message::Heartbeat(heartbeat.clone()))).collect();
+        let mut outgoing = Outgoing::new();
+        for desk in active.desks.iter().filter(|desk| now < desk.sends_until) {
+            let grantors = &desk.context.grantors;
+            let is_theirs = |report: &&Report| active.context.grantors_of(report.group).id == grantors.id;
+            let heartbeat = Heartbeat {
+                round: Round { boot, sent },
+                grantors: grantors.id,
+                reports: reports.iter().filter(is_theirs).copied().collect(),
+                is_last,
+                plans: desk.grantor.as_ref().and_then(|grantor| grantor.plans(&desk.context, now)),
+            };
+            outgoing.extend(grantors.members.iter().map(|to| (*to, Message::Heartbeat(heartbeat.clone()))));
+        }
         self.send_messages(now, outgoing, out);
     }
 
@@ -324,11 +452,11 @@ impl Node {
         if !self.enrolled {
             return;
         }
-        let Some(active) = self.placing.active.as_deref().filter(|active| now < active.sends_until) else {
+        let Some(active) = self.placing.active.as_deref().filter(|active| active.has_heartbeats(now)) else {
             return;
         };
         let reports = active.reports(now);
-        self.send_heartbeat(now, reports, true, out);
+        self.send_heartbeat(now, &reports, true, out);
     }
 
     fn send_messages(&mut self, now: Time, outgoing: Outgoing, out: &mut impl Outbox) {
@@ -351,15 +479,19 @@ impl Node {
         let Some(active) = self.placing.active.as_deref_mut() else { return };
         let context = &active.context;
         let mut outgoing = Outgoing::new();
-        let is_grantor = context.grantors.contains(&from);
-        match (message, &mut active.grantor) {
-            (Message::Heartbeat(heartbeat), Some(grantor)) if context.census.member(&from).is_some() => {
-                grantor.answer(context, now, from, heartbeat, &mut outgoing);
+        let grants = |group: GroupId| context.grantors_of(group).includes(&from);
+        match message {
+            Message::Heartbeat(heartbeat) if context.census.member(&from).is_some() => {
+                let desk =
+                    active.desks.iter_mut().find(|desk| desk.context.grantors.id == heartbeat.grantors);
+                if let Some(Desk { context, grantor: Some(grantor), .. }) = desk {
+                    grantor.answer(context, now, from, heartbeat, &mut outgoing);
+                }
             }
-            (Message::Offer(offer), Some(grantor)) => grantor.take_offer(now, from, offer),
-            (Message::Answer { round, verdicts }, _) if is_grantor => {
+            Message::Offer(offer) => active.take_offer(now, from, offer),
+            Message::Answer { round, verdicts } => {
                 let is_own = Some(round.boot) == self.signer.boot() && round.sent <= active.sent.0;
-                for verdict in verdicts.into_iter().filter(|_| is_own) {
+                for verdict in verdicts.into_iter().filter(|verdict| is_own && grants(verdict.group)) {
                     let claim = match context.groups.get(&verdict.group) {
                         Some(group) => {
                             let replica = active.replicas.get_mut(group.component());
@@ -375,7 +507,7 @@ impl Node {
                     }
                 }
             }
-            (Message::Vacate { group }, _) if is_grantor => {
+            Message::Vacate { group } if grants(group) => {
                 active
                     .replicas
                     .values_mut()
@@ -383,10 +515,10 @@ impl Node {
                     .for_each(|one| one.make_way(now));
                 self.schedule.mark_changed();
             }
-            (Message::AskOffer, _) if is_grantor => {
+            Message::AskOffer if active.desks.iter().any(|desk| desk.context.grantors.includes(&from)) => {
                 outgoing.extend(self.offer(now).map(|one| (from, Message::Offer(one))));
             }
-            (Message::Invite { group, seat }, _) if is_grantor => {
+            Message::Invite { group, seat } if grants(group) => {
                 if !self.accept_replica(now, group, Phase::Invited(now + CLAIM_WITHIN.times(2)), Some(seat)) {
                     outgoing.extend(self.offer(now).map(|offer| (from, Message::Offer(offer))));
                 }
@@ -394,10 +526,11 @@ impl Node {
             }
             _ => {}
         }
-        if let Some(Active { grantor: Some(grantor), deadline, .. }) = self.placing.active.as_deref_mut()
-            && deadline.is_none_or(|at| grantor.deadline < at)
+        if let Some(active) = self.placing.active.as_deref_mut()
+            && let Some(due) = active.grantors().map(|grantor| grantor.deadline).min()
+            && active.deadline.is_none_or(|at| due < at)
         {
-            *deadline = Some(grantor.deadline);
+            active.deadline = Some(due);
             self.schedule.mark_timers_changed();
         }
         self.send_messages(now, outgoing, out);
@@ -415,16 +548,19 @@ impl Node {
     /// Only a grantor knows where the replicas are.
     pub fn placement(&self, now: Time) -> PlacementStatus {
         let directives = self.directives().cloned().collect();
-        let Some(Active { context, grantor, .. }) = self.placing.active.as_deref() else {
+        let Some(Active { context, desks, .. }) = self.placing.active.as_deref() else {
             return PlacementStatus { directives, ..PlacementStatus::default() };
         };
-        let status = |group: &Group| match grantor {
-            Some(grantor) => grantor.status(context, now, group, self.placing.histories.get(&group.id)),
-            None => GroupStatus::of(group),
-        };
-        let mut groups: Vec<GroupStatus> = context.groups.values().map(status).collect();
-        groups.sort_by(|one, other| (&one.component, one.order).cmp(&(&other.component, other.order)));
-        let told_by = grantor.as_ref().map(|_| self.me);
-        PlacementStatus { grantors: context.grantors.clone(), told_by, groups, directives }
+        let mut groups: Vec<GroupStatus> = Vec::new();
+        for desk in desks {
+            for group in desk.context.groups.values() {
+                groups.push(desk.status(group, self.placing.histories.get(&group.id), now));
+            }
+        }
+        groups.sort_by(|one, other| {
+            (&one.component, one.order, one.id).cmp(&(&other.component, other.order, other.id))
+        });
+        let told_by = desks.iter().any(|desk| desk.grantor.is_some()).then_some(self.me);
+        PlacementStatus { grantors: context.grantors.members.clone(), told_by, groups, directives }
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
+use crate::committee::handover::Adoptions;
 use crate::digest::Digest;
 use crate::facts::{Fact, Key, RolloutId, SignedFact};
 use crate::identity::NodeId;
@@ -101,6 +102,8 @@ pub enum Record {
         baked_ms: u64,
         put_off_ms: u64,
     },
+    /// It is written only under a census that the previous agent cannot read either.
+    Adoptions(Adoptions),
 }
 
 impl Record {
@@ -111,6 +114,7 @@ impl Record {
                 Ok(fact) => Self::fact_key(&fact.key),
                 Err(_) => [b"unread/", &Digest::of(&signed.body).0[..]].concat(),
             },
+            Self::Adoptions(_) => b"adoptions".to_vec(),
             Self::Boot(_) => b"boot".to_vec(),
             Self::Binding { component, order, .. } => {
                 let number = Digest::of_parts(

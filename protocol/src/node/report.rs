@@ -9,8 +9,8 @@ use super::event::Hold;
 use super::record::Installed;
 use super::rollout::Rollout;
 use super::status::{
-    BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutProgress,
-    RolloutStatus, Status, VoteStatus,
+    BallotStatus, ComponentStatus, EndedStatus, EnvironmentStatus, MemberStatus, PlanStatus,
+    RequirementStatus, RolloutProgress, RolloutStatus, Status, VoteStatus,
 };
 use crate::bounds::{COPIES_ENOUGH, SITE_SILENCE};
 use crate::digest::Digest;
@@ -19,6 +19,7 @@ use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statemen
 use crate::identity::NodeId;
 use crate::measure::panel::Summary;
 use crate::rollout::derived::{Derived, ballot_of};
+use crate::rollout::quorum::Quorum;
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::census::Census;
@@ -40,6 +41,16 @@ impl Node {
         statuses.collect()
     }
 
+    fn environment_statuses(&self) -> Vec<EnvironmentStatus> {
+        let Some((_, census)) = self.trust.newest_census() else { return Vec::new() };
+        let status = |(name, voters): (&String, &Vec<NodeId>)| EnvironmentStatus {
+            name: name.clone(),
+            voters: voters.clone(),
+            quorum: Quorum::among(voters.len()),
+        };
+        census.rings.iter().zip(&self.members.voters_by_ring).map(status).collect()
+    }
+
     pub fn status(&self, now: Time) -> Status {
         let policy = self.trust.newest_policy();
         Status {
@@ -53,6 +64,7 @@ impl Node {
             census: self.trust.newest_census().map_or(0, |(_, census)| census.version),
             conflict: self.trust.conflict().is_some(),
             quorum: self.electors(),
+            environments: self.environment_statuses(),
             members: self.member_statuses(now),
             components: self.component_statuses(now),
             rollouts: self.rollout_statuses(now),

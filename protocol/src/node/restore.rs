@@ -77,6 +77,7 @@ pub(super) fn node(
         book: Book::default(),
         roll: Roll::default(),
         placing: Placing::default(),
+        handover: super::handing_over::Handover::default(),
         last_change: Time(0),
         census_since: Time(0),
         generator: Generator::new(entropy, "jitter and partners"),
@@ -118,6 +119,7 @@ impl Node {
                         known.installed = *installed;
                     }
                 }
+                Record::Adoptions(adoptions) => self.handover.adoptions = adoptions,
                 Record::Lease { node, round, claim } => self.restore_lease(node, round, claim),
                 Record::Progress { rollout, baked_ms, put_off_ms } => {
                     if let Some(rollout) = self.rollouts.get_mut(rollout) {

@@ -6,6 +6,7 @@
 use super::Node;
 use super::outbox::Outbox;
 use crate::identity::NodeId;
+use crate::lease::budget::book::Claimant;
 use crate::lease::budget::roll::Scope;
 use crate::lease::{Answer, Claim};
 use crate::mutations::swappable;
@@ -34,7 +35,7 @@ impl Node {
             self.book.entries.get(&from).is_some_and(|entry| {
                 entry.round > round || entry.round == round && entry.claim == Some(claim)
             });
-        if is_late || !self.uses_roll_calls() || !self.is_grantor(&self.me) {
+        if is_late || !self.uses_roll_calls() || !self.grants_to(&from) {
             self.handle_lease_request(now, from, round, Some(claim), out);
             return;
         }
@@ -56,10 +57,11 @@ impl Node {
 
     /// `None` while it depends on answers that may still come.
     fn judge_by_roll(&self, node: NodeId, zone: u16, claim: Claim) -> Option<Answer> {
-        if self.book.judge_first(node, zone, claim, &self.roll.found_absent()) == Answer::Full {
+        let claimant = Claimant { node, zone, shares_with: &|other| self.share_budget(&node, other) };
+        if self.book.judge_first(claimant, claim, &self.roll.found_absent()) == Answer::Full {
             return Some(Answer::Full);
         }
-        let at_worst = self.book.judge_first(node, zone, claim, &self.roll.possibly_absent());
+        let at_worst = self.book.judge_first(claimant, claim, &self.roll.possibly_absent());
         if at_worst == Answer::Full { None } else { Some(at_worst) }
     }
 

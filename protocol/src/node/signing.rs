@@ -12,7 +12,7 @@ use super::rollout::Rollout;
 use super::status::Signing;
 use super::writes::AfterWrite;
 use super::{Frame, Node};
-use crate::bounds::JURY_MAX;
+use crate::bounds::OTHER_ENVIRONMENTS_AWAITED;
 use crate::facts::{Beacon, Fact, Key, Statement};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -41,8 +41,11 @@ pub(super) struct Signer {
     cloned: bool,
     /// Recovery was repeated after an unexpected beacon under this node's key.
     recovered_again: bool,
-    /// A waiver let it take its boot number early. It signs in other rollouts only once the usual syncs are complete.
+    /// A waiver, or its own environment's voters, let it take its boot number early. Until the usual syncs are complete, it
+    /// signs only in rollouts whose jurors have answered.
     is_early: bool,
+    /// Until then its own environment's voters are not enough.
+    pub(super) others_awaited_until: Option<Time>,
 }
 
 impl Signer {
@@ -57,6 +60,7 @@ impl Signer {
             cloned: false,
             recovered_again: false,
             is_early: false,
+            others_awaited_until: None,
         }
     }
 
@@ -114,7 +118,7 @@ impl Node {
             Signing::Yes
         } else {
             let heard = u32::try_from(self.signer.synced_with.len()).unwrap_or(u32::MAX);
-            Signing::Recovering { heard, needed: self.electors().confirmers() }
+            Signing::Recovering { heard, needed: self.own_quorum().confirmers() }
         }
     }
 
@@ -127,12 +131,18 @@ impl Node {
 
     /// Quorum sizes for the newest census' electors, capped at a full jury.
     pub(super) fn electors(&self) -> Quorum {
-        let count = self.members.electors.len().min(JURY_MAX);
-        Quorum::of(u32::try_from(count).unwrap_or(u32::MAX))
+        Quorum::among(self.members.electors.len())
+    }
+
+    pub(super) fn begin_recovery(&mut self, now: Time) {
+        if self.has_own_voters() {
+            self.signer.others_awaited_until = Some(now + OTHER_ENVIRONMENTS_AWAITED);
+        }
     }
 
     /// Takes a boot number once enough electors have returned this node's earlier facts.
     pub(super) fn recover(&mut self, now: Time, out: &mut impl Outbox) {
+        self.signer.others_awaited_until.take_if(|until| now >= *until);
         if self.signer.boot.is_some() || !self.enrolled {
             return;
         }
@@ -140,7 +150,11 @@ impl Node {
         let Some((_, census)) = self.trust.newest_census() else { return };
         let elector = |node: &&NodeId| **node != self.me && census.is_elector(node);
         let heard = self.signer.synced_with.iter().filter(elector).count();
-        if heard as u64 >= u64::from(needed.min(self.syncs_needed_by_waivers().unwrap_or(needed))) {
+        let mut least = needed.min(self.syncs_needed_by_waivers().unwrap_or(needed));
+        if self.signer.others_awaited_until.is_none() {
+            least = least.min(self.own_quorum().confirmers());
+        }
+        if heard as u64 >= u64::from(least) {
             self.signer.is_early = (heard as u64) < u64::from(needed);
             let boot = self.signer.last_boot.saturating_add(1);
             if self.writes.write(Record::Boot(boot), AfterWrite::Boot, out) {
@@ -205,7 +219,13 @@ impl Node {
 
     pub(super) fn has_unrecovered_rollout(&self) -> bool {
         self.signer.synced_versions.is_some()
-            && self.rollouts.unfinished().any(|rollout| !self.has_recovered_for(rollout))
+            && self.rollouts.unfinished().any(|rollout| self.must_recover_for(rollout))
+    }
+
+    /// It signs nothing in the rollout of another environment, whose jurors may all be off.
+    pub(super) fn must_recover_for(&self, rollout: &Rollout) -> bool {
+        let is_foreign = self.has_own_voters() && !rollout.is_juror && rollout.my_rank.is_none();
+        !is_foreign && !self.has_recovered_for(rollout)
     }
 
     pub(super) fn can_recover_more(&self) -> bool {
@@ -295,6 +315,7 @@ impl Node {
                 }
                 AfterWrite::Switch(rollout) => self.with_installer(rollout, now, out, Installer::activate),
                 AfterWrite::Grant(node) => self.grant_when_durable(now, node, out),
+                AfterWrite::Adoption(order) => self.adopt_when_durable(now, order),
                 AfterWrite::Consent(to) => self.consent_when_durable(to.0, to.1, out),
                 AfterWrite::Publish(fact) => {
                     self.merge(now, &fact, out);

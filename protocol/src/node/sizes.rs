@@ -37,7 +37,8 @@ impl Node {
         let lead = usize::try_from(SEQUENCE_LEAD_MAX).unwrap_or(usize::MAX);
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
         let registers = self.registers_max();
-        let grantor = self.placing.active.as_ref().and_then(|active| active.grantor.as_ref());
+        let holders =
+            self.placing.active.iter().flat_map(|active| active.grantors()).map(Grantor::machines).max();
         let seen =
             self.rollouts.iter().map(|r| r.view.member_count().saturating_sub(r.roster.members.len())).max();
         vec![
@@ -63,7 +64,7 @@ impl Node {
             size("pins", self.pins.len(), PIN_REGISTERS_MAX.into()),
             size("kills", self.kills.len(), KILLS_MAX.into()),
             size("directives", self.placing.directives.len(), DIRECTIVES_MAX.into()),
-            size("holders of seats", grantor.map_or(0, Grantor::machines), MEMBERS_MAX),
+            size("holders of seats", holders.unwrap_or(0), MEMBERS_MAX),
             size("leases", self.book.entries.len(), members),
             size("members missing in roll calls", self.roll.len(), members),
             size("links", self.links.len(), MEMBERS_MAX),

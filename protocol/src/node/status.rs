@@ -46,6 +46,9 @@ pub struct Status {
     pub conflict: bool,
     /// For the census' electors.
     pub quorum: Quorum,
+    /// Each environment with the voters that decide for it. The list is empty while all share the fleet's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub environments: Vec<EnvironmentStatus>,
     /// The members of the newest census.
     pub members: Vec<MemberStatus>,
     pub components: Vec<ComponentStatus>,
@@ -90,6 +93,14 @@ impl Status {
         let is_older = |member: &&MemberStatus| member.agent.is_some_and(|version| version < needs);
         self.members.iter().filter(is_older).map(|member| member.enrolment.node).collect()
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnvironmentStatus {
+    pub name: String,
+    pub voters: Vec<NodeId>,
+    /// For a jury of them.
+    pub quorum: Quorum,
 }
 
 /// A machine that lacks the newest done release that is for it.

@@ -279,7 +279,7 @@ impl Node {
         if self.is_recovering() {
             return None;
         }
-        let rollout = self.rollouts.unfinished().find(|rollout| !self.has_recovered_for(rollout))?;
+        let rollout = self.rollouts.unfinished().find(|rollout| self.must_recover_for(rollout))?;
         let helps =
             |juror: &&NodeId| **juror != self.me && self.helps_recovery(juror) && !self.syncs.is_with(juror);
         let jurors = Vec::from_iter(rollout.roster.jury.iter().filter(helps).copied());
@@ -383,6 +383,8 @@ impl Node {
                 self.handle_first_lease_request(now, from, *round, *claim, out);
             }
             Frame::LeasePending { round, wait_ms } => self.handle_lease_pending(now, from, *round, *wait_ms),
+            Frame::AdoptionsRequest => self.answer_adoptions_request(now, from, out),
+            Frame::Adoptions(adoptions) => self.handle_adoptions(now, from, adoptions, out),
             Frame::RollCall => self.answer_roll_call(from, out),
             Frame::Present { is_on_trial } => self.handle_present(now, from, *is_on_trial),
             Frame::CheckRequest { rollout } => {

@@ -67,6 +67,8 @@ impl Node {
         at(self.pulls.deadline());
         at(self.leasing.deadline);
         at(self.roll.deadline());
+        at(self.handover.deadline());
+        at(self.signer.others_awaited_until);
         at(self.devices_deadline());
         at(self.placing.active.as_ref().and_then(|active| active.deadline));
         for component in self.components.values() {
@@ -101,6 +103,7 @@ impl Node {
             self.review_if_due(position, now, out);
         }
         self.place_if_due(now, out);
+        self.hand_over_if_due(now, out);
         for position in self.rollouts.positions() {
             self.installer(position, now, out).advance();
         }

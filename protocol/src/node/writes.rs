@@ -25,6 +25,8 @@ pub(super) enum AfterWrite {
     Switch(RolloutId),
     /// The lease of this machine would survive a crash, so it may be told.
     Grant(NodeId),
+    /// The census of this order would survive a crash, since it was written before. Others may be told.
+    Adoption(u64),
     /// A device's place would survive a crash, so this hub may be told.
     Consent(Box<(NodeId, Announcement)>),
 }

@@ -128,6 +128,8 @@ pub(super) struct Book {
     listens_since: Time,
     /// Since when the grantors have been the same.
     pub(super) grantors_since: Time,
+    /// Earlier grantors may still give exclusive seats, so this one neither gives nor renews any (S27).
+    pub(super) is_barred: bool,
 }
 
 impl Book {
@@ -138,6 +140,9 @@ impl Book {
     /// From then on every lease that it may have given before, or that others gave, has shown or has ended.
     pub(super) fn informed_at(&self, context: &Context, is_exclusive: bool) -> Time {
         swappable!(informed_at());
+        if is_exclusive && self.is_barred {
+            return Time(u64::MAX);
+        }
         (if is_exclusive { self.grantors_since } else { self.listens_since }) + context.lease(is_exclusive)
     }
 
@@ -191,6 +196,9 @@ impl Book {
             disputes_since,
         };
         seats.entries.insert(from, entry);
+        if report.is_exclusive && self.is_barred {
+            return SeatAnswer::Wait;
+        }
 
         // A holder gives up only if most grantors refuse it. If they are split evenly, all take the same side.
         let is_deadlocked = disputes_since.is_some_and(|since| now >= since + context.lease(false));
@@ -275,6 +283,7 @@ mod tests {
     use super::*;
     use crate::digest::Digest;
     use crate::identity::PublicKey;
+    use crate::placement::context::Grantors;
     use crate::trust::census::Census;
 
     const FIRST: NodeId = PublicKey([1; 32]);
@@ -284,7 +293,8 @@ mod tests {
         Context {
             me: FIRST,
             census: Arc::new(Census::new(1, 1, Digest::of(b""), &[])),
-            grantors: vec![FIRST],
+            grantors: Arc::new(Grantors { rings: Vec::new(), members: vec![FIRST], id: 0 }),
+            grantors_by_group: BTreeMap::new(),
             groups: BTreeMap::new(),
             drained: BTreeSet::new(),
         }

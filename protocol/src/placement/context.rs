@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::bounds::{
     EXCLUSIVE_EXTRA, HEARTBEAT_EVERY, HEARTBEAT_EVERY_LARGE, JURY_MAX, SILENCE_TOLERATED, SPARES_MIN,
 };
-use crate::committee::majority;
+use crate::committee::handover::Predecessor;
+use crate::committee::{Committee, majority};
 use crate::digest::{Digest, prefix_u64};
 use crate::failover::{Binding, Phase, Record};
 use crate::identity::NodeId;
@@ -111,18 +112,88 @@ impl Group {
     }
 }
 
+/// The machines that grant the seats of all groups whose audiences name the same environments.
+#[derive(Debug)]
+pub(crate) struct Grantors {
+    /// Those environments, sorted. The list is empty for the whole fleet.
+    pub(crate) rings: Vec<String>,
+    /// In the order in which they become planner.
+    pub(crate) members: Vec<NodeId>,
+    /// Holders and grantors count each other only while they agree on it.
+    pub(crate) id: u64,
+}
+
+impl Grantors {
+    /// Returns the `rings` of the grantors that an audience with these has.
+    pub(crate) fn rings_for(census: &Census, rings: &[String]) -> Vec<String> {
+        if !census.has_own_voters() {
+            return Vec::new();
+        }
+        Vec::from_iter(BTreeSet::from_iter(rings.iter().cloned()))
+    }
+
+    pub(crate) fn of(census: &Census, rings: &[String]) -> Self {
+        let rings = Self::rings_for(census, rings);
+        let members = Committee::SeatGrantors.members_for(census, &rings);
+        let mut bytes = codec::encode(&Vec::from_iter(BTreeSet::from_iter(members.iter().copied())));
+        // Even the whole fleet's get another id. One that still serves all groups would take a heartbeat without those of
+        // an environment for the return of their seats.
+        if census.has_own_voters() {
+            bytes.extend(codec::encode(&rings));
+        }
+        Self { rings, members, id: prefix_u64(&Digest::of(&bytes).0) }
+    }
+
+    pub(crate) fn majority(&self) -> usize {
+        majority(self.members.len())
+    }
+
+    pub(crate) fn includes(&self, node: &NodeId) -> bool {
+        self.members.contains(node)
+    }
+
+    /// Returns the grantors that these have replaced in a `history` of censuses, which ends with their own.
+    pub(crate) fn predecessors(&self, history: &[&Census]) -> Vec<Predecessor> {
+        let mut predecessors = Vec::new();
+        let mut terms = history.iter().map(|census| (Self::of(census, &self.rings), census.order()));
+        let Some((mut earlier, _)) = terms.next() else { return predecessors };
+        for (later, order) in terms {
+            if later.id != earlier.id {
+                predecessors.push(Predecessor { members: earlier.members, replaced_by: order });
+            }
+            earlier = later;
+        }
+        predecessors
+    }
+}
+
 pub(crate) struct Context {
     pub(crate) me: NodeId,
     pub(crate) census: Arc<Census>,
-    /// In the order in which they become planner.
-    pub(crate) grantors: Vec<NodeId>,
+    /// Those of every group that is not in `grantors_by_group`.
+    pub(crate) grantors: Arc<Grantors>,
+    pub(crate) grantors_by_group: BTreeMap<GroupId, Arc<Grantors>>,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) drained: BTreeSet<NodeId>,
 }
 
 impl Context {
-    pub(crate) fn majority(&self) -> usize {
-        majority(self.grantors.len())
+    pub(crate) fn grantors_of(&self, group: GroupId) -> &Grantors {
+        self.grantors_by_group.get(&group).unwrap_or(&self.grantors)
+    }
+
+    /// Returns the part of it that concerns these grantors.
+    pub(crate) fn narrowed_to(&self, grantors: &Arc<Grantors>) -> Self {
+        let mut groups = self.groups.clone();
+        groups.retain(|group, _| self.grantors_of(*group).id == grantors.id);
+        Self {
+            me: self.me,
+            census: Arc::clone(&self.census),
+            grantors: Arc::clone(grantors),
+            grantors_by_group: BTreeMap::new(),
+            groups,
+            drained: self.drained.clone(),
+        }
     }
 
     /// Whether an operator wants the machine's replica elsewhere.
@@ -147,11 +218,5 @@ impl Context {
             true => Span(SILENCE_TOLERATED.0 + 2 * HEARTBEAT_EVERY.0 + EXCLUSIVE_EXTRA.0),
             false => Span(SILENCE_TOLERATED.0 + 2 * self.period().0),
         }
-    }
-
-    /// Holders and grantors count each other only while they agree on who the grantors are.
-    pub(crate) fn grantors_id(&self) -> u64 {
-        let sorted = Vec::from_iter(BTreeSet::from_iter(self.grantors.iter().copied()));
-        prefix_u64(&Digest::of(&codec::encode(&sorted)).0)
     }
 }

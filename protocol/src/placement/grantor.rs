@@ -42,7 +42,7 @@ impl Grantor {
         Self {
             book: Book::new(since),
             planner: Planner::default(),
-            grantors_id: context.grantors_id(),
+            grantors_id: context.grantors.id,
             peers: BTreeMap::new(),
             plans: BTreeMap::new(),
             autoscalers: BTreeMap::new(),
@@ -52,7 +52,7 @@ impl Grantor {
     }
 
     pub(crate) fn follow(&mut self, context: &Context, now: Time) {
-        if std::mem::replace(&mut self.grantors_id, context.grantors_id()) != self.grantors_id {
+        if std::mem::replace(&mut self.grantors_id, context.grantors.id) != self.grantors_id {
             self.book.grantors_since = now;
             self.peers.clear();
         }
@@ -60,6 +60,18 @@ impl Grantor {
         self.autoscalers.retain(|group, _| context.groups.contains_key(group));
         self.planner.start_afresh(context);
         self.deadline = now;
+    }
+
+    /// Says whether earlier grantors may still give exclusive seats. The last of their leases begins when that ends.
+    pub(crate) fn set_barred(&mut self, is_barred: bool, now: Time) {
+        if self.book.is_barred && !is_barred {
+            self.book.grantors_since = now;
+        }
+        self.book.is_barred = is_barred;
+    }
+
+    pub(crate) fn awaits_offer(&self, from: &NodeId) -> bool {
+        self.planner.awaits_offer(from)
     }
 
     pub(crate) fn machines(&self) -> usize {
@@ -91,7 +103,7 @@ impl Grantor {
     }
 
     fn has_majority(&self, context: &Context, now: Time) -> bool {
-        self.live_peers(context, now).count() + 1 >= context.majority()
+        self.live_peers(context, now).count() + 1 >= context.grantors.majority()
     }
 
     fn could_plan(&self, context: &Context, now: Time) -> bool {
@@ -104,7 +116,7 @@ impl Grantor {
             true => self.could_plan(context, now),
             false => self.live_peers(context, now).any(|(peer, could)| peer == *other && could),
         };
-        context.grantors.iter().take_while(|other| *other != node).filter(could).count() as u64
+        context.grantors.members.iter().take_while(|other| *other != node).filter(could).count() as u64
     }
 
     /// For this node's heartbeats to the other grantors.
@@ -124,7 +136,7 @@ impl Grantor {
         if heartbeat.grantors != self.grantors_id || !self.book.begin(now, from, &heartbeat) {
             return;
         }
-        if from != context.me && context.grantors.contains(&from) {
+        if from != context.me && context.grantors.includes(&from) {
             self.peers.insert(from, (now, heartbeat.plans.is_some() && !heartbeat.is_last));
             if let Some(plans) = heartbeat.plans.filter(|_| self.rank(context, now, &from) == 0) {
                 // A planner that has just started knows no numbers yet.
@@ -265,7 +277,8 @@ impl Grantor {
             replicas: self.entries(group.id).map(replica).collect(),
             obstacles: self.plans.get(&group.id).map(|plan| plan.obstacles.clone()).unwrap_or_default(),
             recommendation: history.map(History::recommend),
-            ..GroupStatus::of(group)
+            is_unheard: false,
+            ..GroupStatus::of(group, &context.grantors)
         }
     }
 }

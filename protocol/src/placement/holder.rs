@@ -116,6 +116,22 @@ impl Replica {
         self.verdicts.clear();
     }
 
+    /// What a grantor has answered as one of an earlier committee must not make a majority of today's.
+    pub(crate) fn follow_grantors(&mut self, before: &Context, after: &Context, now: Time) {
+        if let Some(second) = &mut self.second {
+            second.claim.follow_grantors(before, after, now);
+        }
+        if !self.situation.is_exclusive
+            || before.grantors_of(self.group).id == after.grantors_of(self.group).id
+        {
+            return;
+        }
+        if let Some(seat) = &mut self.seat {
+            seat.grants.clear();
+        }
+        self.since = now + Span(1);
+    }
+
     /// A later release for another audience has taken its machine over.
     pub(crate) fn join(&mut self, group: GroupId, context: &Context, now: Time) {
         if self.phase == Phase::Ending && self.situation.is_exclusive {
@@ -200,7 +216,7 @@ impl Replica {
 
     pub(crate) fn is_replaced(&self, context: &Context) -> bool {
         let agreeing = self.verdicts.values().filter(|(_, verdict)| verdict.is_enough).count();
-        self.seat.is_none() && agreeing >= context.majority()
+        self.seat.is_none() && agreeing >= context.grantors_of(self.group).majority()
     }
 
     pub(crate) fn vacate(&mut self, now: Time) {
@@ -248,10 +264,11 @@ impl Replica {
             return true;
         };
         seat.grants.insert(from, sent);
-        seat.grants.retain(|grantor, _| context.grantors.contains(grantor));
+        let grantors = context.grantors_of(self.group);
+        seat.grants.retain(|grantor, _| grantors.includes(grantor));
         let mut times: Vec<Time> = seat.grants.values().copied().collect();
         times.sort_unstable();
-        let of_majority = times.iter().rev().nth(context.majority() - 1).copied();
+        let of_majority = times.iter().rev().nth(grantors.majority() - 1).copied();
         match (seat.granted_at, of_majority) {
             (None, Some(at)) if now < at + CLAIM_WITHIN => seat.granted_at = Some(at),
             (Some(before), Some(at)) if may_renew => {
@@ -273,12 +290,13 @@ impl Replica {
             second.claim.review(context, now);
         }
         let recent = context.period().times(FRESH_PERIODS);
-        self.verdicts.retain(|grantor, (sent, _)| now < *sent + recent && context.grantors.contains(grantor));
+        let grantors = context.grantors_of(self.group);
+        self.verdicts.retain(|grantor, (sent, _)| now < *sent + recent && grantors.includes(grantor));
         // A grantor that has yet to learn of a higher number would end the replica that was added for it.
         let least = context.groups.get(&self.group).map_or(0, |group| group.wanted(0));
         self.verdicts.retain(|_, (_, verdict)| verdict.wanted >= least);
         let most_say = |what: &dyn Fn(&Verdict) -> bool| {
-            self.verdicts.values().filter(|(_, verdict)| what(verdict)).count() >= context.majority()
+            self.verdicts.values().filter(|(_, verdict)| what(verdict)).count() >= grantors.majority()
         };
         let number = self.seat.as_ref().map(|seat| seat.number);
         let is_held = self.seat().is_some();
@@ -287,7 +305,7 @@ impl Replica {
         let is_enough = most_say(&|one| one.is_enough);
         let is_full = most_say(&|one| one.answer == SeatAnswer::Full);
         let suggested =
-            context.grantors.iter().find_map(|grantor| match self.verdicts.get(grantor)?.1.answer {
+            grantors.members.iter().find_map(|grantor| match self.verdicts.get(grantor)?.1.answer {
                 SeatAnswer::Try(number) => Some(number),
                 _ => None,
             });
@@ -345,7 +363,7 @@ impl Replica {
             return false;
         }
         let has_rival = self.verdicts.values().any(|(_, verdict)| verdict.answer == SeatAnswer::Full);
-        let most_answer = self.verdicts.len() >= context.majority();
+        let most_answer = self.verdicts.len() >= context.grantors_of(self.group).majority();
         has_rival && most_answer && now >= self.since + context.lease(true).times(2)
     }
 

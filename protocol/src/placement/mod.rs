@@ -1,8 +1,8 @@
 //! Replicas: which machines run a component that is not meant for all.
 //!
 //! The replicas of a component in one audience are a [`Group`] with numbered *seats*. A machine leases a seat from a
-//! majority of the fleet's few *grantors*, and renews all its seats with one heartbeat. Grantors keep nothing on disk:
-//! after a start they first listen for as long as a lease lasts.
+//! majority of the few *grantors* of the audience's environments, and renews all that it has from them with one heartbeat.
+//! Grantors keep no seat on disk: after a start they first listen for as long as a lease lasts.
 //!
 //! One grantor is the *planner*. It asks machines for their [offers](fit::Offer) when a seat is free, and invites the
 //! best. An invitation has no force: the machine checks its own capacity, and needs the majority.
@@ -20,11 +20,13 @@
 //! | `planner` | filling free seats |
 //! | `scaling`, `usage` | the number that the load asks for; the past, and forecasts from it |
 //! | `grantor`, `status` | joins the last four; reports on them |
+//! | `desk` | a machine's dealings with one set of grantors, of which it may be one |
 //!
 //! `node/placing.rs` connects all this to rollouts.
 
 pub(crate) mod book;
 pub mod context;
+pub(crate) mod desk;
 pub mod fit;
 pub(crate) mod grantor;
 pub(crate) mod holder;

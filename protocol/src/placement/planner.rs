@@ -143,6 +143,10 @@ impl Planner {
         self.searches.values_mut().for_each(|search| (search.retry_at, search.failures) = (Time(0), 0));
     }
 
+    pub(super) fn awaits_offer(&self, from: &NodeId) -> bool {
+        self.poll.as_ref().is_some_and(|poll| poll.awaited.contains(from))
+    }
+
     /// Returns whether a pass is due.
     pub(super) fn take_offer(&mut self, from: NodeId, offer: Offer) -> bool {
         if let Some(poll) = self.poll.as_mut().filter(|poll| poll.awaited.contains(&from)) {

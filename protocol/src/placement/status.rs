@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::context::Group;
+use super::context::{Grantors, Group};
 use super::fit::Obstacles;
 use super::message::{ReplicaState, Usage};
 use super::usage::Recommendation;
@@ -17,9 +17,9 @@ use crate::trust::placement::Replicas;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlacementStatus {
-    /// In the order in which they become planner. Empty while no release has replicas.
+    /// Those of the whole fleet, in the order in which they become planner. Empty while no release has replicas.
     pub grantors: Vec<NodeId>,
-    /// The grantor whose view `groups` is. With `None` they list no replicas.
+    /// A grantor whose view `groups` has, of some at least. With `None` they list no replicas.
     pub told_by: Option<NodeId>,
     pub groups: Vec<GroupStatus>,
     /// By register, lifted ones too.
@@ -29,6 +29,16 @@ pub struct PlacementStatus {
 impl PlacementStatus {
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty() && self.directives.is_empty()
+    }
+
+    /// In the order in which they become planner.
+    pub fn grantors_of<'a>(&'a self, group: &'a GroupStatus) -> &'a [NodeId] {
+        if group.grantors.is_empty() { &self.grantors } else { &group.grantors }
+    }
+
+    /// Whether one of the group's grantors has said where its replicas are.
+    pub fn knows(&self, group: &GroupStatus) -> bool {
+        self.told_by.is_some() && !group.is_unheard
     }
 }
 
@@ -52,6 +62,15 @@ pub struct GroupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<Record>,
     pub wanted: u16,
+    /// Those of its environments. The list is empty if it has the whole fleet's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grantors: Vec<NodeId>,
+    /// None of its grantors has told of it, whatever those of other groups have.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unheard: bool,
+    /// Earlier grantors that may lack the member list. No exclusive replica runs while they could find a majority.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited: Vec<NodeId>,
     /// The grantor hears from enough others to place replicas.
     pub has_majority: bool,
     /// The grantor has listened for long enough to know all replicas.
@@ -85,7 +104,7 @@ impl ReplicaStatus {
 
 impl GroupStatus {
     /// What the documents alone say.
-    pub(crate) fn of(group: &Group) -> Self {
+    pub(crate) fn of(group: &Group, grantors: &Grantors) -> Self {
         Self {
             id: group.id,
             component: group.component().clone(),
@@ -99,6 +118,9 @@ impl GroupStatus {
             fixed: group.fixed.clone(),
             failover: group.failover.clone(),
             wanted: group.wanted(0),
+            grantors: if grantors.rings.is_empty() { Vec::new() } else { grantors.members.clone() },
+            is_unheard: true,
+            awaited: Vec::new(),
             has_majority: false,
             is_complete: false,
             replicas: Vec::new(),

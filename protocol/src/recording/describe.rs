@@ -166,6 +166,8 @@ fn describe_frame(bytes: &[u8]) -> String {
         Ok(Frame::FirstLeaseRequest { round, .. }) => format!("the first request for lease {round}"),
         Ok(Frame::LeasePending { round, .. }) => format!("word that lease {round} waits for a roll call"),
         Ok(Frame::RollCall) => "a roll call".to_owned(),
+        Ok(Frame::AdoptionsRequest) => "a question about adopted censuses".to_owned(),
+        Ok(Frame::Adoptions(_)) => "word of adopted censuses".to_owned(),
         Ok(Frame::Present { is_on_trial: true }) => "word of being on trial".to_owned(),
         Ok(Frame::Present { is_on_trial: false }) => "word of being present".to_owned(),
         Ok(Frame::CheckRequest { rollout }) => format!("a request to check {}", rollout.0.short()),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::JURY_MAX;
 use crate::mutations::swappable;
 
 /// How many jurors there are, how many of them may fail or lie, and how many must agree.
@@ -21,6 +22,11 @@ impl Quorum {
         let jurors = if jurors == 0 { 1 } else { jurors };
         let faulty = (jurors - 1) / 3;
         Self { jurors, faulty, quorum: (jurors + faulty + 2) / 2 }
+    }
+
+    /// For a jury that is drawn from so many voters.
+    pub fn among(voters: usize) -> Self {
+        Self::of(u32::try_from(voters.min(JURY_MAX)).unwrap_or(u32::MAX))
     }
 
     /// Jurors needed to stop: f + 1, so that one of them is honest.

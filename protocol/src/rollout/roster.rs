@@ -7,6 +7,7 @@ use super::quorum::Quorum;
 use crate::bounds::{
     BAKE_PERIODS, BEACON_QUIET, DIRECT_FLEET_MAX, JURY_BEACONS_PER_SECOND, JURY_MAX, LARGE_PERIOD_MIN,
 };
+use crate::committee::voters_among;
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
@@ -29,7 +30,7 @@ pub struct Roster {
     pub quorum: Quorum,
     /// The sizes of the waves; the last is the number of members.
     pub targets: Vec<u32>,
-    /// Every elector is a juror, so waves must leave a quorum off trial.
+    /// Every voter of the release's environments is a juror, so waves must leave a quorum off trial.
     pub everybody_judges: bool,
     /// The fleet is too large for direct links, so beacons come late and seldom. Members say when they have baked.
     pub is_large: bool,
@@ -74,10 +75,15 @@ impl Roster {
     pub fn draw(rollout: RolloutId, manifest: &Manifest, census: &Census) -> Self {
         let takes_part = |index: usize| !manifest.left_out.contains(index);
         let members = || census.members.iter().enumerate().filter(|(position, _)| takes_part(*position));
-        let mut jury: Vec<NodeId> =
-            members().filter(|(_, member)| member.elector).map(|(_, member)| member.node).collect();
+        let electors: Vec<&Member> =
+            members().map(|(_, member)| member).filter(|member| member.elector).collect();
+        let elector_count = electors.len();
+        let voters = voters_among(electors, census, &manifest.select.rings);
+        let mut jury: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
         let everybody_judges = jury.len() <= JURY_MAX;
-        let is_large = manifest.large_fleet || jury.len() > DIRECT_FLEET_MAX;
+        // With more electors than a jury has seats, members do not hear each other, however small this jury is.
+        let is_unheard = everybody_judges && elector_count > JURY_MAX;
+        let is_large = manifest.large_fleet || elector_count > DIRECT_FLEET_MAX || is_unheard;
         let of_bundle =
             |id: Digest| Digest::of_parts("groundswell 2026 bundle", &[&id.0, &manifest.census.0]);
         let seed = manifest.bundle.as_ref().map_or(rollout, |bundle| RolloutId(of_bundle(bundle.id)));

@@ -2,26 +2,12 @@
 //!
 //! A machine that takes a dataset over tells a majority of the witnesses other than the former owner. An owner that
 //! starts asks at least half of the witnesses other than itself. So it meets one that knows of its successor.
+//!
+//! No time limit ends the wait. An owner that hears too few cannot tell a lost network from having been replaced.
 
 use crate::committee::majority;
 use crate::identity::NodeId;
 use crate::mutations::swappable;
-use crate::time::Span;
-
-/// After this time an owner starts without its witnesses, since a database that is cut off from them may still have
-/// its clients.
-pub const PATIENCE: Span = Span::seconds(60);
-
-/// What has come of asking the witnesses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hearing {
-    Enough,
-    Pending,
-    /// Some have answered within [`PATIENCE`], but too few.
-    TooFew,
-    /// None has.
-    Nobody,
-}
 
 /// The answers that one machine has had since it began to ask.
 #[derive(Clone, Copy, Debug)]
@@ -30,25 +16,31 @@ pub struct Answers<'a> {
     pub witnesses: &'a [NodeId],
     /// The other machines that have answered.
     pub answered: &'a [NodeId],
-    pub waited: Span,
 }
 
 impl Answers<'_> {
     /// Judges them for a dataset whose last known owner is `owner`. That is this machine if there is none yet.
-    pub fn hearing(&self, owner: NodeId) -> Hearing {
-        swappable!(hearing());
+    pub fn are_enough(&self, owner: NodeId) -> bool {
+        swappable!(are_answers_enough());
         let others = || self.witnesses.iter().filter(|witness| **witness != owner);
-        let heard =
-            others().filter(|witness| **witness == self.me || self.answered.contains(witness)).count();
+        let heard = others().filter(|witness| self.has_heard(witness)).count();
         let all = others().count();
-        let needed = if owner == self.me { all.div_ceil(2) } else { majority(all).min(all) };
-        if heard >= needed {
-            return Hearing::Enough;
+        if owner == self.me {
+            return heard >= all.div_ceil(2);
         }
-        if self.waited < PATIENCE {
-            return Hearing::Pending;
-        }
-        if self.answered.is_empty() { Hearing::Nobody } else { Hearing::TooFew }
+        // An owner that has answered knows of its successor, so a move between two voters needs no third.
+        let has_told_owner = self.witnesses.contains(&owner) && self.has_heard(&owner);
+        let needed = if has_told_owner { majority(all + 1) - 1 } else { majority(all).min(all) };
+        heard >= needed
+    }
+
+    /// Returns the witnesses that have not answered.
+    pub fn silent(&self) -> impl Iterator<Item = &NodeId> {
+        self.witnesses.iter().filter(|witness| !self.has_heard(witness))
+    }
+
+    fn has_heard(&self, witness: &NodeId) -> bool {
+        *witness == self.me || self.answered.contains(witness)
     }
 }
 
@@ -62,13 +54,9 @@ mod tests {
     }
 
     fn is_enough(me: u8, owner: u8, witnesses: u8, answered: u8) -> bool {
-        let answers = Answers {
-            me: PublicKey([me; 32]),
-            witnesses: &nodes(witnesses),
-            answered: &nodes(answered),
-            waited: Span(0),
-        };
-        answers.hearing(PublicKey([owner; 32])) == Hearing::Enough
+        let answers =
+            Answers { me: PublicKey([me; 32]), witnesses: &nodes(witnesses), answered: &nodes(answered) };
+        answers.are_enough(PublicKey([owner; 32]))
     }
 
     #[test]
@@ -88,5 +76,11 @@ mod tests {
         assert!(is_enough(1, 0, 0b11, 0));
         assert!(is_enough(0, 0, 0b111, 0b100));
         assert!(!is_enough(0, 0, 0b11, 0));
+    }
+
+    #[test]
+    fn a_move_between_two_voters_needs_no_tie_breaker() {
+        assert!(is_enough(1, 0, 0b111, 0b001));
+        assert!(!is_enough(1, 0, 0b111, 0));
     }
 }

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::claim::{Claim, DatasetId, Position};
-use super::hearing::{Answers, Hearing};
+use super::hearing::Answers;
 use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::trust::names::ComponentName;
@@ -275,9 +275,7 @@ impl Situation<'_> {
             return Verdict::Hold(Obstacle::Elsewhere { on: predecessor.owner });
         }
 
-        // Without files there are no clients to serve, so patience never ends.
-        let is_unheard = self.placed.is_some() && self.answers.hearing(self.me()) != Hearing::Enough;
-        if self.must_wait(self.me()) || (is_unheard && !has_files) {
+        if self.must_wait(self.me()) {
             return Verdict::Wait;
         }
         Verdict::Start(self.first_claim())
@@ -285,7 +283,7 @@ impl Situation<'_> {
 
     /// Data that each machine has for itself has no successor to fear.
     fn must_wait(&self, owner: NodeId) -> bool {
-        self.placed.is_some() && !self.is_running && self.answers.hearing(owner) == Hearing::Pending
+        self.placed.is_some() && !self.is_running && !self.answers.are_enough(owner)
     }
 
     fn obstacle_from(&self, later: &Claim) -> Obstacle {

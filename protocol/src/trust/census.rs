@@ -8,6 +8,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use super::inventory::{DEVICE_ROLE, Description, Inventory, ROLE_LABEL};
 use super::names::is_label;
 use crate::bounds::{LABELS_MAX, MEMBERS_MAX};
+use crate::committee::{Committee, OWN_VOTERS_SINCE, voters_for};
 use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::search::index_of;
@@ -56,11 +57,19 @@ pub struct Members {
     /// Those that are no devices; empty if there are none of those.
     beside_devices: Vec<NodeId>,
     pub(crate) electors_digest: [u8; 32],
+    /// The voters of each ring; empty while all environments share theirs.
+    pub(crate) voters_by_ring: Vec<Vec<NodeId>>,
+    pub(crate) hubs: Vec<NodeId>,
 }
 
 impl Members {
     pub fn is_device(&self, node: &NodeId) -> bool {
         self.devices.binary_search(node).is_ok()
+    }
+
+    /// `ring` is an index into the census' rings.
+    pub(crate) fn voters_in(&self, ring: u16) -> &[NodeId] {
+        self.voters_by_ring.get(usize::from(ring)).unwrap_or(&self.electors)
     }
 
     pub fn always_on(&self) -> &[NodeId] {
@@ -188,7 +197,37 @@ impl Census {
             electors_digest: Digest::of(&crate::wire::codec::encode(&electors)).0,
             electors,
             devices,
+            voters_by_ring: self.voters_by_ring(),
+            hubs: Committee::Hubs.members(self),
         }
+    }
+
+    fn voters_by_ring(&self) -> Vec<Vec<NodeId>> {
+        if !self.has_own_voters() {
+            return Vec::new();
+        }
+        let voters_in = |ring: &String| -> Vec<NodeId> {
+            voters_for(self, std::slice::from_ref(ring)).iter().map(|voter| voter.node).collect()
+        };
+        self.rings.iter().map(voters_in).collect()
+    }
+
+    /// Orders censuses: by their policy, since a later one outranks any version, and then by their version.
+    pub fn order(&self) -> u64 {
+        (u64::from(self.policy) << 32) | u64::from(self.version)
+    }
+
+    /// Whether each environment has [committees](crate::committee) of its own. Otherwise all share the fleet's.
+    pub fn has_own_voters(&self) -> bool {
+        self.needs_agent >= OWN_VOTERS_SINCE
+    }
+
+    pub fn ring_of(&self, node: &NodeId) -> Option<&str> {
+        self.rings.get(usize::from(self.member(node)?.ring)).map(String::as_str)
+    }
+
+    pub fn is_in_ring(&self, member: &Member, ring: &str) -> bool {
+        self.rings.get(usize::from(member.ring)).is_some_and(|name| name == ring)
     }
 
     /// As far as the census is joined with an inventory.

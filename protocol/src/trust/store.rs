@@ -124,6 +124,20 @@ impl Trust {
         });
     }
 
+    /// Returns the censuses up to the newest, by [order](Census::order).
+    pub(crate) fn census_history(&self) -> Vec<&Census> {
+        let mut history: Vec<&Census> = self.censuses.iter().map(|(_, census)| census.as_ref()).collect();
+        // Of two with the same order, the one with the lower id counts, so it goes last.
+        history.reverse();
+        history.sort_by_key(|census| census.order());
+        history
+    }
+
+    /// Whether it holds a census under which all environments shared their voters.
+    pub(crate) fn has_census_with_shared_voters(&self) -> bool {
+        self.censuses.iter().any(|(_, census)| !census.has_own_voters())
+    }
+
     pub fn census_count(&self) -> usize {
         self.censuses.len()
     }

@@ -12,6 +12,7 @@ use crate::bounds::{
     FACTS_PER_FRAME_MAX, FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, OFFER_ENTRIES_MAX, PUBLISHERS_MAX,
     SUMMARY_ENTRIES_MAX, VOTE_MARKS_MAX,
 };
+use crate::committee::handover::Adoptions;
 use crate::device::patch::{Patch, Sketch};
 use crate::digest::Digest;
 use crate::facts::{RolloutId, SignedFact};
@@ -186,6 +187,9 @@ pub enum Frame {
         /// As in `FactsOffer`.
         listing: Vec<u8>,
     },
+    /// Asks a voter which census it has on its disk, and what it knows of the others'.
+    AdoptionsRequest,
+    Adoptions(Adoptions),
 }
 
 /// What a juror knew when it was asked. The link or tunnel vouches for its sender.
@@ -255,7 +259,8 @@ impl Frame {
             Self::Gossip(_) | Self::Digest { .. } => true,
             Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
             Self::FirstLeaseRequest { .. } | Self::LeasePending { .. } => true,
-            Self::RollCall | Self::Present { .. } => true,
+            Self::RollCall | Self::Present { .. } | Self::AdoptionsRequest => true,
+            Self::Adoptions(adoptions) => adoptions.is_valid(),
             Self::NewsRequest { .. } | Self::News(_) => true,
             Self::VotesHeld { marks, .. } => marks.len() <= VOTE_MARKS_MAX as usize,
             Self::PackedFacts { batch, .. } => batch.len() <= FRAME_MAX,

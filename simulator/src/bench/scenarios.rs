@@ -30,6 +30,7 @@ pub(super) fn rollout(nodes: u32) -> Scenario {
         back_to: 0,
         installed: true,
         gossip: true,
+        own_voters: false,
         links: LinkSpec::default(),
         load: LoadSpec::default(),
         classes: Vec::new(),

@@ -10,6 +10,7 @@ use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::unavailable::Unavailable;
 
 use super::Checkers;
+use crate::scenario::Group;
 use crate::time::Moment;
 
 /// By then every elector must have noticed that a machine is off.
@@ -17,8 +18,18 @@ const NOTICED_MILLISECONDS: u64 = 300_000;
 /// A roll call is reused for this much longer with each member.
 const ROLL_MILLISECONDS_PER_MEMBER: u64 = 20;
 
-/// A zone, or with `None` the fleet.
-type Scope<'a> = Option<&'a str>;
+/// The machines that count in one budget. `None` stands for all.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    zone: Option<&'a str>,
+    ring: Option<&'a str>,
+}
+
+impl Scope<'_> {
+    fn includes(self, labels: &Group) -> bool {
+        self.zone.is_none_or(|zone| labels.zone == zone) && self.ring.is_none_or(|ring| labels.ring == ring)
+    }
+}
 
 impl Checkers {
     /// A trial lasts from its switch until it has passed or the old version is back, even while the power is off.
@@ -40,27 +51,33 @@ impl Checkers {
         }
     }
 
+    pub fn on_own_voters(&mut self) {
+        self.has_own_voters = true;
+    }
+
     fn noticed_milliseconds(&self) -> u64 {
         let called = if self.is_all_to_all() { 0 } else { self.nodes.len() as u64 };
         NOTICED_MILLISECONDS + called * ROLL_MILLISECONDS_PER_MEMBER
     }
 
     fn is_in(&self, scope: Scope<'_>, machine: u32) -> bool {
-        scope.is_none_or(|zone| self.labels[machine as usize].zone == zone)
+        scope.includes(&self.labels[machine as usize])
     }
 
     /// How many machines a release allows to be unavailable there.
     fn budget(&self, rollout: RolloutId, scope: Scope<'_>) -> Option<usize> {
         let Unavailable { zone, fleet } = self.releases.get(&rollout)?.plan.unavailable;
-        let all = || self.labels.iter().filter(|labels| scope.is_none_or(|zone| labels.zone == zone)).count();
-        Some(match if scope.is_some() { zone } else { fleet }? {
+        let all = || self.labels.iter().filter(|labels| scope.includes(labels)).count();
+        Some(match if scope.zone.is_some() { zone } else { fleet }? {
             Rung::Nodes(nodes) => nodes as usize,
             Rung::Permille(permille) => (all() * usize::from(permille) / 1000).max(1),
         })
     }
 
     fn scopes(&self, machine: u32) -> [Scope<'_>; 2] {
-        [Some(&self.labels[machine as usize].zone), None]
+        let labels = &self.labels[machine as usize];
+        let ring = self.has_own_voters.then_some(labels.ring.as_str());
+        [Scope { zone: Some(&labels.zone), ring }, Scope { zone: None, ring }]
     }
 
     /// Of several budgets the largest counts: a trial cannot be made to end
@@ -80,7 +97,7 @@ impl Checkers {
             let down = self.off.iter().filter(is_down).count();
             (budgets.len() + down > most).then(|| {
                 let trying = budgets.keys().collect::<Vec<_>>();
-                let of = scope.unwrap_or("the fleet");
+                let of = scope.zone.or(scope.ring).unwrap_or("the fleet");
                 format!("begins a trial: in {of}, {trying:?} are on trial and {down} down, and the budget is {most}")
             })
         })

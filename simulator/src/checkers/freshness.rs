@@ -134,6 +134,8 @@ impl JurorContact {
             | Frame::FirstLeaseRequest { .. }
             | Frame::LeasePending { .. }
             | Frame::RollCall
+            | Frame::AdoptionsRequest
+            | Frame::Adoptions(_)
             | Frame::Present { .. }
             | Frame::CheckRequest { .. } => {}
         }

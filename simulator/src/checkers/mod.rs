@@ -130,6 +130,8 @@ pub struct Checkers {
     /// The new ring of each machine that does not know of it yet, by machine and census version.
     moves: BTreeMap<(u32, u32), String>,
     electors: usize,
+    /// Each ring has its own voters, and so its own budgets.
+    has_own_voters: bool,
     clocks: windows::WallClocks,
     /// The pins that each machine knows, by register.
     pins: BTreeMap<(u32, u16), Pin>,
@@ -202,6 +204,7 @@ impl Checkers {
             labels: fleet.labels.clone(),
             moves: BTreeMap::new(),
             electors: fleet.labels.iter().filter(|labels| labels.elector).count(),
+            has_own_voters: fleet.has_own_voters(),
             clocks: windows::WallClocks::default(),
             pins: BTreeMap::new(),
             on_trial: BTreeSet::new(),

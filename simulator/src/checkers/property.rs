@@ -25,6 +25,7 @@ pub enum Property {
     S18,
     S19,
     S24,
+    S27,
     L1,
     L2,
     L3,
@@ -33,10 +34,11 @@ pub enum Property {
     L6,
     L7,
     L8,
+    L11,
 }
 
 impl Property {
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 30] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -57,6 +59,7 @@ impl Property {
         Self::S18,
         Self::S19,
         Self::S24,
+        Self::S27,
         Self::L1,
         Self::L2,
         Self::L3,
@@ -65,6 +68,7 @@ impl Property {
         Self::L6,
         Self::L7,
         Self::L8,
+        Self::L11,
     ];
 
     pub fn is_safety(self) -> bool {

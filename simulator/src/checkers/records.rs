@@ -35,6 +35,7 @@ impl Checkers {
             Record::Installed { component, installed } => self.update_trial(machine, component, installed),
             Record::Usage { .. }
             | Record::Boot(_)
+            | Record::Adoptions(_)
             | Record::Progress { .. }
             | Record::Binding { .. }
             | Record::Tombstone { .. }

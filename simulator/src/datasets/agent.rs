@@ -1,10 +1,9 @@
 //! Drives the core's rules as the agent does.
 
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::state::hearing::{Answers, Hearing};
+use groundswell_protocol::state::hearing::Answers;
 use groundswell_protocol::state::ownership::{Files, Situation, Verdict};
 use groundswell_protocol::state::{Claim, DatasetId};
-use groundswell_protocol::time::Span;
 
 use super::checker::{FactId, Inquiry};
 use super::machine::{Asking, Snapshot, keep};
@@ -54,7 +53,6 @@ impl World {
                 me: node(index),
                 witnesses: &disk.view.witness_nodes(),
                 answered: asking.map_or(&[], |asking| &asking.answered),
-                waited: Span::seconds(asking.map_or(0, |asking| self.now_s - asking.inquiry.began_s)),
             },
             holding: &disk.holding,
             files: disk.files(),
@@ -113,8 +111,7 @@ impl World {
     fn try_to_start(&mut self, index: usize) {
         let former_owner = self.machines[index].asking.as_ref().and_then(|asking| asking.former_owner);
         let (verdict, last_owner) = self.consult(index, |situation| {
-            let is_pending =
-                former_owner.is_some_and(|owner| situation.answers.hearing(owner) == Hearing::Pending);
+            let is_pending = former_owner.is_some_and(|owner| !situation.answers.are_enough(owner));
             (if is_pending { Verdict::Wait } else { situation.decide() }, situation.last_owner())
         });
         match verdict {

@@ -11,8 +11,6 @@ use super::MACHINES;
 use super::machine::{Disk, Machine, View};
 use super::writes::{Data, Writes};
 
-const PATIENCE_S: u64 = 60;
-
 #[derive(Debug)]
 pub struct Violation {
     /// Its name in `protocol/PROPERTIES.md`.
@@ -37,7 +35,7 @@ struct Line {
     dataset: DatasetId,
     began_s: u64,
     succeeds: BTreeSet<LineId>,
-    /// When its service first ran without losing patience, and under which member list.
+    /// When its service first ran, and under which member list.
     announced: Option<(u64, u64)>,
 }
 
@@ -58,7 +56,7 @@ struct Agreement {
 
 /// How things stood when a machine began to ask.
 pub(super) struct Inquiry {
-    pub(super) began_s: u64,
+    began_s: u64,
     census: u64,
     /// What most of the witnesses knew, whichever of them is left out.
     lodged: Vec<FactId>,
@@ -95,9 +93,7 @@ impl Checker {
     }
 
     pub(super) fn note_running(&mut self, disk: &Disk, inquiry: &Inquiry) {
-        if let Some(line) = disk.provenance.line
-            && self.is_patient(inquiry)
-        {
+        if let Some(line) = disk.provenance.line {
             self.lines[line].announced.get_or_insert((self.now_s, inquiry.census));
         }
     }
@@ -120,11 +116,7 @@ impl Checker {
         }
     }
 
-    fn is_patient(&self, inquiry: &Inquiry) -> bool {
-        self.now_s - inquiry.began_s < PATIENCE_S
-    }
-
-    /// Returns what a machine must have learnt, if it has waited for its witnesses.
+    /// Returns what a machine must have learnt from its witnesses.
     fn lodged<'a>(&'a self, inquiry: &'a Inquiry) -> impl Iterator<Item = (FactId, &'a Fact)> {
         let lodged = if self.last_lost_disk_s < inquiry.began_s { inquiry.lodged.as_slice() } else { &[] };
         lodged.iter().map(|fact| (*fact, &self.facts[*fact]))
@@ -140,11 +132,8 @@ impl Checker {
         if !self.writes.includes(data, disk.provenance.data) {
             self.report("S21", format!("machine {machine} starts on less than it has recorded"));
         }
-        let is_unasked_and_empty = data == Data::EMPTY && disk.provenance.consent.is_none();
-        if self.is_patient(inquiry) || is_unasked_and_empty {
-            self.check_no_second_dataset(machine, claim, inquiry);
-        }
-        if !self.is_patient(inquiry) || self.forked.contains(&claim.dataset) {
+        self.check_no_second_dataset(machine, claim, inquiry);
+        if self.forked.contains(&claim.dataset) {
             return;
         }
         if let Some(agreement) = disk.provenance.consent {
@@ -220,7 +209,7 @@ impl Checker {
             own => {
                 let mut known =
                     Vec::from_iter(own.into_iter().chain(agreement.and_then(|agreed| agreed.copied)));
-                if let Some(inquiry) = inquiry.filter(|inquiry| self.is_patient(inquiry)) {
+                if let Some(inquiry) = inquiry {
                     known.extend(self.lodged(inquiry).map(|(_, fact)| fact.line));
                 }
                 self.begin_line(machine, claim.dataset, &known)

@@ -5,6 +5,7 @@
 //!
 //! Built only with the `exam` feature, which no shipped build enables.
 
+mod committees;
 pub mod coverage;
 mod environments;
 pub mod gates;
@@ -114,6 +115,8 @@ pub fn scenario_for(mutation: Mutation, seed: u64, (fewest, most): (u32, u32)) -
         large_fleets::scenario(mutation)
     } else if environments::MUTATIONS.contains(&mutation) {
         environments::scenario(mutation)
+    } else if committees::MUTATIONS.contains(&mutation) {
+        committees::scenario(mutation)
     } else if migrations::MUTATIONS.contains(&mutation) {
         migrations::scenario()
     } else if replicas::MUTATIONS.contains(&mutation) {

@@ -87,6 +87,8 @@ shipped![
     "limited-key",
     "moved-machine",
     "confinement",
+    "staging-off",
+    "own-voters",
 ];
 
 pub fn names() -> Vec<&'static str> {

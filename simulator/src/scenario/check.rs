@@ -340,7 +340,12 @@ impl Scenario {
                 let what = "a share cannot exceed 100%".to_owned();
                 Err(invalid(part, &format!("{}%", permille / 10), what, Some("100%".to_owned())))
             }
-            Act::KillFlag { .. } | Act::Split { .. } | Act::Heal | Act::Core | Act::Rotate => Ok(()),
+            Act::KillFlag { .. }
+            | Act::Split { .. }
+            | Act::Heal
+            | Act::Core
+            | Act::Rotate
+            | Act::OwnVoters => Ok(()),
             Act::Fault(ref fault) => {
                 fault.selectors().try_for_each(|who| self.check_selector(part, who))?;
                 match fault.invalid_field() {

@@ -27,7 +27,9 @@ fn with_faults(name: &str, seed: u64) -> Scenario {
 fn check_seeds(seeds: RangeInclusive<u64>) {
     let mut failures = Vec::new();
     for seed in seeds {
-        for name in ["rollback-stays", "limited-key", "moved-machine", "confinement"] {
+        for name in
+            ["rollback-stays", "limited-key", "moved-machine", "confinement", "staging-off", "own-voters"]
+        {
             let (result, _) = play(&with_faults(name, seed), seed, false);
             if result != RunResult::Held {
                 failures.push(format!("{name}, seed {seed}: {result:?}"));

@@ -74,6 +74,9 @@ pub struct Scenario {
     /// If false, facts spread only by sync.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub gossip: bool,
+    /// Whether each ring has its own voters from the start. Otherwise all share the fleet's, until a step says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own_voters: bool,
     /// How many components a machine may have on trial at once.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub trials_at_once: u32,
@@ -177,6 +180,8 @@ pub enum Act {
     /// An operator revokes the release keys, as after a theft. Finished rollouts keep their result; anything else
     /// signed with those keys becomes invalid.
     Rotate,
+    /// An operator signs the census that gives each ring its own voters.
+    OwnVoters,
     /// Heals a random core of honest machines and permanently cuts off the rest, so the core must finish alone. This is
     /// the last step of a scenario.
     Core,

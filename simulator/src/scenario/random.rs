@@ -43,6 +43,7 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
         back_to: 0,
         installed: true,
         gossip,
+        own_voters: false,
         links: links(root.split("links", 0)),
         load: LoadSpec::default(),
         groups: Vec::new(),

@@ -160,6 +160,7 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
         Act::Fault(_)
         | Act::Core
         | Act::Rotate
+        | Act::OwnVoters
         | Act::KillFlag { .. }
         | Act::Drain { .. }
         | Act::Move { .. }

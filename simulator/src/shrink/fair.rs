@@ -62,6 +62,7 @@ fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
             | Act::Move { .. }
             | Act::Enrol { .. }
             | Act::Rotate
+            | Act::OwnVoters
             | Act::KillFlag { .. }
             | Act::Drain { .. }
             | Act::Scale { .. }

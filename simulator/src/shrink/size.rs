@@ -104,6 +104,7 @@ fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
         | Act::Heal
         | Act::Core
         | Act::Rotate
+        | Act::OwnVoters
         | Act::KillFlag { .. }
         | Act::Scale { .. }
         | Act::Command { .. }

@@ -283,6 +283,7 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
         back_to: 0,
         installed: true,
         gossip: true,
+        own_voters: false,
         links,
         load: question.load,
         plan: plan.clone(),

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 
@@ -180,7 +181,15 @@ impl World {
         if release.plan.unavailable.is_empty() || is_first_install {
             return None;
         }
-        let electors = || (0..self.scenario.nodes).filter(|node| self.fleet.labels[*node as usize].elector);
+        let ring = std::slice::from_ref(&self.fleet.labels[machine as usize].ring);
+        let own_voters = self.fleet.committee(Committee::BudgetGrantors, ring);
+        let votes = |node: &u32| {
+            if self.fleet.has_own_voters() {
+                return own_voters.contains(&self.fleet.nodes[*node as usize]);
+            }
+            self.fleet.labels[*node as usize].elector
+        };
+        let electors = || (0..self.scenario.nodes).filter(votes);
         let grantors = electors().count().min(JURY_MAX);
         let needed = (grantors + grantors.saturating_sub(1) / 3 + 1).div_ceil(2);
         // Requests for a lease are not passed on.

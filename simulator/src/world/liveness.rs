@@ -94,6 +94,7 @@ impl World {
             timeout_factor: if self.scenario.gossip { 1 } else { TIMEOUT_FACTOR_WITHOUT_GOSSIP },
         };
         self.checkers.check_progress(&view);
+        self.check_independence();
         let count = self.scenario.nodes;
         let measured = self.now.as_milliseconds() / 1000 * u64::from(MEASURED_AT_ONCE);
         let turn = u32::try_from(measured % u64::from(count.max(1))).unwrap_or(0);

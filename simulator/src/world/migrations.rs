@@ -108,7 +108,8 @@ impl World {
         }
         let migration = Migration { component, rollout, ring: self.fleet.labels[node as usize].ring.clone() };
         let seed = self.machines[node as usize].rng().draw();
-        let attempt = Attempt::new(self.time_on(node), self.fleet.committee(Committee::DutyGrantors), seed);
+        let grantors = self.fleet.committee(Committee::DutyGrantors, std::slice::from_ref(&migration.ring));
+        let attempt = Attempt::new(self.time_on(node), grantors, seed);
         self.migrations.attempts.insert((node, rollout), (migration, attempt));
         self.wake_migration_at(self.now, (node, rollout));
     }
@@ -236,7 +237,9 @@ impl World {
     fn check_start(&mut self, node: u32, migration: &Migration) {
         let component = &migration.component;
         for ((other, _), job) in &self.migrations.jobs {
-            if job.component == *component && job.ends_at() > self.now {
+            let shares_voters =
+                !self.fleet.has_own_voters() || self.fleet.labels[*other as usize].ring == migration.ring;
+            if job.component == *component && shares_voters && job.ends_at() > self.now {
                 let what = format!("migrates {component} while machine {other} does");
                 self.checkers.record_violation(self.now, Property::S17, Some(node), what);
             }

@@ -21,6 +21,7 @@ pub mod fingerprint;
 pub mod flows;
 mod gates;
 pub mod gossip;
+mod independence;
 mod install;
 mod lies;
 pub mod links;
@@ -229,6 +230,9 @@ impl World {
             &scenario.releases.iter().filter_map(|release| release.keys_of.as_deref()).collect(),
             &root,
         );
+        if scenario.own_voters {
+            fleet.begin_with_own_voters();
+        }
         let releases = fleet.releases(&scenario);
         let nodes = fleet.nodes.len();
         let reader = CachingReader::new(nodes, options.signature_cache.clone());

@@ -1,4 +1,4 @@
-//! The world's side of replicas: which processes run where, an operator's directives, and S15, S16, L7 and L8.
+//! The world's side of replicas: which processes run where, an operator's directives, and S15, S16, S27, L7 and L8.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,7 +156,7 @@ impl World {
         }
     }
 
-    /// S15, S16 and L8, when a machine is about to run `tree`.
+    /// S15, S16, S27 and L8, when a machine is about to run `tree`.
     pub(super) fn start_replica(&mut self, node: u32, component: &ComponentName, tree: Digest) {
         let now = self.now;
         let seat = self.machines[node as usize].seat(component);
@@ -172,8 +172,9 @@ impl World {
             } else if let Some((other, _)) = placed.running(now).find(|(_, other)| other.seat == seat)
                 && !self.gives_its_seat_away(other)
             {
-                violations
-                    .push((Property::S15, format!("starts {component} in the seat of machine {other}")));
+                let have_grantors_changed = self.fleet.has_own_voters() && self.fleet.census_version() > 1;
+                let property = if have_grantors_changed { Property::S27 } else { Property::S15 };
+                violations.push((property, format!("starts {component} in the seat of machine {other}")));
             }
         }
         let taken = self.replicas.taken(node, now) + u64::from(placed.spec.takes);
@@ -213,10 +214,11 @@ impl World {
     }
 
     /// What a grantor makes of a component, to explain a violation.
-    fn view_of(&self, name: &ComponentName) -> Option<String> {
+    fn view_of(&self, release: &Release) -> Option<String> {
+        let name = &release.spec.component;
         let mut views = self
             .fleet
-            .grantors()
+            .grantors(release)
             .into_iter()
             .filter_map(|node| self.machines[node as usize].status(self.now));
         let group = views.next()?.placement.groups.into_iter().find(|group| group.component == *name)?;
@@ -308,25 +310,26 @@ impl World {
     }
 
     /// L7: among the machines that reach most grantors, the wanted number runs, or as many as fit.
-    pub(super) fn unsettled_replicas(&self) -> Option<(&ComponentName, String)> {
+    pub(super) fn unsettled_replicas(&self) -> Option<(&Release, String)> {
         // A liar may keep a seat that it does not use, and directives need gossip to arrive in time.
         if !self.replicas.are_used() || !self.liars.is_empty() || !self.scenario.gossip {
             return None;
         }
         let now = self.now;
-        let grantors = self.fleet.grantors();
         let is_up = |node: u32| {
             let machine = &self.machines[node as usize];
             machine.is_on() && self.must_settle(node) && !machine.disk.rejects_writes()
         };
-        let counts = |node: &u32| {
+        let counts = |node: &u32, grantors: &[u32]| {
             let reached = grantors
                 .iter()
                 .filter(|one| is_up(**one) && (*one == node || self.links.connected(*node, **one)));
             is_up(*node) && self.fleet.is_enrolled(*node) && reached.count() > grantors.len() / 2
         };
-        let machines: Vec<u32> = (0..self.scenario.nodes).filter(counts).collect();
         self.placed_releases().find_map(|(release, placed)| {
+            let grantors = self.fleet.grantors(release);
+            let machines: Vec<u32> =
+                self.machines_in_rings_of(release).filter(|node| counts(node, &grantors)).collect();
             let name = &release.spec.component;
             let wanted = self.wanted(release, placed);
             let (holders, others): (Vec<u32>, Vec<u32>) =
@@ -356,14 +359,14 @@ impl World {
                     .find(is_outdated)
                     .map(|node| format!("machine {node} runs another version of {name}"))
             };
-            what.map(|what| (name, what))
+            what.map(|what| (release, what))
         })
     }
 
     /// Returns whether L7 is violated.
     pub(super) fn report_unsettled_replicas(&mut self) -> bool {
-        let Some((name, what)) = self.unsettled_replicas() else { return false };
-        let what = format!("{what}; {}", self.view_of(name).unwrap_or_default());
+        let Some((release, what)) = self.unsettled_replicas() else { return false };
+        let what = format!("{what}; {}", self.view_of(release).unwrap_or_default());
         self.checkers.record_violation(self.now, Property::L7, None, what);
         true
     }

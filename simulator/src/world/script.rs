@@ -123,6 +123,12 @@ impl World {
                 }
             }
             Act::Core => self.isolate_healthy_subset(step),
+            Act::OwnVoters => {
+                let census = self.fleet.give_own_voters();
+                self.checkers.on_own_voters();
+                self.narrator.log(self.now, "each ring gets its own voters");
+                self.submit(0, census, None);
+            }
             Act::Rotate => self.rotate(),
             Act::Command { release, order } => self.command(release, order),
             Act::Approve { release, ring } => self.approve(release, &ring),

@@ -247,6 +247,8 @@ pub struct Migration {
     /// Tells the claims of one machine apart.
     pub token: u64,
     pub step: duty::Step,
+    /// The machine asks its environment's own voters, and not those that all have shared.
+    pub has_own_voters: bool,
 }
 
 impl Request for Migration {
@@ -254,7 +256,12 @@ impl Request for Migration {
     const TIME_LIMIT: Duration = Duration::from_millis(duty::ANSWER_TIMEOUT.0);
 
     fn to_call(&self) -> Call {
-        Call::Migration { migration: self.migration.clone(), token: self.token, step: self.step.clone() }
+        Call::Migration {
+            migration: self.migration.clone(),
+            token: self.token,
+            step: self.step.clone(),
+            has_own_voters: self.has_own_voters,
+        }
     }
 }
 

@@ -92,7 +92,7 @@ fn requests_have_the_json_that_released_agents_read() {
     );
     let migration = duty::Migration { component: web(), rollout, ring: "live".to_owned() };
     assert_json(
-        &request::Migration { migration, token: 7, step: duty::Step::End(Ok(())) },
+        &request::Migration { migration, token: 7, step: duty::Step::End(Ok(())), has_own_voters: false },
         concat!(
             r#"{"call":"migration","migration":{"component":"web","rollout":"DIGEST","ring":"live"},"#,
             r#""token":7,"step":{"end":{"Ok":null}}}"#

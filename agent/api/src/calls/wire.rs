@@ -32,50 +32,127 @@ pub const BATCH_ITEMS: usize = 1_024;
 #[serde(tag = "call", rename_all = "snake_case")]
 pub enum Call {
     Waiting,
-    Heard { requests: Vec<Waiting> },
+    Heard {
+        requests: Vec<Waiting>,
+    },
     Routes,
     Challenge,
-    Permitted { permit: Signed },
-    Blobs { digests: Vec<Digest> },
-    Packs { rollout: RolloutId, tree: Digest, known: Option<usize> },
-    Outcome { rollout: RolloutId },
-    JurorView { rollout: RolloutId, known: Vec<Digest> },
+    Permitted {
+        permit: Signed,
+    },
+    Blobs {
+        digests: Vec<Digest>,
+    },
+    Packs {
+        rollout: RolloutId,
+        tree: Digest,
+        known: Option<usize>,
+    },
+    Outcome {
+        rollout: RolloutId,
+    },
+    JurorView {
+        rollout: RolloutId,
+        known: Vec<Digest>,
+    },
     Copies,
-    Copy { head: Signed, step: CopyStep },
-    TarFrame { transfer: Digest, number: u64 },
+    Copy {
+        head: Signed,
+        step: CopyStep,
+    },
+    TarFrame {
+        transfer: Digest,
+        number: u64,
+    },
     State,
-    SendsBackups { within_s: Option<u64> },
+    SendsBackups {
+        within_s: Option<u64>,
+    },
     Receivers,
-    Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
-    Key { header: String, sealed: Option<String> },
+    Witness {
+        step: receivers::Step,
+        items: Vec<(receivers::Item, u64)>,
+    },
+    Key {
+        header: String,
+        sealed: Option<String>,
+    },
     Certificate(Certificate),
-    Migration { migration: duty::Migration, token: u64, step: duty::Step },
-    Scheduled { task: scheduled::TaskId, question: scheduled::Question },
+    Migration {
+        migration: duty::Migration,
+        token: u64,
+        step: duty::Step,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_own_voters: bool,
+    },
+    Scheduled {
+        task: scheduled::TaskId,
+        question: scheduled::Question,
+    },
     Platform,
     Inspect,
-    Upgrades { with_packages: bool },
-    Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
+    Upgrades {
+        with_packages: bool,
+    },
+    Accepts {
+        component: ComponentName,
+        definition: Option<String>,
+        platforms: Vec<String>,
+    },
     Space(SpaceRequest),
     Firewall(Introduction),
-    Compose { project: Project },
+    Compose {
+        project: Project,
+    },
     Offer,
-    HasState { component: ComponentName },
-    Datasets { component: Option<ComponentName>, claims: Vec<Signed> },
-    Snapshots { component: ComponentName },
-    Failover { group: GroupId, question: Box<failover::Question> },
-    StandbyCopies { group: GroupId },
+    HasState {
+        component: ComponentName,
+    },
+    Datasets {
+        component: Option<ComponentName>,
+        claims: Vec<Signed>,
+    },
+    Snapshots {
+        component: ComponentName,
+    },
+    Failover {
+        group: GroupId,
+        question: Box<failover::Question>,
+    },
+    StandbyCopies {
+        group: GroupId,
+    },
     Placement,
-    Served { components: Vec<ComponentName> },
-    Backend { key: PublicKey },
+    Served {
+        components: Vec<ComponentName>,
+    },
+    Backend {
+        key: PublicKey,
+    },
     Report,
-    Troubled { troubles: Troubles },
+    Troubled {
+        troubles: Troubles,
+    },
     Troubles,
-    Found { findings: Findings },
-    Past { component: ComponentName, period: Period },
-    Direct { order: permit::Order },
-    AddHistory { records: Vec<RolloutRecord> },
-    Wire { to: NodeId },
-    RecordAccess { permit: Signed },
+    Found {
+        findings: Findings,
+    },
+    Past {
+        component: ComponentName,
+        period: Period,
+    },
+    Direct {
+        order: permit::Order,
+    },
+    AddHistory {
+        records: Vec<RolloutRecord>,
+    },
+    Wire {
+        to: NodeId,
+    },
+    RecordAccess {
+        permit: Signed,
+    },
 }
 
 impl Call {

@@ -54,7 +54,8 @@ impl Survey for Inquiry<'_> {
     }
 
     fn has_owner(&self) -> Result<bool, CliError> {
-        let datasets = Datasets::ask(self.session.agent(), self.component, &BTreeSet::new())?;
+        let datasets =
+            Datasets::ask(self.session.agent(), self.component, &self.audience.rings, &BTreeSet::new())?;
         Ok(!datasets.owners(&self.session.node, self.audience).within.is_empty())
     }
 

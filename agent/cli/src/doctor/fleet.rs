@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::TroubleKind;
-use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
 use groundswell_explain::health::attention;
 use groundswell_explain::health::components::{coverage, installations};
 use groundswell_explain::{Wording, older_agents};
@@ -24,7 +23,7 @@ const FINDINGS_MAX: usize = 12;
 pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Context) {
     let wording = context.wording(&agent.node);
     check_troubles(findings, agent, &wording);
-    check_quorum(findings, agent, &wording);
+    super::voters::check(findings, agent, &wording);
     check_expiry(findings, agent, &wording);
     super::hosts::check(findings, agent, &wording);
     super::environments::check(findings, &agent.node, context);
@@ -72,63 +71,6 @@ fn check_troubles(findings: &mut Findings, agent: &AgentStatus, wording: &Wordin
             remedy.unwrap_or_else(|| "see `swell status`".to_owned()),
         );
     }
-}
-
-fn check_quorum(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) {
-    let status = &agent.node;
-    let quorum = agent.node.quorum;
-    if !hears_all(status) {
-        let what = "this agent does not hear all machines that may vote";
-        findings.add(
-            "quorum",
-            Level::NotChecked,
-            what,
-            "watch the alert GroundswellAgentDown, and retire machines that are gone",
-        );
-        return;
-    }
-
-    let gone = absent_electors(agent);
-    let electors = status.members.iter().filter(|member| member.enrolment.elector).count() as u64;
-    let present = electors.saturating_sub(gone.len() as u64);
-    // A drawn jury has about the same share of absent machines as all electors have.
-    let needed = (electors * u64::from(quorum.quorum)).div_ceil(u64::from(quorum.jurors).max(1));
-    let about = if electors > u64::from(quorum.jurors) { "about " } else { "" };
-    let state = format!("{present} of {electors} voters answer, and a rollout needs {about}{needed}");
-    let remedy = if gone.is_empty() {
-        "add machines: three can lose one".to_owned()
-    } else {
-        format!(
-            "start the agent on {}, or if it is gone for good: `swell fleet retire {}`",
-            wording.machines(&gone),
-            wording.names.argument(&gone[0])
-        )
-    };
-    match present.checked_sub(needed) {
-        None => {
-            findings.add(
-                "quorum",
-                Level::Problem,
-                format!("no release or rollback can go out: {state}"),
-                remedy,
-            );
-        }
-        Some(0) => findings.add("quorum", Level::Warning, format!("there is none to spare: {state}"), remedy),
-        Some(spare) => findings.ok_unless_found("quorum", format!("{spare} to spare: {state}")),
-    }
-}
-
-fn absent_electors(agent: &AgentStatus) -> Vec<NodeId> {
-    let mut absent = Vec::new();
-    for member in agent.node.members.iter().filter(|member| member.enrolment.elector) {
-        let node = member.enrolment.node;
-        let is_unheard =
-            agent.health.report_of(&node).is_none() && is_silent(&agent.node, member, SILENT_AFTER_MS);
-        if is_unheard || agent.health.is_unanswered(&node) {
-            absent.push(node);
-        }
-    }
-    absent
 }
 
 fn check_expiry(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) {

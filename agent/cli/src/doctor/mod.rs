@@ -8,6 +8,7 @@ mod keys;
 mod neighbours;
 mod ports;
 mod setup;
+mod voters;
 
 use std::fmt::Write;
 use std::path::PathBuf;

@@ -29,18 +29,19 @@ const MACHINES_SHOWN: usize = 20;
   swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
   swell fleet enrol web-1 --labels team=shop,gpu=  # custom; removes gpu
   swell fleet enrol kiosk-4 --device
+  swell fleet enrol --needs-agent 0.6.0            # gives each environment its own voters
 
 The change is sent to the fleet's agent. If none answers, the last line says how to send it.")]
 pub struct EnrolArgs {
     /// The machines, by id (64 hexadecimal digits) or libp2p peer id. Members can also be given by name
-    #[arg(required = true, value_name = "MACHINE")]
+    #[arg(required_unless_present = "needs_agent", value_name = "MACHINE")]
     nodes: Vec<String>,
     /// Labels to give them: `zone` is a rack or a site, `ring` an environment, and `class` a type of machine; other
     /// keys are custom labels [default: as before, else `default`]
     #[arg(long, value_name = "KEY=VALUE,...")]
     labels: Vec<LabelChanges>,
     /// The machine's name [default: as before]
-    #[arg(long, value_parser = parse_label)]
+    #[arg(long, value_parser = parse_label, requires = "nodes")]
     name: Option<String>,
     /// Make it a voter, which suits a machine that is always on [default: as before, else yes]
     #[arg(long, conflicts_with = "no_elector")]
@@ -65,8 +66,8 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
     let keys = context.keys(RoleName::Enrol)?;
-    let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-    let needs = args.least_agent.resolve(before, &handover, &[], &context.names())?;
+    let had_shared_voters = bundle.census().is_some_and(|census| !census.has_own_voters());
+    let needs = args.least_agent.resolve_for_members(&bundle, &handover, &[], &context.names())?;
 
     let named: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, directory)?
         .iter()
@@ -104,6 +105,9 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
 
     handover.check_departures(&bundle, context)?;
 
+    if had_shared_voters && bundle.census().is_some_and(|census| census.has_own_voters()) {
+        details += super::own_voters::TAKEN;
+    }
     details += &describe_own_labels(&named, &names.with_names_of(&named));
     let survey = handover.daemon.as_ref().map(Survey::read).transpose()?;
     let mut notes = match &survey {

@@ -1,12 +1,16 @@
 //! `--needs-agent`: raises the minimum agent version of a policy or census.
 
 use clap::Args;
+use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::census::present_min_agent;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::handover::Handover;
+use super::own_voters;
 use crate::members::describe_members;
 use crate::options::parse_agent;
 
@@ -22,6 +26,29 @@ pub(super) struct MinAgentArgs {
 }
 
 impl MinAgentArgs {
+    /// Like [`Self::resolve`], for the next member list. Also fails if that would give environments their own voters too
+    /// early, whatever `--force` says.
+    pub(super) fn resolve_for_members(
+        &self,
+        bundle: &FleetBundle,
+        handover: &Handover,
+        leaving: &[NodeId],
+        names: &Admitted,
+    ) -> Result<AgentVersion, CliError> {
+        let Some(census) = bundle.census() else {
+            return self.resolve(
+                self.needs_agent.unwrap_or(present_min_agent(bundle)),
+                handover,
+                leaving,
+                names,
+            );
+        };
+        if !census.has_own_voters() && self.needs_agent >= Some(OWN_VOTERS_SINCE) {
+            own_voters::check_step(census, handover, leaving, names)?;
+        }
+        self.resolve(census.needs_agent, handover, leaving, names)
+    }
+
     /// Returns the minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
     ///
     /// Fails if the receiving agent is too old, or if members that are known to be too old would be excluded

@@ -38,6 +38,7 @@ mod key;
 mod min_agent;
 mod namesakes;
 mod notes;
+mod own_voters;
 mod passphrase;
 mod questions;
 mod recovery;

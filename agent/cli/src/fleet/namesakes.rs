@@ -73,6 +73,8 @@ fn data_on(node: NodeId, daemon: &Daemon) -> Result<Option<ComponentName>, CliEr
     let agent = Agent { daemon, node: status };
     let components: BTreeSet<&ComponentName> =
         status.rollouts.iter().map(|rollout| &rollout.component).collect();
+    let own = status.members.iter().find(|member| member.enrolment.node == node);
+    let rings = Vec::from_iter(own.map(|member| member.enrolment.ring.clone()));
     for component in components {
         let holders = all_holders(status, component);
         if holders.iter().any(|(holder, _)| *holder == node) {
@@ -81,7 +83,7 @@ fn data_on(node: NodeId, daemon: &Daemon) -> Result<Option<ComponentName>, CliEr
         let releases = present_releases(component, &Select::default(), agent)?;
         let may_have_data =
             !holders.is_empty() || releases.iter().any(|release| is_removal(&release.manifest));
-        if may_have_data && Datasets::ask(agent, component, &BTreeSet::new())?.is_owner(&node) {
+        if may_have_data && Datasets::ask(agent, component, &rings, &BTreeSet::new())?.is_owner(&node) {
             return Ok(Some(component.clone()));
         }
     }

@@ -41,8 +41,7 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     let nodes = find_nodes(&args.nodes, &bundle, directory)?;
     let keys = context.keys(RoleName::Enrol)?;
 
-    let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-    let needs = args.least_agent.resolve(before, &handover, &nodes, &context.names())?;
+    let needs = args.least_agent.resolve_for_members(&bundle, &handover, &nodes, &context.names())?;
     let change = retire(&mut bundle, &nodes, needs, &keys)?;
     handover.check_departures(&bundle, context)?;
 

@@ -238,7 +238,7 @@ fn check_home(manifest: &Manifest, exported: &Exported, status: &Status) -> Resu
     let is_installed =
         local.is_some_and(|local| local.installed.active.is_some() || local.installed.trial.is_some());
     // Once a release is done, only the grantors can give a machine its first replica.
-    if !is_installed && !hears_grantors(&census, status) {
+    if !is_installed && !hears_grantors(manifest, &census, status) {
         return Err("needs the fleet for its first start (connect this machine, or deploy it with \
                     replicas = \"all\", or in Compose with `mode: global`)");
     }
@@ -263,8 +263,8 @@ fn is_home(manifest: &Manifest, census: &Census, status: &Status) -> bool {
     }
 }
 
-fn hears_grantors(census: &Census, status: &Status) -> bool {
-    let grantors = Committee::SeatGrantors.members(census);
+fn hears_grantors(manifest: &Manifest, census: &Census, status: &Status) -> bool {
+    let grantors = Committee::SeatGrantors.members_for(census, &manifest.select.rings);
     let known = grantors.iter().filter_map(|node| member(status, node));
     known.filter(|grantor| may_answer(grantor, status)).count() >= majority(grantors.len())
 }

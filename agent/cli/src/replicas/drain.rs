@@ -3,10 +3,12 @@
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::effects::of_drain;
+use groundswell_explain::health::member;
 use groundswell_explain::replicas::{describe_machines, drained, name};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
@@ -143,7 +145,10 @@ fn wait_for_replacements(
         has_replica_on(group, machine.node) || lacks_replacement
     };
     let what = format!("not all replicas of {machine} are replaced");
-    let after = wait_while(daemon, "waiting for the replacements", &what, context, is_pending)?;
+    let status = daemon.status()?.node;
+    let rings = Vec::from_iter(member(&status, &machine.node).map(|member| member.enrolment.ring.clone()));
+    let environment = Select { rings, ..Select::default() };
+    let after = wait_while(daemon, &environment, "waiting for the replacements", &what, context, is_pending)?;
 
     let wording = context.wording(&after);
     let mut text = String::new();

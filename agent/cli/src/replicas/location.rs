@@ -54,7 +54,7 @@ impl Search<'_> {
     fn gather(&self, placed: BTreeSet<NodeId>, was_released: bool) -> Result<Evidence, CliError> {
         let Self { agent, component, audience, replicas } = *self;
         let status = agent.node;
-        let datasets = Datasets::ask(agent, component, &placed)?;
+        let datasets = Datasets::ask(agent, component, &audience.rings, &placed)?;
         let mut owners = datasets.owners(status, audience);
         // While it is placed, a machine that merely has old data gets no replica.
         if placed.is_empty() {

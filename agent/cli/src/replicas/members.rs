@@ -106,7 +106,7 @@ fn find_placement(
         return Err(CliError::new(Code::Usage, WHAT, why, "name an agent with --agent"));
     };
 
-    let status = informed_status(daemon, WHAT, context)?;
+    let status = informed_status(daemon, wanted.audience, WHAT, context)?;
     let mut survey = Survey::new(wanted, &rules, census, &status);
     if rules.has_state {
         let Wanted { component, audience, .. } = *wanted;

@@ -121,13 +121,20 @@ fn has_replica_on(group: &GroupStatus, node: NodeId) -> bool {
     group.replicas.iter().any(|replica| replica.node == node)
 }
 
-/// Returns the agent's status, once a grantor has said where all replicas are.
-pub(crate) fn informed_status(daemon: &Daemon, what: &str, context: &Context) -> Result<Status, CliError> {
+/// Returns the agent's status, once grantors have said where all replicas are that a machine of `audience` could have.
+/// Those of other environments may be off.
+pub(crate) fn informed_status(
+    daemon: &Daemon,
+    audience: &Select,
+    what: &str,
+    context: &Context,
+) -> Result<Status, CliError> {
     let began = Instant::now();
     let _spinner = spinner("asking where the replicas are", context.screen);
     loop {
         let status = daemon.status()?.node;
-        let unknown = status.placement.groups.iter().find(|group| !group.is_complete || !group.has_majority);
+        let mut groups = status.placement.groups.iter().filter(|group| group.audience.overlaps(audience));
+        let unknown = groups.find(|group| !group.is_complete || !group.has_majority);
         let Some(group) = unknown else { return Ok(status) };
 
         if began.elapsed() >= PROBLEM_TIMEOUT.mul_f64(1.5) {
@@ -165,10 +172,11 @@ fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
     None
 }
 
-/// Shows a spinner with `label` while any group is pending, and returns the status after that. Gives up on a problem
-/// that lasts; what was ordered stays in force then.
+/// Shows a spinner with `label` while any group in `audience` is pending, and returns the status after that. Gives up on a
+/// problem that lasts; what was ordered stays in force then.
 fn wait_while(
     daemon: &Daemon,
+    audience: &Select,
     label: &str,
     what: &str,
     context: &Context,
@@ -180,9 +188,9 @@ fn wait_while(
     loop {
         let status = daemon.status()?.node;
         let placement = &status.placement;
-        let is_unknown = |group: &GroupStatus| placement.told_by.is_none() || !group.is_complete;
-        let pending: Vec<_> =
-            placement.groups.iter().filter(|group| is_unknown(group) || is_pending(group)).collect();
+        let is_unknown = |group: &GroupStatus| !placement.knows(group) || !group.is_complete;
+        let groups = placement.groups.iter().filter(|group| group.audience.overlaps(audience));
+        let pending: Vec<_> = groups.filter(|group| is_unknown(group) || is_pending(group)).collect();
         let Some(first) = pending.first() else { return Ok(status) };
 
         let wording = context.wording(&status);

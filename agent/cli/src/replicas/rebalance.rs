@@ -13,6 +13,7 @@ use groundswell_protocol::placement::fit::{Choice, Merit, Offer};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::directive::GroupId;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
@@ -60,7 +61,7 @@ struct Move {
 
 pub(crate) fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let status = informed_status(&daemon, WHAT, context)?;
+    let status = informed_status(&daemon, &Select::default(), WHAT, context)?;
     let bundle = daemon.bundle()?;
     let groups = movable_groups(&args.components, &status)?;
     let (settled, busy): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_settled());
@@ -204,7 +205,7 @@ fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<N
 
     let label = format!("moving {} from {machine}", step.component);
     let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);
-    let after = wait_while(daemon, &label, &what, context, is_pending)?;
+    let after = wait_while(daemon, &Select::default(), &label, &what, context, is_pending)?;
 
     let old_holders = holders_in(&before, step.group);
     Ok(holders_in(&after, step.group).into_iter().find(|node| !old_holders.contains(node)))

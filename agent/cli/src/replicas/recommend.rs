@@ -27,7 +27,9 @@ pub struct RecommendArgs {
 }
 
 pub(crate) fn run(args: &RecommendArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let status = informed_status(&context.daemon()?, WHAT, context)?;
+    let daemon = context.daemon()?;
+    let audience = args.group.find(&daemon.status()?.node, WHAT)?.audience.clone();
+    let status = informed_status(&daemon, &audience, WHAT, context)?;
     let group = args.group.find(&status, WHAT)?;
     let Some(recommendation) = &group.recommendation else {
         let why = format!("no replica of {} has been measured yet", name(group));

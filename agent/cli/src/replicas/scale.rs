@@ -67,7 +67,14 @@ pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOut
     } else {
         let is_pending =
             |now: &GroupStatus| now.id == group.id && (now.scaled_to != number || !now.is_settled());
-        wait_while(&daemon, "waiting for the replicas", "not all replicas are ready", context, is_pending)?
+        wait_while(
+            &daemon,
+            &group.audience,
+            "waiting for the replicas",
+            "not all replicas are ready",
+            context,
+            is_pending,
+        )?
     };
     let group = request.group.find(&after, &what)?;
     Ok(CommandOutput::new(render(request, group, &context.wording(&after)), group))

@@ -96,7 +96,8 @@ impl Points {
         saved.retain(|copy| copy.head.component == *component);
         machines.extend(copies.iter().map(|found| &found.copy).chain(&saved).map(|copy| copy.head.owner));
 
-        let witnesses = daemon.bundle()?.census().map(|census| Committee::Witnesses.members(census));
+        let witnesses =
+            daemon.bundle()?.census().map(|census| Committee::Witnesses.members_everywhere(census));
         let witnesses = witnesses.unwrap_or_default();
         let mut asked = members.clone();
         asked.retain(|node| machines.contains(node) || witnesses.contains(node));

@@ -56,6 +56,12 @@ fn node_line(status: &Status, wording: &Wording, screen: Screen) -> String {
 fn agent_lines(agent: &AgentStatus, now: u64) -> String {
     let counters = &agent.counters;
     let mut text = format!("jury    {}\n", guarantee(&agent.node.quorum));
+    if agent.node.environments.len() > 1 {
+        for environment in &agent.node.environments {
+            let _ =
+                writeln!(text, "        for {} alone, {}", environment.name, guarantee(&environment.quorum));
+        }
+    }
     let _ = writeln!(
         text,
         "agent   {}   start {}   process {}, started {}   {} of memory",

@@ -45,8 +45,7 @@ pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosit
 }
 
 fn cells(group: &GroupStatus, agent: &AgentStatus, wording: &Wording, screen: Screen) -> [String; 5] {
-    let number =
-        if agent.node.placement.told_by.is_some() { group.ready().to_string() } else { "?".to_owned() };
+    let number = if agent.node.placement.knows(group) { group.ready().to_string() } else { "?".to_owned() };
     let mut ready = format!("{number} of {}", group.wanted);
     if lacks_replicas(group) {
         ready = screen.warn(&ready);

@@ -92,6 +92,7 @@ pub fn status() -> Status {
         facts: 2,
         takes_all: false,
         needs_agent: Vec::new(),
+        environments: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),
         placement: Default::default(),

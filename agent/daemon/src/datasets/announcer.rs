@@ -78,8 +78,7 @@ impl Datasets {
     /// A new witness gets all bound claims, so that they outlast their owners and every change of the voters.
     fn add_due(&self, pending: &mut Pending) {
         let own = self.peers.own_node();
-        let mut witnesses = if self.membership.is_enrolled() { self.witnesses() } else { Vec::new() };
-        witnesses.retain(|witness| *witness != own);
+        let witnesses = if self.membership.is_enrolled() { self.partners() } else { Vec::new() };
         pending.retain(|witness, _| witnesses.contains(witness));
 
         let unsent = std::mem::take(&mut *lock(&self.unsent));

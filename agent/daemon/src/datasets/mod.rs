@@ -131,7 +131,7 @@ impl Datasets {
         ledger.entries().filter(|(claim, _)| is_wanted(claim)).map(|(_, signed)| signed.clone()).collect()
     }
 
-    /// A guest or a retired machine can call nobody, and a device only its hub.
+    /// Returns those of this machine's environment, whose answers count. A guest can call nobody, and a device only its hub.
     fn witnesses(&self) -> Vec<NodeId> {
         if self.membership.is_device {
             return Vec::new();
@@ -139,7 +139,28 @@ impl Datasets {
         if !self.membership.is_enrolled() && self.membership.guest_record().is_some() {
             return Vec::new();
         }
-        self.peers.committee(Committee::Witnesses)
+        let Some(census) = self.peers.census() else { return Vec::new() };
+        Committee::Witnesses.members_in(&census, census.ring_of(&self.peers.own_node()).unwrap_or_default())
+    }
+
+    /// Returns the other machines with which this one exchanges claims.
+    ///
+    /// The whole fleet's witnesses are among them, since an environment may lose all its machines. They pass the claims on
+    /// to every environment's, so that new machines there learn of them.
+    fn partners(&self) -> Vec<NodeId> {
+        let own = self.peers.own_node();
+        let mut partners = BTreeSet::from_iter(self.witnesses());
+        let Some(census) = self.peers.census() else { return Vec::new() };
+        if partners.is_empty() {
+            return Vec::new();
+        }
+        let of_fleet = Committee::Witnesses.members(&census);
+        if of_fleet.contains(&own) {
+            partners.extend(Committee::Witnesses.members_everywhere(&census));
+        }
+        partners.extend(of_fleet);
+        partners.remove(&own);
+        Vec::from_iter(partners)
     }
 
     /// Exchanges claims with a witness, and returns whether it has answered.
@@ -193,6 +214,7 @@ impl Fleet for Datasets {
                 placed: binding.map(|binding| binding.machines),
                 census,
                 witnesses: self.witnesses(),
+                has_partners: !self.partners().is_empty(),
                 known: lock(&self.ledger).claims_of(component),
                 random: getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?,
             })
@@ -201,9 +223,8 @@ impl Fleet for Datasets {
 
     fn ask(self: Arc<Self>, component: &ComponentName, with_holders: bool) -> mpsc::UnboundedReceiver<Heard> {
         let (heard, receiver) = mpsc::unbounded_channel();
-        let witnesses = self.witnesses();
         // Each sending fails only if nobody waits any more.
-        for witness in witnesses.iter().copied().filter(|witness| *witness != self.peers.own_node()) {
+        for witness in self.partners() {
             let (datasets, component, heard) = (Arc::clone(&self), component.clone(), heard.clone());
             tokio::spawn(async move {
                 tokio::select! {
@@ -212,7 +233,7 @@ impl Fleet for Datasets {
                 }
             });
         }
-        if with_holders && !witnesses.is_empty() {
+        if with_holders && !self.witnesses().is_empty() {
             let component = component.clone();
             tokio::spawn(async move {
                 let _ = heard.send(Heard::Holders { have_copy: self.do_holders_have_copy(&component).await });

@@ -204,7 +204,7 @@ impl Book {
             is_member: &|node| census.member(node).is_some(),
             may_own: &|node| service.possible_owners.contains(node),
             candidates: &service.candidates,
-            voters: &self.plan.voters,
+            voters: &service.voters,
             look_every: self.plan.look_every,
             copies: if is_fenced { &facts.copies } else { &[] },
             held: facts.held,

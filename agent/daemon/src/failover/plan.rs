@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use groundswell_api::takeover::MARK;
 use groundswell_application::homes::uses_files_of;
-use groundswell_protocol::committee::Committee;
+use groundswell_protocol::committee::failover_voters;
 use groundswell_protocol::failover::{Binding, Record, Terms};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Node;
@@ -31,7 +31,6 @@ pub(super) struct Plan {
     fingerprint: Option<u64>,
     /// This is `None` until the documents have been read.
     pub(super) census: Option<Arc<Census>>,
-    pub(super) voters: Vec<NodeId>,
     pub(super) look_every: Span,
     pub(super) services: BTreeMap<GroupId, Arc<Service>>,
     /// The components for which a release with failover is under way here.
@@ -48,6 +47,7 @@ pub(super) struct Service {
     /// The machines of its audience that are in its environment.
     pub(super) possible_owners: BTreeSet<NodeId>,
     pub(super) candidates: Vec<NodeId>,
+    pub(super) voters: Vec<NodeId>,
     pub(super) is_for_this_machine: bool,
     pub(super) is_bound_here: bool,
 }
@@ -82,7 +82,6 @@ impl Plan {
     pub(super) fn read(node: &Node, me: NodeId, census: Arc<Census>, records: &[Record]) -> Self {
         let mut plan = Self {
             fingerprint: node.placement_fingerprint(),
-            voters: Committee::SeatGrantors.members(&census),
             // The voters get about the same number of calls in a fleet of any size.
             look_every: LOOK_EVERY.times(census.members.len().div_ceil(SMALL_FLEET_MAX) as u64),
             ..Self::default()
@@ -128,7 +127,11 @@ fn read_service(
     let group = leader.group;
     let party = gather(leader, bound);
     let home = group.fixed.iter().flatten().find_map(|home| census.member(home));
+    // A retired owner has no environment any more, but its release may name one.
+    let ring = home.and_then(|home| census.ring_of(&home.node));
+    let ring = ring.or(group.manifest.select.rings.first().map(String::as_str)).unwrap_or_default();
     let mut service = Service {
+        voters: failover_voters(census, ring),
         signed: group.signed_home.map(|home| (home, group.binding)),
         is_for_this_machine: census.member(&me).is_some_and(|member| group.is_for(census, member)),
         is_bound_here: group.fixed == Some(vec![me]),

@@ -62,8 +62,6 @@ impl RunGrantor {
 }
 
 pub(super) fn grantors_of(task: &TaskId, own_node: NodeId, census: Option<&Census>) -> Option<Grantors> {
-    if task.ring.is_none() {
-        return Some(Grantors::alone(own_node));
-    }
-    census.map(Grantors::of)
+    let Some(ring) = &task.ring else { return Some(Grantors::alone(own_node)) };
+    Some(Grantors::of(census?, ring))
 }

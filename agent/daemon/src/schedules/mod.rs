@@ -69,12 +69,12 @@ impl Schedules {
             for ((_, name), driver) in self.drivers.iter().filter(|((known, _), _)| *known == component) {
                 let is_wanted = schedules.get(name) == Some(&driver.schedule)
                     && self.task_id(&component, name, &driver.schedule).as_ref() == Some(&driver.task);
-                driver.tell(Conditions { is_wanted, ..conditions(node, &view, &driver.schedule) });
+                driver.tell(Conditions { is_wanted, ..conditions(node, &view, &driver.task) });
             }
             for (name, schedule) in schedules {
                 let Some(task) = self.task_id(&component, &name, &schedule) else { continue };
                 self.drivers.entry((component.clone(), name)).or_insert_with(|| {
-                    let at_first = conditions(node, &view, &schedule);
+                    let at_first = conditions(node, &view, &task);
                     Handle::spawn(self.surroundings.clone(), task, schedule, at_first)
                 });
             }
@@ -120,15 +120,15 @@ impl Schedules {
     }
 }
 
-fn conditions(node: &LocalNode, view: &ComponentView, schedule: &Schedule) -> Conditions {
+fn conditions(node: &LocalNode, view: &ComponentView, task: &TaskId) -> Conditions {
     let is_halted = matches!(view.state, ComponentState::Stopped | ComponentState::Empty);
     let mut conditions =
         Conditions { is_wanted: true, is_halted, readiness: Readiness::Unable, release_grantors: None };
     let Some(installed) = node.installed(&view.component) else { return conditions };
     let Some(slot) = installed.trial.as_ref().or(installed.active.as_ref()) else { return conditions };
 
-    if !schedule.is_on_every_machine {
-        conditions.release_grantors = node.census_of(slot.rollout).map(Grantors::of);
+    if let Some(ring) = &task.ring {
+        conditions.release_grantors = node.census_of(slot.rollout).map(|census| Grantors::of(census, ring));
         let is_behind = node.own_behind(node.now()).iter().any(|lag| lag.component == view.component);
         // Healing may run another version than the core has installed.
         if is_behind || view.tree != Some(slot.tree) {

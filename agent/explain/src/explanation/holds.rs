@@ -114,8 +114,9 @@ fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
     // While members are jurors, a step never puts more of them on trial than the quorum can spare.
     let spare = rollout.quorum.jurors.saturating_sub(rollout.quorum.quorum).max(1);
     let electors = status.members.iter().filter(|member| member.enrolment.elector).count();
+    let is_drawn = electors > JURY_MAX && rollout.quorum.jurors as usize >= JURY_MAX;
     let is_juror = |vote: &VoteStatus| rollout.ballots.iter().any(|ballot| ballot.juror == vote.node);
-    let all_electors_are_jurors = electors <= JURY_MAX && rollout.votes.iter().all(is_juror);
+    let all_electors_are_jurors = !is_drawn && rollout.votes.iter().all(is_juror);
     let by_step =
         if all_electors_are_jurors { (open + 1).saturating_sub(lost).saturating_sub(spare) } else { 0 };
     by_target.max(by_step)

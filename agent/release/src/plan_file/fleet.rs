@@ -3,9 +3,10 @@
 //! The census is the signed list of all machines. The *chosen* ones are those that a release is for. *Electors* are
 //! those from which a rollout's jury is drawn, which votes on opening each wave.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::committee::voters_for;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::lane::Lane;
@@ -22,11 +23,11 @@ use groundswell_protocol::trust::schedule::Schedule;
 pub struct Fleet {
     /// How many machines are chosen, by ring and zone.
     pub(super) chosen: BTreeMap<(String, String), u32>,
-    /// How many machines the whole census has in each zone, which is what budgets count.
+    /// How many machines budgets count in each zone of the census. With own voters, other environments' do not count.
     pub(super) zones: BTreeMap<String, u32>,
     /// All rings of the census; `None` if only the fleet's size is known.
     pub(super) rings: Option<Vec<String>>,
-    /// How many electors of the whole census take part.
+    /// How many electors its jury is drawn from.
     pub(super) electors: u32,
     /// How many of the chosen machines are electors.
     pub(super) chosen_electors: u32,
@@ -50,16 +51,16 @@ impl Fleet {
     ) -> Self {
         // Machines are counted by the indexes of their ring and zone, which get their names afterwards.
         let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
-        let mut electors = 0;
+        let takes_part = |node: &NodeId| census.index_of(node).is_some_and(|index| !left_out.contains(index));
+        let electors =
+            voters_for(census, &select.rings).iter().filter(|voter| takes_part(&voter.node)).count();
+        let electors = u32::try_from(electors).unwrap_or(u32::MAX);
         let mut chosen_electors = 0;
         let mut chosen_devices = 0;
         for (index, member) in census.members.iter().enumerate() {
             let is_old = left_out.contains(index);
             let has_replica = placement.is_none_or(|placement| placement.members.contains(index));
             let is_chosen = !is_old && has_replica && select.includes(census, member);
-            if member.elector && !is_old {
-                electors += 1;
-            }
             if is_chosen && member.elector {
                 chosen_electors += 1;
             }
@@ -71,9 +72,13 @@ impl Fleet {
 
         let mut chosen = BTreeMap::new();
         let mut zones = BTreeMap::new();
+        let chosen_rings: BTreeSet<u16> =
+            counts.keys().filter(|(.., is_chosen)| *is_chosen).map(|(ring, ..)| *ring).collect();
         for ((ring, zone, is_chosen), machines) in counts {
             let zone = &census.zones[usize::from(zone)];
-            *zones.entry(zone.clone()).or_default() += machines;
+            let is_counted =
+                !census.has_own_voters() || chosen_rings.is_empty() || chosen_rings.contains(&ring);
+            *zones.entry(zone.clone()).or_default() += if is_counted { machines } else { 0 };
             if is_chosen {
                 chosen.insert((census.rings[usize::from(ring)].clone(), zone.clone()), machines);
             }
@@ -124,7 +129,7 @@ impl Fleet {
 
     /// Returns the size of the jury, and how many of it must agree.
     pub(super) fn quorum(&self) -> Quorum {
-        Quorum::of(self.electors.min(u32::try_from(JURY_MAX).unwrap_or(u32::MAX)))
+        Quorum::among(self.electors as usize)
     }
 
     /// Returns how many machines may be on trial or baking at once, or `u32::MAX` for no limit. While all electors

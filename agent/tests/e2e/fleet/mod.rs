@@ -19,6 +19,7 @@ mod moving_state;
 mod on_call;
 mod on_call_at_scale;
 mod one_process;
+mod own_voters;
 mod proxies;
 mod recovery;
 mod relabelled;

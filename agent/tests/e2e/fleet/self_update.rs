@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::version::AgentVersion;
 use rustix::process::{Pid, Signal, kill_process};
@@ -182,7 +183,7 @@ fn an_unfit_agent_is_refused_while_the_present_one_runs() {
             "4",
             "swell",
             "#!/bin/sh\necho '{\"version\": \"0.4.0\", \"readable_by\": \"0.2.0\"}'",
-            &format!("0.4.0 cannot read this machine's data: release {} or later", AgentVersion::PREVIOUS),
+            &format!("0.4.0 cannot read this machine's data: release {} or later", OWN_VOTERS_SINCE),
         ),
     ] {
         fleet.add_files("swell", version, &[(file, text)]);

@@ -1,5 +1,6 @@
 //! Members that no agent has met count as current: they block nothing, and no release leaves them out.
 
+use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::version::AgentVersion;
 
@@ -17,7 +18,7 @@ fn assert_leaves_nobody_out(fleet: &Fleet, version: &str, options: &str) {
     let built = fleet.json(&format!(
         "release build --component web --release-version {version} --tree web-{version} {options} @a"
     ));
-    assert_eq!(built["needs_agent"], AgentVersion::PREVIOUS.to_string());
+    assert_eq!(built["needs_agent"], OWN_VOTERS_SINCE.to_string());
     assert_eq!(built["left_out"], 0, "{built}");
 }
 
@@ -55,7 +56,7 @@ fn a_large_fleet_uses_every_feature_with_its_first_policy() {
             .iter()
             .all(|name| fleet.run(&format!("component clean --machine {name} --dry-run @a")).status.success())
     });
-    assert!(fleet.directory().read_bundle().expect("a bundle").needs_agent().is_first());
+    assert!(fleet.directory().read_bundle().expect("a bundle").newest_policy().needs_agent.is_first());
 
     let definition = "replicas = 1
         ports.db = { address = 5432, from = ['10.0.0.0/8'] }

@@ -79,7 +79,10 @@ impl Workspace {
         let workspace = Self::new();
         workspace.json("fleet init --name shop");
         let node = workspace.json("identity --data node");
-        workspace.json(&format!("fleet enrol {} --labels zone=rack-7", text(&node["node"])));
+        // As in an upgraded fleet, so that a release's own minimum version shows.
+        let needs = groundswell_protocol::version::AgentVersion::PREVIOUS;
+        workspace
+            .json(&format!("fleet enrol {} --labels zone=rack-7 --needs-agent {needs}", text(&node["node"])));
         workspace.tree("one");
         workspace.tree("two");
         workspace

@@ -255,6 +255,11 @@ impl Fleet {
     pub(crate) fn admit(&self, names: &[&str]) {
         self.until_waiting(names.len());
         self.ok("fleet admit --all @a");
+        self.until_admitted(names);
+    }
+
+    #[track_caller]
+    pub(crate) fn until_admitted(&self, names: &[&str]) {
         for name in names {
             self.until_status(*name, "a member that may sign", |status| status.node.signing == Signing::Yes);
         }

@@ -37,6 +37,13 @@ fn released_ok(fleet: &Fleet, line: &str) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+/// Today's program would sign a first member list that the released agent cannot read.
+fn admit_with_released(fleet: &Fleet, names: &[&str]) {
+    fleet.until_waiting(names.len());
+    released_ok(fleet, "fleet admit --all @a");
+    fleet.until_admitted(names);
+}
+
 /// Half of the voters run the released agent, so nothing is decided without one of them.
 fn mixed_fleet() -> Fleet {
     fleet_with_released(&["b", "d", "device"])
@@ -47,7 +54,7 @@ fn fleet_with_released(released_agents: &[&str]) -> Fleet {
     for name in MACHINES {
         join(&mut fleet, name, if released_agents.contains(&name) { released() } else { SWELL.into() });
     }
-    fleet.admit(&MACHINES);
+    admit_with_released(&fleet, &MACHINES);
     fleet.until_status("a", "the agents' versions", |status| {
         status.node.members.iter().all(|member| member.agent.is_some() || member.enrolment.is_device())
     });
@@ -71,7 +78,7 @@ fn join(fleet: &mut Fleet, name: &str, program: PathBuf) {
 fn one_released_agent() -> Fleet {
     let mut fleet = Fleet::founded();
     join(&mut fleet, "a", released());
-    fleet.admit(&["a"]);
+    admit_with_released(&fleet, &["a"]);
     fleet
 }
 

@@ -32,6 +32,15 @@ pub(crate) struct Absent {
     pub(crate) is_silent: bool,
 }
 
+/// The machine that claims a place.
+#[derive(Clone, Copy)]
+pub(crate) struct Claimant<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) zone: u16,
+    /// Whether another machine counts in the same budget.
+    pub(crate) shares_with: &'a dyn Fn(&NodeId) -> bool,
+}
+
 /// The places that absent members use up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AbsentTake {
@@ -76,31 +85,31 @@ impl Book {
         entry.is_endless() && self.upgrading_since.is_none_or(|since| entry.asked_at <= since)
     }
 
-    /// Whether `node` may have the places that it claims.
-    pub(crate) fn judge(&self, node: NodeId, zone: u16, claim: Claim, absent: &[Absent]) -> Answer {
-        self.find_places(node, zone, claim, absent, AbsentTake::Highest)
+    /// Whether a machine may have the places that it claims.
+    pub(crate) fn judge(&self, claimant: Claimant<'_>, claim: Claim, absent: &[Absent]) -> Answer {
+        self.find_places(claimant, claim, absent, AbsentTake::Highest)
     }
 
     /// For the only grantor that counts the absent. It offers no more numbers than there is room for, and the same as
     /// another would. So claims that pass different first grantors collide at the quorum.
-    pub(crate) fn judge_first(&self, node: NodeId, zone: u16, claim: Claim, absent: &[Absent]) -> Answer {
-        self.find_places(node, zone, claim, absent, AbsentTake::HighestFree)
+    pub(crate) fn judge_first(&self, claimant: Claimant<'_>, claim: Claim, absent: &[Absent]) -> Answer {
+        self.find_places(claimant, claim, absent, AbsentTake::HighestFree)
     }
 
     fn find_places(
         &self,
-        node: NodeId,
-        zone: u16,
+        claimant: Claimant<'_>,
         claim: Claim,
         absent: &[Absent],
         rule: AbsentTake,
     ) -> Answer {
         swappable!(judge());
+        let Claimant { node, zone, shares_with } = claimant;
         let free = |place: Option<Place>, zone: Option<u16>, of: fn(Claim) -> Option<Place>| {
             let Some(place) = place else { return Some(0) };
             let counts = |other: &NodeId, its_zone| {
                 let is_ignored = *other == node || (!claim.is_endless() && self.is_left_by_upgrade(other));
-                !is_ignored && zone.is_none_or(|zone| zone == its_zone)
+                !is_ignored && zone.is_none_or(|zone| zone == its_zone) && shares_with(other)
             };
             let others = || self.holders().filter(|(other, entry)| counts(other, entry.zone));
             let down = absent.iter().filter(|one| counts(&one.node, one.zone) && !self.holds(&one.node));

@@ -5,7 +5,7 @@
 //! the network is split. Counting alone would not do: each grantor could count k others.
 //!
 //! The [grantors](crate::committee::Committee::BudgetGrantors) are those of the newest census. A rollout's jury
-//! would not do, since the budget covers all rollouts.
+//! would not do, since the budget covers all rollouts. Where environments have their own voters, each has its own places.
 //!
 //! `book.rs` is a grantor's side. `node/leasing.rs` is the machine's, and `node/granting.rs` connects the book.
 //! In a large fleet, `roll.rs` finds who is down, and `patience.rs` picks the grantor that does so.

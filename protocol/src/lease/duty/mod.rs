@@ -42,7 +42,7 @@ pub trait Duty: Clone + PartialEq {
     fn is_valid(&self) -> bool;
 }
 
-/// A release's migration. It runs once for each ring, and never beside another of its component.
+/// A release's migration. It runs once for each ring, and never beside another of its component in that ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
     pub component: ComponentName,

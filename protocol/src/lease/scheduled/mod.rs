@@ -45,15 +45,14 @@ pub struct TaskId {
 /// The grantors of one census.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grantors {
-    /// Orders censuses: by their policy, since a later one outranks any version, and then by their version.
+    /// The [order](Census::order) of that census.
     pub census: u64,
     pub members: Vec<NodeId>,
 }
 
 impl Grantors {
-    pub fn of(census: &Census) -> Self {
-        let order = (u64::from(census.policy) << 32) | u64::from(census.version);
-        Self { census: order, members: Committee::DutyGrantors.members(census) }
+    pub fn of(census: &Census, ring: &str) -> Self {
+        Self { census: census.order(), members: Committee::DutyGrantors.members_in(census, ring) }
     }
 
     pub fn alone(node: NodeId) -> Self {

@@ -10,7 +10,6 @@ use super::{digest_of, send};
 use crate::bounds::{
     CENSUS_MAX, DEVICE_LINKS_KEPT_MAX, HELD_MAX, NEWS_PAUSE, PATCHED_FROM_BYTES, TABLES_MAX,
 };
-use crate::committee::Committee;
 use crate::device::message::{Answer, CheckIn, Held, Message, Orders, prefix};
 use crate::device::patch::Table;
 use crate::facts::{BallotKind, BallotValue, Fact, Key, Statement};
@@ -282,7 +281,7 @@ impl Node {
 
     /// The electors that devices are told of. They keep the files of the releases for devices.
     pub fn hubs(&self) -> &[NodeId] {
-        &self.members.electors[..self.members.electors.len().min(Committee::Hubs.size_max())]
+        &self.members.hubs
     }
 
     fn linked_devices(&self) -> impl Iterator<Item = &NodeId> {

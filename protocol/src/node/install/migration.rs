@@ -17,7 +17,9 @@ impl<O: Outbox> Installer<'_, O> {
         if !rollout.manifest.migrates || rollout.is_done() || rollout.install.is_migrated {
             return false;
         }
-        self.out.migrate(rollout.id, &rollout.manifest.component, rollout.manifest.tree);
+        if !self.node.awaits_end_of_shared_leases() {
+            self.out.migrate(rollout.id, &rollout.manifest.component, rollout.manifest.tree);
+        }
         self.state_mut().deadline = Some(self.now + MIGRATE_ASK_EVERY);
         true
     }

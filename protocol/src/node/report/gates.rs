@@ -133,11 +133,16 @@ impl Node {
         let census =
             self.trust.newest_census().filter(|_| !budget.is_empty() && matters && self.is_grantor(&self.me));
         let Some((_, census)) = census else { return Vec::new() };
+        if !rollout.roster.members.iter().any(|member| self.share_budget(&self.me, member)) {
+            return Vec::new();
+        }
+        let counted = || census.always_on().filter(|member| self.share_budget(&self.me, &member.node));
         let mut all =
             if self.uses_roll_calls() { self.roll.found_absent() } else { self.absent_members(now) };
         let listed: BTreeSet<NodeId> = all.iter().map(|one| one.node).collect();
         let holders = self.book.holders().filter(|(node, _)| !listed.contains(node));
         all.extend(holders.map(|(node, entry)| Absent { node: *node, zone: entry.zone, is_silent: false }));
+        all.retain(|one| self.share_budget(&self.me, &one.node));
         if rollout.manifest.is_upgrade() {
             all.retain(|one| !one.is_silent || self.book.holds(&one.node));
         } else {
@@ -145,7 +150,7 @@ impl Node {
         }
         let mut zones: BTreeMap<u16, (usize, Vec<Absent>)> = BTreeMap::new();
         all.iter().for_each(|one| zones.entry(one.zone).or_default().1.push(*one));
-        for member in census.always_on() {
+        for member in counted() {
             zones.entry(member.zone).and_modify(|(size, _)| *size += 1);
         }
         let full = |zone: Option<&String>, budget: Option<Rung>, size: usize, absent: &[Absent]| {
@@ -168,7 +173,7 @@ impl Node {
         let of_zones = zones.iter().filter_map(|(zone, (size, absent))| {
             full(census.zones.get(usize::from(*zone)), budget.zone, *size, absent)
         });
-        full(None, budget.fleet, census.always_on().count(), &all).into_iter().chain(of_zones).collect()
+        full(None, budget.fleet, counted().count(), &all).into_iter().chain(of_zones).collect()
     }
 
     fn part_statuses(&self, rollout: &Rollout) -> Vec<PartStatus> {
@@ -213,7 +218,7 @@ impl Node {
             rollout
                 .install
                 .lease_refused
-                .map(|refused| Wait::Lease { refused, needed: self.electors().quorum })
+                .map(|refused| Wait::Lease { refused, needed: self.own_quorum().quorum })
         };
         let busy = || {
             let left_ms = self.busy_time_left(rollout, now)?.0;

@@ -4,8 +4,6 @@ use std::assert_matches;
 
 use super::*;
 use crate::identity::PublicKey;
-use crate::state::hearing::PATIENCE;
-use crate::time::Span;
 
 const ME: NodeId = PublicKey([1; 32]);
 const OTHER: NodeId = PublicKey([2; 32]);
@@ -35,7 +33,6 @@ struct Case {
     files: Files,
     placed: Option<Vec<NodeId>>,
     answered: Vec<NodeId>,
-    waited: Span,
     is_retired: bool,
     is_running: bool,
     is_carried_over: bool,
@@ -49,7 +46,6 @@ impl Case {
             files,
             placed: Some(vec![ME]),
             answered: vec![WITNESS],
-            waited: Span(0),
             is_retired: false,
             is_running: false,
             is_carried_over: false,
@@ -65,7 +61,7 @@ impl Case {
             is_member: &|node| MEMBERS.contains(node),
             is_retired: self.is_retired,
             known: &self.known,
-            answers: Answers { me: ME, witnesses: &MEMBERS, answered: &self.answered, waited: self.waited },
+            answers: Answers { me: ME, witnesses: &MEMBERS, answered: &self.answered },
             holding: &self.holding,
             files: self.files,
             had_data: false,
@@ -129,13 +125,13 @@ fn no_consent_starts_a_retired_machine() {
 }
 
 #[test]
-fn without_witnesses_an_owner_starts_after_a_minute_and_an_empty_machine_never() {
+fn nothing_starts_until_witnesses_answer() {
     let mut owner = Case { answered: vec![], ..Case::new(Some(claim(ME, 1, 5)), None, Files::Recorded) };
     assert_eq!(owner.decide(), Verdict::Wait);
-    owner.waited = PATIENCE;
+    owner.answered = MEMBERS.to_vec();
     assert_eq!(owner.decide(), Verdict::Start(claim(ME, 1, 6)));
 
-    let empty = Case { answered: vec![], waited: PATIENCE, ..Case::new(None, None, Files::Empty) };
+    let empty = Case { answered: vec![], ..Case::new(None, None, Files::Empty) };
     assert_eq!(empty.decide(), Verdict::Wait);
 }
 

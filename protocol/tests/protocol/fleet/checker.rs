@@ -71,6 +71,8 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
         | Frame::FirstLeaseRequest { .. }
         | Frame::LeasePending { .. }
         | Frame::RollCall
+        | Frame::AdoptionsRequest
+        | Frame::Adoptions(_)
         | Frame::Present { .. }
         | Frame::NewsRequest { .. }
         | Frame::VotesHeld { .. }

@@ -9,7 +9,7 @@ use super::super::{Scenario, plan};
 use crate::scenario::links::LinkSpec;
 
 /// Top-level keys, in output order.
-const HEAD: [&str; 12] = [
+const HEAD: [&str; 13] = [
     "name",
     "about",
     "nodes",
@@ -20,6 +20,7 @@ const HEAD: [&str; 12] = [
     "back-to",
     "installed",
     "gossip",
+    "own-voters",
     "trials-at-once",
     "",
 ];

@@ -30,7 +30,6 @@ pub(super) fn check(
     wording: &Wording,
 ) -> Result<(), CliError> {
     let refuse = |why: String, todo: &str| Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
-    let voters = voters(status);
 
     let harmed = harmed_machines(survey);
     let others = Vec::from_iter(work.machines.iter().filter(|node| !harmed.contains(node)));
@@ -48,7 +47,33 @@ pub(super) fn check(
         return refuse(why, &todo);
     }
 
-    let going_down = others.iter().filter(|node| voters.contains(node)).count();
+    if status.environments.is_empty() {
+        return check_voters(&voters(status), &others, survey, plan, places, wording);
+    }
+    for environment in &status.environments {
+        let is_there = |node: &&NodeId| {
+            status
+                .members
+                .iter()
+                .any(|member| member.enrolment.node == **node && member.enrolment.ring == environment.name)
+        };
+        let own = Vec::from_iter(others.iter().copied().filter(is_there));
+        check_voters(&environment.voters, &own, survey, plan, places, wording)?;
+    }
+    Ok(())
+}
+
+/// Fails if upgrading `machines`, `places` of them at a time, could leave no majority of `voters`.
+fn check_voters(
+    voters: &[NodeId],
+    machines: &[&NodeId],
+    survey: &Survey,
+    plan: &Plan,
+    places: usize,
+    wording: &Wording,
+) -> Result<(), CliError> {
+    let refuse = |why: String, todo: &str| Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
+    let going_down = machines.iter().filter(|node| voters.contains(node)).count();
     let silent = Vec::from_iter(voters.iter().copied().filter(|node| !survey.offers.contains_key(node)));
     let spare = voters.len().saturating_sub(majority(voters.len()));
     if going_down > 0 && !silent.is_empty() && silent.len() >= spare {

@@ -15,6 +15,7 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::{Demand, GroupId};
 use groundswell_protocol::trust::left_out::MemberSet;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
@@ -72,7 +73,7 @@ impl Reissuer<'_> {
         }
         let publisher = Publisher { procedure: &procedure::REISSUE, context, fleet: &fleet, force: false };
         let keys = self.keys(publisher)?;
-        let groups = informed_status(survey.daemon, what, context)?.placement.groups;
+        let groups = informed_status(survey.daemon, &Select::default(), what, context)?.placement.groups;
         self.refuse_held_data(steps, &groups)?;
 
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;

@@ -40,7 +40,12 @@ impl Request<'_> {
 
     fn find_data(&self, group: &GroupStatus, from: NodeId) -> Result<Whereabouts, CliError> {
         let status = self.agent.node;
-        let datasets = Datasets::ask(self.agent, &group.component, &BTreeSet::from([from, self.to.node]))?;
+        let datasets = Datasets::ask(
+            self.agent,
+            &group.component,
+            &group.audience.rings,
+            &BTreeSet::from([from, self.to.node]),
+        )?;
         let owners = datasets.owners(status, &group.audience);
         let mut idle = &(&owners.within | &owners.outside) | &owners.retired;
         for (holder, _) in all_holders(status, &group.component) {
@@ -127,7 +132,8 @@ impl Relocation<'_> {
         if rollouts_of(agent.node, one.name()).all(|rollout| rollout.order <= one.group.order) {
             return Ok(());
         }
-        let datasets = Datasets::ask(*agent, one.name(), &BTreeSet::from([to.node]))?;
+        let datasets =
+            Datasets::ask(*agent, one.name(), &one.group.audience.rings, &BTreeSet::from([to.node]))?;
         if !datasets.has_other_environment(&to.node, environment_of(agent.node, &to.node)) {
             return Ok(());
         }

@@ -118,7 +118,8 @@ enum Cargo {
 pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = &context.daemon()?;
     let what = format!("{} was not moved", args.group.component);
-    let status = &informed_status(daemon, &what, context)?;
+    let audience = args.group.find(&daemon.status()?.node, &what)?.audience.clone();
+    let status = &informed_status(daemon, &audience, &what, context)?;
     let group = args.group.find(status, &what)?;
     let to = match &args.to {
         Some(text) => orders::find_member(text, status, context)?,
@@ -304,7 +305,7 @@ impl<'a> Request<'a> {
             !is_ready && groups.iter().any(|awaited| awaited.id == group.id)
         };
         let what = format!("{} is not ready on {to}", self.group.component);
-        wait_while(self.agent.daemon, "starting it", &what, self.context, is_pending)
+        wait_while(self.agent.daemon, &self.group.audience, "starting it", &what, self.context, is_pending)
     }
 
     fn machine(&self, node: NodeId) -> Machine {

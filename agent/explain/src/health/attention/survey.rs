@@ -331,9 +331,10 @@ impl<'a> Survey<'a> {
         }
 
         let name = replicas::name(group);
-        let title = match status.placement.told_by {
-            Some(_) => format!("{name} lacks {missing} of {}", count(group.wanted, "replica")),
-            None => format!("the replicas of {name} are not known"),
+        let title = if status.placement.knows(group) {
+            format!("{name} lacks {missing} of {}", count(group.wanted, "replica"))
+        } else {
+            format!("the replicas of {name} are not known")
         };
         let not_ready = group.replicas.iter().filter(|replica| !replica.is_ready());
         let machines: Vec<NodeId> = not_ready.map(|replica| replica.node).collect();
