@@ -68,11 +68,11 @@ pub(super) fn check(
     check_roles(findings, &local_keys, newest.newest_policy());
     check_protection(findings, &local_keys, newest.newest_policy());
     findings.ok_unless_found("keys", "they can sign releases and commands, and are locked");
-    check_backup(findings, &local_keys, backup, context)?;
     if let Some(backup) = backup {
         check_has_secrets_key(findings, context);
         check_roots(findings, backup, context);
     }
+    check_backup(findings, &local_keys, backup, context)?;
     check_spare(findings, context);
     Ok(())
 }

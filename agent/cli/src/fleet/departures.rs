@@ -58,7 +58,10 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
             } else if bound_to(&status, &node).contains(&component) {
                 format!("`swell component move {component} --from {name} --to MACHINE`")
             } else {
-                format!("`swell snapshot export {component} FILE.tar --machine {name}`")
+                format!(
+                    "`swell snapshot export {component} FILE.tar --machine {name}` and then {}",
+                    Risk::LostData
+                )
             });
         }
     }
@@ -68,7 +71,7 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
 
     remedies.dedup();
     let mut todo = format!(
-        "save it first with {}, or give up what is on that machine with {}",
+        "keep it with {}; or give up what is on that machine with {}",
         truncated_join(&remedies, ", ", NAMED_MAX),
         Risk::LostData
     );

@@ -31,7 +31,6 @@ use crate::backups::{Place, SavedCopies};
 use crate::context::Context;
 use crate::copies::RecoveryArgs;
 use crate::daemon::Daemon;
-use crate::risks::Risk;
 
 /// Snapshots, restores, imports and exports a component's state
 #[derive(Subcommand, Debug)]
@@ -58,15 +57,15 @@ EXAMPLES:
     },
     Restore(restore::RestoreArgs),
     /// Removes a snapshot, and frees the data that no other snapshot uses
-    #[command(after_help = "One that a rollback may need is pinned, and takes `--accept lost-data`.
-
-EXAMPLES:
-  swell snapshot remove db 7")]
+    #[command(after_help = "EXAMPLES:\n  swell snapshot remove db 7")]
     Remove {
         #[command(flatten)]
         target: Target,
         /// The snapshot
         id: u64,
+        /// Remove it even if a rollback may need it
+        #[arg(long)]
+        force: bool,
     },
     /// Lists the encrypted copies that members keep for each other
     #[command(after_help = "EXAMPLES:\n  swell snapshot copies")]
@@ -132,7 +131,7 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
             Some(id) => restore_by_id(&args.state.component, id, args.yes, context),
             None => restore::to_time(&args, context),
         },
-        SnapshotVerb::Remove { target, id } => remove(&target.component, id, context),
+        SnapshotVerb::Remove { target, id, force } => remove(&target.component, id, force, context),
     }
 }
 
@@ -268,12 +267,16 @@ fn restore_by_id(
     act(component, &Action::Restore { snapshot: id, replay: None }, "restoring", context)
 }
 
-fn remove(component: &ComponentName, id: u64, context: &Context) -> Result<CommandOutput, CliError> {
+fn remove(
+    component: &ComponentName,
+    id: u64,
+    force: bool,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
     find(&daemon, component, id)?;
-    let even_if_pinned = context.accepts(Risk::LostData);
     let _spinner = spinner("removing", context.screen);
-    daemon.request(async |client| client.remove_snapshot(component, id, even_if_pinned).await)?;
+    daemon.request(async |client| client.remove_snapshot(component, id, force).await)?;
     Ok(CommandOutput::new(format!("removed snapshot {id} of {component}\n"), &json!({ "removed": id })))
 }
 

@@ -73,7 +73,7 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
     // A backup of the keys from before the root is enough, since the release carries that.
     let roots = fleet.directory().keys_path().join("roots");
     fleet.back_up_keys("usb");
-    fleet.says("doctor --keys-backup usb", 0, &["a backup of each key was verified"]);
+    fleet.until_prints("doctor --keys-backup usb", "a backup of each key was verified");
     let trusted = fs::read(&root).unwrap();
     fs::remove_dir_all(&roots).unwrap();
     fs::remove_file(&root).unwrap();

@@ -187,7 +187,7 @@ fn an_earlier_point_comes_back_from_a_peer() {
     };
     let (id, then) = save("three hats");
     save("none");
-    fleet.ok(&format!("snapshot remove web {id} --accept lost-data @a"));
+    fleet.ok(&format!("snapshot remove web {id} --force @a"));
 
     let restore = format!("snapshot restore web --machine a --at {then}");
     fleet.says("snapshot restore web --machine a --at 2020-01-31T12:00Z @b", 4, &["oldest restore point"]);

@@ -99,6 +99,6 @@ fn snapshots_are_listed_verified_and_removed_unless_pinned() {
     fs::write(data.join("snapshots/files/1/pieces"), "").expect("damaged");
     assert!(run(&fleet, "snapshot verify files 1", 1).contains("damaged"));
     run(&fleet, "snapshot remove files 1", 6);
-    run(&fleet, "snapshot remove files 1 --accept lost-data", 0);
+    run(&fleet, "snapshot remove files 1 --force", 0);
     assert_eq!(report(&fleet, "snapshot list files", 0), json!({ "snapshots": [] }));
 }

@@ -103,7 +103,7 @@ fn a_machine_without_the_snapshot_refuses_the_rollback() {
         fleet.release("web", version, SLEEPS, &migrating(true, ""));
     }
     let pid = fleet.until_web_runs("2");
-    fleet.ok("snapshot remove web 1 --accept lost-data");
+    fleet.ok("snapshot remove web 1 --force");
     fleet.ok("rollback web 1 --key fleet/keys/release.key --yes");
     fleet.until_prints("status", "it would restore the state of version 1");
     assert_eq!(fleet.until_web_runs("2"), pid);

@@ -79,12 +79,7 @@ pub(super) async fn remove_snapshot(
             let why =
                 format!("it holds the state that {component} {version} left, and a rollback may need it");
             let what = format!("snapshot {id} was not removed");
-            return Err(ApiError::new(
-                StatusCode::CONFLICT,
-                &what,
-                why,
-                "add --accept lost-data to remove it anyway",
-            ));
+            return Err(ApiError::new(StatusCode::CONFLICT, &what, why, "use --force to remove it anyway"));
         }
         Ok(snapshots.remove(id)?)
     })
