@@ -8,6 +8,11 @@ as_shop() {
         sh -c "$postgres_programs/psql \"\$DATABASE_URL\" --quiet --no-align --tuples-only --set ON_ERROR_STOP=1" <<<"$1"
 }
 
+# connect_as_shop SED_SCRIPT: connects with an edited URL.
+connect_as_shop() {
+    swell run shop -- sh -c "$postgres_programs/psql \"\$(echo \"\$DATABASE_URL\" | sed '$1')\"" </dev/null
+}
+
 # add_order NUMBER: prints a time just after its commit.
 add_order() { as_shop "insert into orders values ($1)" && date -u +%FT%T.%3NZ; }
 
@@ -44,6 +49,8 @@ try_template() {
     within 120 as_shop 'create table orders (n int)'
     ! machine_run "$top/web-2" setpriv --reuid nobody "$postgres_programs/pg_isready" -h web-1 -p 5433 ||
         fail "its port is open"
+    says verify-full swell run shop -- printenv DATABASE_URL </dev/null
+    refuses 'no encryption' connect_as_shop 's/?.*/?sslmode=disable/'
     ssh web-1 swell snapshot create db
     first=$(add_order 1)
     second=$(add_order 2)
@@ -52,7 +59,8 @@ try_template() {
     restore_to "$first"
     expect_orders 1
 
-    old_url=$(swell run shop -- printenv DATABASE_URL </dev/null)
+    # Its certificate is left out, so that only the password can be at fault.
+    old_url=$(swell run shop -- printenv DATABASE_URL </dev/null | sed 's/?.*//')
     set_password
     # The first restore has undone this time, and its data has the old password.
     restore_to "$second"

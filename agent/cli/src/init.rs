@@ -28,7 +28,7 @@ Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Mode
 If several match, it picks one and lists the others. A Compose file needs no component.toml.
 
 It can also write a PostgreSQL for an application: `--use postgres` runs Debian's package, and
-`--use postgres:image` the official image.
+`--use postgres:image` the official image. In an existing one, it replaces a deleted postgres.sh.
 
 EXAMPLES:
   swell init
@@ -71,6 +71,26 @@ struct Draft {
     preparation: Option<String>,
 }
 
+/// A project that has its definition already.
+struct Project {
+    text: String,
+    definition: Definition,
+}
+
+impl Project {
+    fn read(folder: &Path) -> Option<Self> {
+        let text = read_text(&folder.join(DEFINITION_FILE)).ok()?;
+        let definition = Definition::parse_in(&text, folder).ok()?;
+        Some(Self { text, definition })
+    }
+
+    /// Returns the variable that the heading of the database `name` tells its owner to set.
+    fn url_variable(&self, name: &ComponentName) -> String {
+        let own = postgres::own_variable(name);
+        if self.text.contains(&own) { own } else { postgres::VARIABLE.to_owned() }
+    }
+}
+
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let database = wanted_database(args)?;
     if database.is_some() && !args.folder.exists() {
@@ -84,6 +104,17 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     let place =
         if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
     let next = context.next(&format!("deploy{place}"));
+
+    if let Some((programs, client)) = database
+        && let Some(project) = Project::read(&folder)
+        && postgres::client_of(&project.definition) == Some(client.as_str())
+        && folder.join(postgres::SCRIPT).symlink_metadata().is_err()
+        && let (Some(name), Some(port)) = (&project.definition.name, project.definition.ports.first())
+    {
+        let variable = project.url_variable(name);
+        let database = Postgres { programs, name, client, port: port.address.port(), variable: &variable };
+        return renew_script(&database, &args.folder, &next, context);
+    }
 
     let wants_definition = args.name.is_some()
         || args.port.is_some()
@@ -104,21 +135,18 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     let Draft { what, text, notes, choices, companions, preparation } = match database {
         Some((programs, client)) => {
             let port = args.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
-            draft_database(&Postgres { programs, name: &name, client, port }, &args.folder)?
+            let variable = free_variable_beside(&folder, &name, client);
+            draft_database(
+                &Postgres { programs, name: &name, client, port, variable: &variable },
+                &args.folder,
+            )?
         }
         None => draft(&folder, &name, args)?,
     };
     let file = write_definition(&args.folder, &text)?;
 
     let mut lines = format!("found   {what}\nwrote   {}\n", file.trim_prefix(".").display());
-    for companion in companions {
-        let path = args.folder.join(companion.path);
-        // One from an earlier run may have been edited.
-        if path.symlink_metadata().is_err() {
-            write_new(&path, companion.text.as_bytes(), 0o644)?;
-            lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
-        }
-    }
+    lines += &write_companions(&args.folder, companions)?;
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
     lines.extend(preparation.map(|command| context.next(&command)));
     let report = serde_json::json!({
@@ -130,6 +158,36 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         "candidates": choices,
     });
     Ok(CommandOutput::new(lines + &next, &report))
+}
+
+/// Writes those that are missing, and returns a line for each.
+fn write_companions(folder: &Path, companions: Vec<Companion>) -> Result<String, CliError> {
+    let mut lines = String::new();
+    for companion in companions {
+        let path = folder.join(companion.path);
+        // One from an earlier run may have been edited.
+        if path.symlink_metadata().is_err() {
+            write_new(&path, companion.text.as_bytes(), 0o644)?;
+            lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
+        }
+    }
+    Ok(lines)
+}
+
+/// Gives an existing database the current script in place of a deleted one, and leaves its definition alone.
+fn renew_script(
+    database: &Postgres<'_>,
+    folder: &Path,
+    deploy: &str,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
+    let what = describe_database(database);
+    let written = write_companions(folder, database.companions())?;
+    // The server must offer TLS before a URL requires it.
+    let lines = format!("found   {what}\n{written}{deploy}{}", context.next(&set_url(database, folder)));
+    let file = folder.join(DEFINITION_FILE);
+    let report = serde_json::json!({ "file": file.to_string_lossy(), "name": database.name, "found": what });
+    Ok(CommandOutput::new(lines, &report))
 }
 
 fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput {
@@ -168,23 +226,34 @@ fn wanted_database(args: &InitArgs) -> Result<Option<(Programs, &ComponentName)>
 }
 
 fn draft_database(database: &Postgres<'_>, folder: &Path) -> Result<Draft, CliError> {
-    let Postgres { programs, name, client, port } = database;
+    let Postgres { programs, name, client, variable, .. } = database;
     if name == client {
         let todo = format!("give it its own directory and name, such as {client}-db");
         return Err(CliError::new(Code::Usage, NO_DATABASE, "it has the name of its application", todo));
     }
-    let new_url = format!("sh {} new-url", path_word(folder.join(postgres::SCRIPT)));
+    let mut notes = vec![programs.requirement().to_owned()];
+    if *variable != postgres::VARIABLE {
+        notes.push(format!("{client} has a database already, so it finds this one in {variable}"));
+    }
     Ok(Draft {
-        what: format!("PostgreSQL, for {client} on port {port}"),
+        what: describe_database(database),
         text: database.definition(),
-        notes: vec![programs.requirement().to_owned()],
+        notes,
         choices: Vec::new(),
         companions: database.companions(),
-        preparation: Some(format!(
-            "env set {name},{client} DATABASE_URL --from-command {}",
-            shell_word(&new_url)
-        )),
+        preparation: Some(set_url(database, folder)),
     })
+}
+
+fn describe_database(database: &Postgres<'_>) -> String {
+    format!("PostgreSQL, for {} on port {}", database.client, database.port)
+}
+
+/// Returns the command that gives a database and its client a new URL.
+fn set_url(database: &Postgres<'_>, folder: &Path) -> String {
+    let Postgres { name, client, variable, .. } = database;
+    let new_url = format!("sh {} new-url", path_word(folder.join(postgres::SCRIPT)));
+    format!("env set {name},{client} {variable} --from-command {}", shell_word(&new_url))
 }
 
 /// Drafts the definition of a recognised project, or else a template to fill in.
@@ -243,15 +312,28 @@ fn check_takes_host(found: &Recognised, port: Option<u16>) -> Result<(), CliErro
 
 /// Returns the lowest port from `first` on that no project beside `folder` uses.
 fn free_port_beside(folder: &Path, first: u16) -> u16 {
-    let Some(Ok(neighbours)) = folder.parent().map(Path::read_dir) else { return first };
     let mut taken = Vec::new();
-    for neighbour in neighbours.filter_map(Result::ok) {
-        let path = neighbour.path();
-        let Ok(text) = read_text(&path.join(DEFINITION_FILE)) else { continue };
-        let Ok(definition) = Definition::parse_in(&text, &path) else { continue };
-        taken.extend(definition.ports.iter().map(|port| port.address.port()));
+    for project in projects_beside(folder) {
+        taken.extend(project.definition.ports.iter().map(|port| port.address.port()));
     }
     (first..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(first)
+}
+
+/// Returns the usual variable for the URL of the database `name`, unless another one beside `folder` gives that to `client`.
+fn free_variable_beside(folder: &Path, name: &ComponentName, client: &ComponentName) -> String {
+    for project in projects_beside(folder) {
+        let Some(other) = &project.definition.name else { continue };
+        let has_same_client = postgres::client_of(&project.definition) == Some(client.as_str());
+        if other != name && has_same_client && project.url_variable(other) == postgres::VARIABLE {
+            return postgres::own_variable(name);
+        }
+    }
+    postgres::VARIABLE.to_owned()
+}
+
+fn projects_beside(folder: &Path) -> Vec<Project> {
+    let Some(Ok(neighbours)) = folder.parent().map(Path::read_dir) else { return Vec::new() };
+    neighbours.filter_map(|neighbour| Project::read(&neighbour.ok()?.path())).collect()
 }
 
 /// Makes a component's name of a folder's, like `my-shop` of `My Shop`.

@@ -48,6 +48,16 @@ pub(crate) struct OfferedVariables {
     pub(crate) plain: BTreeMap<String, String>,
     /// The files belong to one offer, so a program with other secrets is another program.
     pub(crate) secrets: BTreeMap<String, PathBuf>,
+    pub(crate) certificates: Option<OfferedCertificates>,
+}
+
+/// The certificates for the variables that are PostgreSQL URLs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OfferedCertificates {
+    /// The folder of the files that the URLs name.
+    pub(crate) roots: PathBuf,
+    /// For each variable, the name of the file beside it that has its server's certificate and key.
+    pub(crate) servers: BTreeMap<String, String>,
 }
 
 impl OfferedVariables {

@@ -21,6 +21,7 @@ use crate::folder::{File, Folder};
 use crate::formats::decode;
 use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
+use crate::variables::database_url;
 
 /// The name under which a value is encrypted. One name serves all, since each key encrypts one value.
 pub(crate) const PIECE: &[u8] = b"secret";
@@ -38,6 +39,9 @@ pub struct About {
     /// It is sealed like its neighbours, but is a common word, which output may show.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unmasked: bool,
+    /// It is a variable with a PostgreSQL URL. Secrets from 0.5.0 do not say so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database_url: Option<database_url::Summary>,
 }
 
 impl About {

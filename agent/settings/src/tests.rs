@@ -69,6 +69,7 @@ fn stored(value: &str) -> String {
         rotate_every_s: None,
         is_generated: false,
         is_unmasked: false,
+        database_url: None,
     };
     String::from_utf8(Stored::new(value.into(), about, &ProgramSource::new("sh -c rev")).unwrap().to_bytes())
         .unwrap()

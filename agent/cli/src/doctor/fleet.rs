@@ -28,6 +28,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Cont
     super::hosts::check(findings, agent, &wording);
     super::environments::check(findings, &agent.node, context);
     super::ports::check(findings, &agent.node, context);
+    super::databases::check(findings, &agent.node, context);
     super::compose::check(findings, &agent.node, context);
     check_agents(findings, agent, &wording);
     check_names(findings, agent, &wording);

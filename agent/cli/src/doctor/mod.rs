@@ -1,6 +1,7 @@
 //! `swell doctor`: looks for what will hurt later, on the operator's side and in the fleet.
 
 mod compose;
+mod databases;
 mod environments;
 mod fleet;
 mod hosts;

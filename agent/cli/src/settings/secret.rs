@@ -206,6 +206,7 @@ pub(crate) fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<A
         rotate_every_s,
         is_generated,
         is_unmasked: false,
+        database_url: None,
     })
 }
 

@@ -8,6 +8,7 @@ use groundswell_config::ComponentConfig;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::variable_name;
 use groundswell_release::placeholders::secret_names;
+use groundswell_running::service::image::ROOTS_VARIABLE;
 use groundswell_running::service::tool::SYSTEM_PATH;
 use groundswell_running::service::{expand, port_variables};
 use groundswell_secrets::mask;
@@ -69,8 +70,25 @@ impl Version {
             self.base.secret_variables.insert(name.clone(), format!("${{secret:{secret}}}"));
             self.base.secrets.insert(secret, file.clone());
         }
+        self.add_database_certificates(&variables);
         self.variables_source = Some(source);
         self.application_variables = variables;
+    }
+
+    /// Shows a client the file that its URL names, and gives a server `$CREDENTIALS_DIRECTORY/variable.NAME.pem`. Each
+    /// gets both, since it could derive them from the URL.
+    fn add_database_certificates(&mut self, variables: &OfferedVariables) {
+        let Some(certificates) = &variables.certificates else { return };
+        self.base.environment.insert(ROOTS_VARIABLE.to_owned(), certificates.roots.display().to_string());
+        for (name, server) in &certificates.servers {
+            // agent.toml may have replaced the variable.
+            let Some(url) = variables.secrets.get(name) else { continue };
+            let secret = format!("variable.{server}");
+            self.base.secrets.insert(secret.clone(), url.with_file_name(server));
+            if let Some(setup) = &mut self.base.container {
+                setup.add_secret_file(secret);
+            }
+        }
     }
 
     /// Returns the variables for the component's name and, outside a container, its folders.

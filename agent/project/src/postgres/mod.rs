@@ -1,6 +1,7 @@
 //! The project of one application's PostgreSQL. It is an ordinary definition with a script, and its owner may edit both.
 
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Definition, Runs, variable_name};
 use groundswell_release::users::own_user_of;
 
 use crate::recognition::Companion;
@@ -8,12 +9,35 @@ use crate::recognition::Companion;
 /// Debian's package starts a cluster of its own on 5432.
 pub const FIRST_PORT: u16 = 5433;
 pub const SCRIPT: &str = "postgres.sh";
+/// The variable with the URL of an application's first database.
+pub const VARIABLE: &str = "DATABASE_URL";
 
 const HEADING: &str = r#"# PostgreSQL for @CLIENT@. In this directory, this gives both a new password:
-#   swell env set @NAME@,@CLIENT@ DATABASE_URL --from-command 'sh postgres.sh new-url'
+#   swell env set @NAME@,@CLIENT@ @VARIABLE@ --from-command 'sh postgres.sh new-url'
 name = "@NAME@"
 replicas = 1 # in each environment; it stays on the machine that the fleet chooses
 "#;
+
+/// Returns the variable with the URL of a further database. The script reads it unless [`VARIABLE`] is set.
+pub fn own_variable(name: &ComponentName) -> String {
+    variable_name(VARIABLE, name.as_str())
+}
+
+/// Returns the application that a database is for, if the definition is that of such a project.
+pub fn client_of(definition: &Definition) -> Option<&str> {
+    let (Runs::Program(words) | Runs::Container { arguments: words, .. }) = &definition.runs else {
+        return None;
+    };
+    if !words.iter().any(|word| word.ends_with(SCRIPT)) {
+        return None;
+    }
+    definition.environment.get("PGDATABASE").map(String::as_str)
+}
+
+/// Whether this is the script of 0.5.0, which its owner may have edited.
+pub fn is_script_without_tls(script: &[u8]) -> bool {
+    String::from_utf8_lossy(script).contains("?sslmode=disable\"")
+}
 
 /// Where PostgreSQL's programs come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +71,8 @@ pub struct Postgres<'a> {
     /// The application that may connect. Its role and its database have this name too.
     pub client: &'a ComponentName,
     pub port: u16,
+    /// The variable in which both get the URL.
+    pub variable: &'a str,
 }
 
 impl Postgres<'_> {
@@ -73,22 +99,26 @@ impl Postgres<'_> {
             .replace("@NAME@", self.name.as_str())
             .replace("@USER@", &own_user_of(self.name))
             .replace("@CLIENT@", self.client.as_str())
+            .replace("@VARIABLE@", self.variable)
+            .replace("@OWN_VARIABLE@", &own_variable(self.name))
             .replace("@PORT@", &self.port.to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use groundswell_release::definition::Definition;
-
     use super::*;
 
     #[test]
     fn both_definitions_are_valid_as_they_are() {
         let [name, client] = ["db", "shop"].map(|name| ComponentName::new(name).unwrap());
         for programs in [Programs::Package, Programs::Image] {
-            let text = Postgres { programs, name: &name, client: &client, port: FIRST_PORT }.definition();
-            assert!(Definition::parse_for(&text, None).unwrap().replayed_log().is_some());
+            let database =
+                Postgres { programs, name: &name, client: &client, port: FIRST_PORT, variable: VARIABLE };
+            let definition = Definition::parse_for(&database.definition(), None).unwrap();
+            assert!(definition.replayed_log().is_some());
+            assert_eq!(client_of(&definition), Some("shop"));
+            assert!(!is_script_without_tls(database.companions()[0].text.as_bytes()));
         }
     }
 }

@@ -7,10 +7,11 @@ fail() {
     exit 1
 }
 
-# Prints a DATABASE_URL with a new password. This runs on your own computer. Some drivers insist on TLS by default.
+# Prints a DATABASE_URL with a new password. This runs on your own computer.
+# Each machine fills in sslrootcert, with a certificate that it derives from the password.
 new_url() {
     password=$(od -An -N24 -tx1 /dev/urandom | tr -d ' \n')
-    echo "postgresql://@CLIENT@:${password:?}@@NAME@.swell.internal:@PORT@/@CLIENT@?sslmode=disable"
+    echo "postgresql://@CLIENT@:${password:?}@@NAME@.swell.internal:@PORT@/@CLIENT@?sslmode=require&sslrootcert="
 }
 
 # Debian installs major versions side by side. A cluster stays with its own, and a new one gets the newest.
@@ -29,7 +30,7 @@ create_cluster() {
     rm -rf "$PGDATA.new"
     initdb --pgdata "$PGDATA.new" --username postgres --encoding UTF8 --locale C.UTF-8 --data-checksums \
         --auth-local trust --auth-host scram-sha-256 --no-instructions
-    echo 'host all all all scram-sha-256' >>"$PGDATA.new/pg_hba.conf"
+    echo 'hostssl all all all scram-sha-256' >>"$PGDATA.new/pg_hba.conf"
     echo "include 'release.conf'" >>"$PGDATA.new/postgresql.conf"
     sync "$PGDATA.new/pg_hba.conf" "$PGDATA.new/postgresql.conf"
     mv "$PGDATA.new" "$PGDATA"
@@ -37,7 +38,9 @@ create_cluster() {
 }
 
 prepare_cluster() {
-    cat "$(dirname "$0")/postgresql.conf" >"$PGDATA/release.conf"
+    # These come first, so that postgresql.conf can name another certificate.
+    printf '%s\n' 'ssl = on' "ssl_cert_file = '$PGHOST/server.pem'" "ssl_key_file = '$PGHOST/server.pem'" |
+        cat - "$(dirname "$0")/postgresql.conf" >"$PGDATA/release.conf"
     # After a restore or a reboot, the process ids in these files may belong to other programs.
     rm -f "$PGDATA/postmaster.pid" "$PGHOST/.s.PGSQL.$PGPORT.lock"
 }
@@ -48,10 +51,37 @@ run_alone() {
         -c log_min_duration_statement=-1 "$@" postgres
 }
 
+# An application's second database has a variable of its own.
+find_url() {
+    variable=DATABASE_URL url=${DATABASE_URL:-}
+    [ -n "$url" ] || variable=@OWN_VARIABLE@ url=${@OWN_VARIABLE@:-}
+}
+
+# The machine provides a certificate if the URL asks for one. Otherwise, clients can encrypt but not verify.
+install_certificate() (
+    umask 077
+    provided=${CREDENTIALS_DIRECTORY:-}/variable.$variable.pem
+    if [ -e "$provided" ]; then
+        cat "$provided" >"$PGHOST/server.pem"
+    else
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500 -subj /CN=@NAME@ \
+            -keyout "$PGHOST/server.pem" -out "$PGHOST/server.pem"
+    fi
+)
+
+# Prints who may connect. The URL decides about TLS, also for restored data; if it is silent, pg_hba.conf does.
+client_rules() {
+    case $url in
+    *sslmode=require* | *sslmode=verify-*) echo 'hostnossl all,replication all all reject' | cat - "$PGDATA/pg_hba.conf" ;;
+    *sslmode=disable*) printf '\n%s\n' 'host all all all scram-sha-256' | cat "$PGDATA/pg_hba.conf" - ;;
+    *) cat "$PGDATA/pg_hba.conf" ;;
+    esac
+}
+
 # Each start sets the password, so that it also holds for restored data.
 admit_client() {
-    password=$(echo "${DATABASE_URL:-}" | sed -n 's|^[a-z]*://[^:]*:\([A-Za-z0-9._~-]*\)@.*|\1|p')
-    [ -n "$password" ] || fail "DATABASE_URL has no password of letters and digits: set it as component.toml says"
+    password=$(echo "$url" | sed -n 's|^[a-z]*://[^:]*:\([A-Za-z0-9._~-]*\)@.*|\1|p')
+    [ -n "$password" ] || fail "it has no URL with a password of letters and digits: set one as component.toml says"
     answers=$(run_alone <<END
 do 'begin if to_regrole(''"$PGDATABASE"'') is null then create role "$PGDATABASE" login; end if; end'
 alter role "$PGDATABASE" password '$password'
@@ -73,9 +103,12 @@ serve() {
     fi
     touch "$mark"
     prepare_cluster
+    find_url
     admit_client
+    install_certificate
+    client_rules >"$PGDATA/release_hba.conf"
     # The socket asks for no password, so only the server's own user may open it.
-    postgres -k "$PGHOST" -c unix_socket_permissions=0700 &
+    postgres -k "$PGHOST" -c unix_socket_permissions=0700 -c hba_file="$PGDATA/release_hba.conf" &
     server=$!
     # On SIGTERM, PostgreSQL would wait for its clients to leave. On SIGINT it disconnects them.
     trap 'kill -INT "$server"; wait "$server"; exit $?' TERM INT

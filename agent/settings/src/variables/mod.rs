@@ -3,6 +3,7 @@
 //! Those of `web` are the component `web.variables`, which its processes read without naming it. Plain values are in
 //! one file, and each secret is a secret of the variable's name.
 
+pub mod database_url;
 mod readers;
 pub mod sealing;
 
@@ -12,6 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_release::notes::VARIABLES_SUFFIX;
 
+use self::database_url::{DatabaseUrl, Summary, Tls};
 pub use self::readers::Readers;
 use crate::folder::{File, Folder, VARIABLES_FILE};
 use crate::overlay::Overlay;
@@ -26,6 +28,21 @@ pub type Variables = BTreeMap<String, Value>;
 pub enum Value {
     Plain(String),
     Secret(Stored),
+}
+
+impl Value {
+    /// Describes it, if it is known to be a PostgreSQL URL.
+    pub fn database_url(&self) -> Option<Summary> {
+        match self {
+            Self::Plain(text) => DatabaseUrl::parse(text).as_ref().map(DatabaseUrl::summary),
+            Self::Secret(stored) => stored.about.database_url.clone(),
+        }
+    }
+}
+
+/// Whether the agents must provide a database's certificates for one of these variables.
+pub fn need_certificates(variables: &Variables) -> bool {
+    variables.values().filter_map(Value::database_url).any(|url| url.tls == Tls::Provided)
 }
 
 /// Returns the component that holds an application's variables, unless its name would be too long.

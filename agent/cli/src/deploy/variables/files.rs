@@ -8,6 +8,8 @@ use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences;
 use groundswell_release::encryption::source::KeySource;
 use groundswell_settings::folder::Folder;
+use groundswell_settings::secrets::About;
+use groundswell_settings::variables::database_url::DatabaseUrl;
 use groundswell_settings::variables::sealing::{OutOfReach, Sealer};
 use groundswell_settings::variables::{self, Variables, from_released, to_folder};
 use groundswell_terminal::failure::{CliError, Code};
@@ -90,7 +92,9 @@ impl Files<'_> {
         let keeper = self.keeper(&staying, &earlier)?;
         for (name, value) in values {
             if let Value::NewSecret(text) = value {
-                sealer.seal(folder, name, text.as_bytes().to_vec(), &about(None, false)?, keeper.as_ref())?;
+                let database_url = DatabaseUrl::parse(text).as_ref().map(DatabaseUrl::summary);
+                let about = About { database_url, ..about(None, false)? };
+                sealer.seal(folder, name, text.as_bytes().to_vec(), &about, keeper.as_ref())?;
             }
         }
         Ok(())

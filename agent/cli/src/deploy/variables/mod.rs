@@ -8,11 +8,13 @@
 //! |---|---|
 //! | `change` | reads what the operator wants, and tells secrets from plain values |
 //! | `targets` | turns the arguments into applications and environments |
+//! | `databases` | refuses a URL that would cut an application off from its database |
 //! | `files` | makes a release's files, and finds the keys for its secrets |
 //! | `releasing` | builds, signs, publishes and follows a plan's releases |
 //! | `deployment` | what `swell deploy` does about variables |
 
 mod change;
+mod databases;
 pub(crate) mod deployment;
 mod files;
 mod releasing;
@@ -120,7 +122,9 @@ pub(crate) fn run(verb: &EnvVerb, context: &Context) -> Result<ExitCode, CliErro
     match verb {
         EnvVerb::Set(args) => {
             let targets = targets::choose(&args.application, &args.scope, &session)?;
-            apply(&args.input.read()?, &targets, &args.how, &session)
+            let change = args.input.read()?;
+            databases::check(&change, &targets, &session)?;
+            apply(&change, &targets, &args.how, &session)
         }
         EnvVerb::Unset(args) => {
             let targets = targets::choose(&args.application, &args.scope, &session)?;

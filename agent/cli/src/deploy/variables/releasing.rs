@@ -9,6 +9,7 @@ use groundswell_application::variables::{Current, Goal, Plan, Request, Step, Ste
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::names::to_note;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::problem::Problem;
 use groundswell_release::restores::next_sequence;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -257,8 +258,11 @@ impl<'a> Releaser<'a> {
             _ => Purpose::UnreadSettings,
         };
         let sequence = next_sequence(highest, &self.session.fleet);
+        let needs_certificates =
+            variables::from_released(folder).is_ok_and(|all| variables::need_certificates(&all));
         Ok(BuildArgs {
             sequence,
+            needs_agent: needs_certificates.then_some(AgentVersion::UNRELEASED),
             audience: AudienceArgs::of(step.audience.clone()),
             out: Some(tree.with_extension("release")),
             force: self.args.force,

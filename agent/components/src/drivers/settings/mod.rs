@@ -10,6 +10,7 @@
 //!
 //! A reader's side is in `crate::links` and `crate::reload`.
 
+mod database_urls;
 mod kept;
 mod reader_watch;
 mod readers;

@@ -22,18 +22,19 @@ use groundswell_settings::render::{self, Rendered, RenderedFile};
 use groundswell_settings::secrets::{self, About};
 use groundswell_settings::variables::{self, Readers, Value};
 
+use super::database_urls;
 use crate::envelopes;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::links::make_folder;
-use crate::offer::{Offer, OfferedSecret, OfferedVariables};
+use crate::offer::{Offer, OfferedCertificates, OfferedSecret, OfferedVariables};
 use crate::version::Version;
 use crate::visitors::copy_to_memory;
 
 const RENDERED: &str = "rendered";
 const WITHHELD: &str = "withheld";
 
-/// The opened secrets of a version. Both maps have the same names.
+/// The opened secrets of a version. Only certificates that the agent adds have no metadata.
 #[derive(Default)]
 struct Secrets {
     values: BTreeMap<String, Vec<u8>>,
@@ -131,7 +132,7 @@ struct Paths {
 }
 
 impl Renderer {
-    fn run(self) -> Result<Offer, WorkError> {
+    fn run(mut self) -> Result<Offer, WorkError> {
         let failed = |why: String| WorkError::Failed(mask::mask(&why).into_owned());
         let files = render::render(&self.folder, &self.machine, Some(&self.secrets.values))
             .map_err(|mistakes| failed(mistakes[0].to_string()))?;
@@ -143,11 +144,12 @@ impl Renderer {
             None => None,
         };
 
+        let certificates = self.complete_database_urls()?;
         let paths = self
             .write(&files)
             .map_err(|error| WorkError::Blocked(format!("its files cannot be written: {error}")))?;
 
-        let variables = self.variables(&paths).map_err(failed)?;
+        let variables = self.variables(&paths, certificates).map_err(failed)?;
         let is_for_labels = |overlay: &Overlay| !matches!(overlay, Overlay::Base | Overlay::Machine(_));
         Ok(Offer {
             component: self.component,
@@ -167,11 +169,24 @@ impl Renderer {
         })
     }
 
-    fn variables(&self, paths: &Paths) -> Result<Option<OfferedVariables>, String> {
+    fn complete_database_urls(&mut self) -> Result<Option<OfferedCertificates>, WorkError> {
         if !variables::are_variables(&self.component, &self.folder) {
             return Ok(None);
         }
-        let mut offered = OfferedVariables::default();
+        database_urls::complete(&mut self.secrets.values, &self.data).map_err(|error| {
+            WorkError::Blocked(format!("its database's certificate cannot be provided: {error}"))
+        })
+    }
+
+    fn variables(
+        &self,
+        paths: &Paths,
+        certificates: Option<OfferedCertificates>,
+    ) -> Result<Option<OfferedVariables>, String> {
+        if !variables::are_variables(&self.component, &self.folder) {
+            return Ok(None);
+        }
+        let mut offered = OfferedVariables { certificates, ..OfferedVariables::default() };
         for (name, value) in variables::from_released(&self.folder)? {
             if let Value::Plain(text) = value {
                 offered.plain.insert(name, text);

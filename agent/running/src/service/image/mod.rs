@@ -63,6 +63,7 @@ pub(super) use inside::run_inside;
 pub use links::can_steer;
 pub use loading::LoadError;
 pub use note::take_note;
+pub use options::ROOTS_VARIABLE;
 pub use proxy_channel::News;
 pub use serving::ServingContainer;
 pub use setup::{Role, Serving, Setup};

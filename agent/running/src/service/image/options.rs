@@ -17,6 +17,8 @@ use crate::service::sandbox::secrets::{self, PrivateFolder, Reader};
 
 /// Only a service's container has this label, and not that of a hook.
 pub(super) const SERVES_LABEL: &str = "swell.serves";
+/// Names a folder of public certificates, which a container sees at the same path.
+pub const ROOTS_VARIABLE: &str = "SWELL_DATABASE_ROOTS";
 const SECRETS_INSIDE: &str = "/run/swell/secrets";
 const NOTIFY_INSIDE: &str = "/run/swell/notify";
 /// The engines read lines of up to 64 KiB from a file of variables.
@@ -48,6 +50,9 @@ pub(super) fn add_all(
 
     let mut mounts = folders(program)?;
     mount_volumes_and_secrets(program, private, &mut mounts, &mut environment)?;
+    if let Some(roots) = program.environment.get(ROOTS_VARIABLE) {
+        mounts.push(Mount::relabelled(roots.into(), roots, Access::ReadOnly));
+    }
     if program.notify_within.is_some() || program.watchdog.is_some() {
         mounts.push(Mount::relabelled(notify.to_owned(), NOTIFY_INSIDE, Access::Writable));
         environment.insert("NOTIFY_SOCKET".to_owned(), NOTIFY_INSIDE.to_owned());

@@ -78,6 +78,11 @@ impl Setup {
         })
     }
 
+    /// Gives the container one more of its program's secrets as a file.
+    pub fn add_secret_file(&mut self, name: String) {
+        self.secret_files.push(name);
+    }
+
     /// Returns `None` for a hook, a task or a probe.
     pub(super) fn serving(&self) -> Option<&Serving> {
         if let Role::Service(serving) = &self.role { Some(serving) } else { None }
