@@ -6,6 +6,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::NetworkPolicy;
 
 use crate::fleet::{Fleet, environment};
 use crate::origins::Origins;
@@ -45,18 +46,22 @@ impl Fleet {
         Clients { environment: together, machines }
     }
 
-    /// Returns the components with a policy that names something which may run on the machine `own`.
+    /// Returns the components with a policy that may admit something on the machine `own`.
     pub fn servers_of(&self, own: &NodeId) -> Vec<ComponentName> {
         let Some(machine) = self.machines(&Select::default()).find(|machine| machine.node == *own) else {
             return Vec::new();
         };
         let own_names = self.names_on(machine);
+        let may_admit = |policy: &NetworkPolicy| {
+            policy.environment && !machine.is_device()
+                || policy.applications.iter().any(|name| own_names.contains(name))
+        };
         let mut servers = Vec::new();
         for component in self.components() {
             let definitions = self.releases(component).iter().map(|release| &release.definition);
-            let policies =
+            let mut policies =
                 definitions.flat_map(|found| found.ports.iter().filter_map(|port| found.policy_of(port)));
-            if policies.flat_map(|policy| &policy.applications).any(|name| own_names.contains(name)) {
+            if policies.any(may_admit) {
                 servers.push(component.clone());
             }
         }
@@ -64,7 +69,7 @@ impl Fleet {
     }
 
     /// Returns the machines, of all environments, on which an application, or one process, may run.
-    fn machines_of_client(&self, client: &ComponentName) -> BTreeSet<NodeId> {
+    pub fn machines_of_client(&self, client: &ComponentName) -> BTreeSet<NodeId> {
         let everybody = Select::default();
         let found = self.machines(&everybody).filter(|machine| self.names_on(machine).contains(client));
         found.map(|machine| machine.node).collect()

@@ -346,8 +346,8 @@ impl Installation {
         let slot = decryption::decrypt(slot, &name, &self.folder(), self.keyring()).await?;
         self.as_reader().link(tree)?;
 
-        let text = self.record.version(tree).and_then(|version| version.definition.as_deref());
-        let released = parse_definition(text).map_err(WorkError::Failed)?;
+        let released =
+            parse_definition(self.record.definition_to_run(tree).as_deref()).map_err(WorkError::Failed)?;
         let verdict = Verdict::on(released, &self.config, &self.limits());
         let links = self.as_reader().links(tree, verdict.definition());
         let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;

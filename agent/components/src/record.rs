@@ -14,7 +14,7 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_proxy::distribution::Distribution;
 use groundswell_proxy::model::validating::Score;
-use groundswell_release::definition::{Definition, Keep};
+use groundswell_release::definition::{Definition, Keep, keep_closed};
 use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
 
@@ -407,6 +407,16 @@ impl ComponentRecord {
     /// Returns the definition that came with a version.
     pub fn released(&self, tree: Digest) -> Option<Definition> {
         parse_definition(self.version(tree)?.definition.as_deref()).ok()?
+    }
+
+    /// Returns the text of a version's definition. One that stands in for a failed version opens none of that one's ports.
+    pub(crate) fn definition_to_run(&self, tree: Digest) -> Option<String> {
+        let text = self.version(tree)?.definition.as_deref()?;
+        let failed = match self.healed {
+            Some(healed) if healed.instead == tree => self.released(healed.failed),
+            _ => None,
+        };
+        Some(keep_closed(text, failed.as_slice()))
     }
 
     pub(crate) fn trials_of(&self, tree: Digest) -> u32 {

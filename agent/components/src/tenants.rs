@@ -7,7 +7,9 @@ use std::time::Duration;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, FRONT_USER, NetworkPolicy, OpenedBy};
 use groundswell_running::firewall::{self, FirewallError};
-use groundswell_running::service::{Account, RunAs, is_ssh_port};
+use groundswell_running::service::inner_ports::InnerPorts;
+use groundswell_running::service::inner_ports::loopback::{self, ConfineError};
+use groundswell_running::service::{Account, Overview, RunAs, is_ssh_port};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -34,7 +36,7 @@ pub struct Tenant {
     pub former_ports: Vec<ClosedPort>,
 }
 
-/// A port with a `from`, or one that is meant only for this machine.
+/// A port with a policy, or one that is meant only for this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClosedPort {
     pub name: String,
@@ -56,6 +58,32 @@ impl Tenant {
     pub fn policies(&self) -> impl Iterator<Item = &NetworkPolicy> {
         self.all_ports().filter_map(|port| port.policy.as_ref())
     }
+
+    /// Whether its program chooses the address of a port that is only for its proxy, or for its machine.
+    pub fn has_private_ports(&self) -> bool {
+        self.has_proxy || self.own_loopback_ports().next().is_some()
+    }
+
+    fn own_loopback_ports(&self) -> impl Iterator<Item = u16> {
+        let own =
+            self.ports.iter().filter(|port| port.is_bound_by_program && port.address.ip().is_loopback());
+        own.map(|port| port.address.port())
+    }
+}
+
+/// Keeps the private ports of a running service from other machines, without nftables. Returns whether it listens on
+/// all of them by now.
+pub async fn confine_private_ports(tenant: &Tenant, overview: &Overview) -> Result<bool, ConfineError> {
+    let pids: Vec<u32> =
+        overview.instances.iter().filter_map(|instance| instance.status.borrow().pid).collect();
+    let mut ports: BTreeSet<u16> = tenant.own_loopback_ports().collect();
+    if tenant.has_proxy {
+        ports.extend(pids.iter().filter_map(|pid| InnerPorts::of(*pid)).flat_map(|inner| inner.ports));
+    }
+    if ports.is_empty() {
+        return Ok(false);
+    }
+    loopback::confine(pids, ports).await
 }
 
 #[derive(Clone, Debug, Default)]
@@ -76,6 +104,13 @@ pub struct Written {
 pub struct Tenants {
     pub wanted: watch::Sender<Wanted>,
     pub written: watch::Sender<Written>,
+}
+
+impl Tenants {
+    /// Whether the kernel lacks the latest rules, as it always does on a machine without nftables.
+    pub fn has_failed(&self) -> bool {
+        self.written.borrow().failure.is_some()
+    }
 }
 
 /// One component's end of [`Tenants`].
@@ -124,10 +159,21 @@ impl Tenancy {
             return self.set(tenant).await.map_err(WorkError::Blocked);
         }
         if tenant != before {
-            // Private ports are closed where that is possible.
+            // Without nftables, private ports are closed once their program listens.
             let _ = self.set(tenant).await;
         }
         Ok(())
+    }
+
+    /// Closes the private ports of a service that has become ready, if the firewall has not.
+    pub(crate) async fn confine(&self, version: &Version, overview: &Overview) -> Result<(), WorkError> {
+        if !self.tenants.has_failed() {
+            return Ok(());
+        }
+        match confine_private_ports(&self.tenant(), overview).await {
+            Err(error) if version.definition.has_strict_policy() => Err(WorkError::Failed(error.to_string())),
+            _ => Ok(()),
+        }
     }
 
     /// Gives up the ports of a service that has ended, since another program may take them.
@@ -209,13 +255,16 @@ async fn check_ports(definition: &Definition) -> Result<(), String> {
     for port in definition.ports.iter().filter(|port| definition.policy_of(port).is_some()) {
         let number = port.address.port();
         if number == 0 {
-            return Err(format!("the port {} has `from`: give it a fixed number in agent.toml", port.name));
+            return Err(format!(
+                "the port {} is not for everyone: give it a fixed number in agent.toml",
+                port.name
+            ));
         }
         // A port that the agent has opened is known to be the release's own.
         if port.opened_by == OpenedBy::Program && blocking(move || is_ssh_port(number)).await.unwrap_or(true)
         {
             return Err(format!(
-                "`from` would close port {number}, on which ssh listens: choose another port"
+                "it would close port {number}, on which ssh listens: choose another port, or write from = \"everyone\""
             ));
         }
     }
@@ -240,5 +289,5 @@ pub(crate) fn admit(definition: &Definition) -> Result<(), String> {
 }
 
 pub fn cannot_enforce(error: &FirewallError) -> String {
-    format!("`from` in [ports] cannot be enforced, since {error}")
+    format!("its ports cannot be closed to strangers, since {error}")
 }

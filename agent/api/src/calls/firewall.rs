@@ -17,6 +17,8 @@ pub struct Introduction {
     pub ports: Vec<AdmittingPort>,
     /// It can keep its own programs from a port.
     pub can_filter: bool,
+    /// It passes on the packets of others, perhaps under its own address.
+    pub is_router: bool,
     /// The other machine's ports for which it does so now. It is admitted to no other.
     pub filtered: BTreeSet<u16>,
 }

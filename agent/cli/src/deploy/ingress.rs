@@ -7,7 +7,7 @@ use groundswell_application::{Release, Stage};
 
 use super::overview::Report;
 use super::parts::Parts;
-use crate::ingress::{Concern, clients, endpoints, machines};
+use crate::ingress::{Concern, clients, endpoints, machines, old_defaults};
 
 /// Adds the endpoints and their warnings. The parts that have not changed count too, since they stay open.
 pub(super) fn review(parts: &Parts<'_>, report: &mut Report<'_>) {
@@ -25,12 +25,18 @@ pub(super) fn review(parts: &Parts<'_>, report: &mut Report<'_>) {
     }
 
     report.endpoints = endpoints::list(&releases);
+    let agent = session.agent();
+    let names = session.context.names();
     let concerns = [
-        endpoints::without_from(&releases),
+        old_defaults::in_force(&releases),
         clients::unknown(&releases, &after),
         clients::shut_out(&session.model, &after),
         &clients::sharing_a_user(&after) - &clients::sharing_a_user(&session.model),
-        machines::unprotected(&releases, session.agent(), &session.context.names()),
+        machines::unprotected(&releases, agent, &names),
+        releases
+            .iter()
+            .flat_map(|release| machines::unfiltered_clients(release, &after, agent, &names))
+            .collect(),
     ];
     for Concern { what, remedy } in concerns.into_iter().flatten() {
         report.warnings.push(format!("{what}: {remedy}"));

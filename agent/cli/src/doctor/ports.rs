@@ -7,7 +7,7 @@ use groundswell_terminal::failure::CliError;
 use super::{Finding, Findings, Level};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::ingress::{Concern, clients, endpoints, machines};
+use crate::ingress::{Concern, clients, endpoints, machines, old_defaults};
 
 const CHECK: &str = "ports";
 
@@ -29,12 +29,18 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
         // A port that a rollout closes stays open somewhere until that is done.
         releases.extend(fleet.done(component, &everybody).into_iter().cloned());
     }
+    releases.dedup_by_key(|release| release.rollout);
 
+    let names = context.names();
     let concerns = [
-        endpoints::without_from(&releases),
+        old_defaults::in_force(&releases),
         clients::unknown(&releases, &fleet),
         clients::sharing_a_user(&fleet),
-        machines::unprotected(&releases, agent, &context.names()),
+        machines::unprotected(&releases, agent, &names),
+        releases
+            .iter()
+            .flat_map(|release| machines::unfiltered_clients(release, &fleet, agent, &names))
+            .collect(),
     ];
     for Concern { what, remedy } in concerns.into_iter().flatten() {
         findings.add(CHECK, Level::Warning, what, remedy);

@@ -55,7 +55,9 @@ impl<'a> Service<'a> {
         }
         self.definition.ports.iter().all(|port| {
             let Some(policy) = self.definition.policy_of(port) else { return false };
-            !client.is_named_in(policy) && !policy.networks.iter().any(Network::is_everything)
+            !policy.environment
+                && !client.is_named_in(policy)
+                && !policy.networks.iter().any(Network::is_everything)
         })
     }
 }
@@ -115,7 +117,8 @@ pub(crate) fn sharing_a_user(fleet: &Fleet) -> BTreeSet<Concern> {
     for environment in fleet.environments(&Select::default()) {
         let services: Vec<_> = releases_in(fleet, environment).into_iter().map(Service::of).collect();
         for server in &services {
-            for name in server.policies().flat_map(|policy| also_admitted(*server, policy, &services)) {
+            let by_name = server.policies().filter(|policy| !policy.environment);
+            for name in by_name.flat_map(|policy| also_admitted(*server, policy, &services)) {
                 concerns.insert(Concern {
                     what: format!(
                         "{name} can connect to {}{}, since it has the user of a client in `from`",

@@ -1,14 +1,13 @@
-//! Finds the machines on which a port stays open although it is meant to be closed.
+//! Finds the machines that cannot filter packets, and what that means for ports and their clients.
 //!
-//! One that refuses a release for its `from` is reported by [`crate::publishing::acceptance`].
+//! One that refuses a release for its ports is reported by [`crate::publishing::ports`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::calls::request;
-use groundswell_application::Release;
+use groundswell_application::{Fleet, Release, environment};
 use groundswell_protocol::identity::NodeId;
-use groundswell_release::audiences;
-use groundswell_release::definition::{Definition, OpenedBy, Runs};
+use groundswell_release::definition::{Definition, NetworkPolicy, Runs};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::screen::literal;
 
@@ -17,49 +16,77 @@ use crate::catalog::Agent;
 use crate::members::describe_members;
 use crate::publishing::acceptance::machines_to_ask;
 
-pub(crate) fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitted) -> BTreeSet<Concern> {
-    let obstacles = ask_for_obstacles(releases, agent);
-
-    let mut concerns = BTreeSet::new();
-    for release in releases {
-        let name = release.component();
-        let risk = if release.definition.has_network_policy() {
-            format!("the `from` of {name} is not enforced")
-        } else if has_private_port(&release.definition) {
-            format!("the private port of {name} is open to local users, and may answer on all addresses,")
-        } else {
-            continue;
-        };
-        let mut by_obstacle: BTreeMap<&String, Vec<NodeId>> = BTreeMap::new();
-        for machine in audiences::members(agent.node, release.audience()) {
-            if let Some(obstacle) = obstacles.get(&machine.node) {
-                by_obstacle.entry(obstacle).or_default().push(machine.node);
-            }
+/// Returns those of the machines that cannot filter packets, by what keeps them from it.
+pub(crate) fn obstacles(machines: &[NodeId], agent: Agent<'_>) -> BTreeMap<String, Vec<NodeId>> {
+    let mut found: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+    for (machine, answer) in agent.daemon.ask_each(machines, &request::Platform) {
+        if let Some(obstacle) = answer.ok().and_then(|platform| platform.firewall_error) {
+            found.entry(literal(&obstacle)).or_default().push(machine);
         }
-        for (obstacle, machines) in by_obstacle {
-            let what = format!("{risk} on {}", describe_members(&machines, names));
-            concerns.insert(Concern { what, remedy: obstacle.clone() });
+    }
+    found
+}
+
+/// Finds the programs that other users of their machine can reach past the proxy.
+pub(crate) fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitted) -> BTreeSet<Concern> {
+    let mut concerns = BTreeSet::new();
+    for release in releases.iter().filter(|release| listens_behind_proxy(&release.definition)) {
+        for (obstacle, machines) in obstacles(&machines_to_ask(agent.node, release.audience()), agent) {
+            let what = format!(
+                "the users of {} can connect to {} past its proxy",
+                describe_members(&machines, names),
+                release.component()
+            );
+            concerns.insert(Concern { what, remedy: obstacle });
         }
     }
     concerns
 }
 
-/// Returns what keeps the machines of private ports from filtering packets.
-fn ask_for_obstacles(releases: &[Release], agent: Agent<'_>) -> BTreeMap<NodeId, String> {
-    let mut machines = BTreeSet::new();
-    for release in releases.iter().filter(|release| has_private_port(&release.definition)) {
-        machines.extend(machines_to_ask(agent.node, release.audience()));
-    }
-    let answers = agent.daemon.ask_each(&Vec::from_iter(machines), &request::Platform).into_iter();
-    answers.filter_map(|(machine, answer)| Some((machine, literal(&answer.ok()?.firewall_error?)))).collect()
+fn listens_behind_proxy(definition: &Definition) -> bool {
+    let has_own_network = definition.container().is_some_and(|container| !container.has_host_network());
+    definition.has_proxy() && !has_own_network && !matches!(definition.runs, Runs::Folder(_))
 }
 
-/// Whether the program chooses the address of a port that is only for its proxy, or for its machine.
-fn has_private_port(definition: &Definition) -> bool {
-    let has_own_network = definition.container().is_some_and(|container| !container.has_host_network());
-    if has_own_network || matches!(definition.runs, Runs::Folder(_)) {
-        return false;
+/// Finds the machines of a release's named clients that cannot tell those from their other programs.
+pub(crate) fn unfiltered_clients(
+    release: &Release,
+    fleet: &Fleet,
+    agent: Agent<'_>,
+    names: &Admitted,
+) -> BTreeSet<Concern> {
+    let policies = policies_by_name(&release.definition);
+    let clients: BTreeSet<NodeId> = policies
+        .iter()
+        .flat_map(|policy| &policy.applications)
+        .flat_map(|name| fleet.machines_of_client(name))
+        .collect();
+    let mut asked = Vec::new();
+    for name in fleet.environments(release.audience()) {
+        asked.extend(machines_to_ask(agent.node, &environment(name)));
     }
-    let mut own_ports = definition.ports.iter().filter(|port| port.opened_by == OpenedBy::Program);
-    definition.has_proxy() || own_ports.any(|port| definition.keeps_on_loopback(port))
+    asked.retain(|machine| clients.contains(machine));
+
+    let server = release.component();
+    let mut concerns = BTreeSet::new();
+    for (obstacle, machines) in obstacles(&asked, agent) {
+        let machines = describe_members(&machines, names);
+        let what = if release.definition.has_strict_policy() {
+            format!(
+                "{server} does not admit {machines}, where its clients cannot be told from other programs"
+            )
+        } else {
+            format!("every program on {machines} can connect to {server}, by an old default")
+        };
+        let remedy = format!("{obstacle}; or, to admit all programs there, add the address to `from`");
+        concerns.insert(Concern { what, remedy });
+    }
+    concerns
+}
+
+/// Returns the policies that admit other machines only for their applications. A range may have any machine's address.
+fn policies_by_name(definition: &Definition) -> Vec<&NetworkPolicy> {
+    let outward = definition.ports.iter().filter(|port| !port.address.ip().is_loopback());
+    let policies = outward.filter_map(|port| definition.policy_of(port));
+    policies.filter(|policy| !policy.environment && policy.networks.is_empty()).collect()
 }

@@ -4,7 +4,9 @@
 
 pub(crate) mod clients;
 pub(crate) mod endpoints;
+pub(crate) mod lines;
 pub(crate) mod machines;
+pub(crate) mod old_defaults;
 
 /// A warning, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -74,7 +74,7 @@ pub(super) fn check(
 }
 
 /// Returns the machines that would refuse the release, grouped by their reason.
-fn collect_refusals(
+pub(super) fn collect_refusals(
     manifest: &Manifest,
     machines: &[NodeId],
     daemon: &Daemon,

@@ -7,7 +7,7 @@ use groundswell_release::definition::schedule_warnings;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, environments, homes, hosts, space};
+use super::{Publication, acceptance, admission, environments, homes, hosts, ports, space};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -45,6 +45,7 @@ impl Publication<'_> {
         if checks.boundaries
             && let Some(last) = self.warnings.last_mut()
         {
+            ports::check(&self.set, agent, self.publisher, self.what)?;
             last.extend(hosts::check(&self.set, agent, self.publisher, self.what)?);
             for manifest in self.set.manifests() {
                 let mut found = environments::check(manifest, agent, self.publisher.context, self.what)?;

@@ -15,6 +15,7 @@ pub(crate) mod environments;
 mod homes;
 mod hosts;
 pub(crate) mod obstacles;
+mod ports;
 pub(crate) mod procedure;
 pub(crate) mod signers;
 mod space;

@@ -100,7 +100,8 @@ pub(super) struct Checks {
     /// The agent and the fleet's rules must admit the release: see `admission.rs`.
     pub(super) admission: bool,
     pub(super) acceptance: Acceptance,
-    /// No host may be another component's, and no environments may merge: see `hosts.rs` and `environments.rs`.
+    /// No host may be another component's, no environments may merge, and ports must be closed as they are meant to be:
+    /// see `hosts.rs`, `environments.rs` and `ports.rs`.
     pub(super) boundaries: bool,
     /// The release may hold no private key, and take nothing away unless its builder asked for that.
     pub(super) contents_and_losses: bool,

@@ -330,6 +330,8 @@ impl Processes {
             }
             return Err(error.into());
         }
+        let overview = self.supervisor.overview().borrow().clone();
+        self.tenancy.confine(version, &overview).await?;
 
         let folders = Folders::of(installed.data(), installed.name());
         for (_, folder) in folders.variables() {

@@ -153,12 +153,14 @@ fn retarget_probes(definition: &mut Definition, released_ports: &[Port]) {
     }
 }
 
-/// Gives the ports that `listen` has added the release's first policy, since they lead to the same program.
+/// Gives the ports that `listen` has added the release's first policy, or else the clients of its first port, since they lead to the same program.
 fn extend_policy(definition: &mut Definition, released_ports: &[Port]) {
-    let Some(closed) = released_ports.iter().find(|port| definition.policy_of(port).is_some()) else {
+    let closed = released_ports.iter().find(|port| definition.policy_of(port).is_some());
+    let Some(clients) =
+        closed.or(released_ports.first()).and_then(|port| definition.clients.get(&port.name)).cloned()
+    else {
         return;
     };
-    let clients = definition.clients[&closed.name].clone();
     for port in &definition.ports {
         if released_ports.iter().all(|released| released.name != port.name) {
             definition.clients.insert(port.name.clone(), clients.clone());

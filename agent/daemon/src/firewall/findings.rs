@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use groundswell_api::reports::TroubleKind;
 use groundswell_components::tenants::{Tenant, cannot_enforce};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::NetworkPolicy;
 use groundswell_running::firewall::FirewallError;
 use groundswell_units::formatting;
 
-use super::known::{AllTenants, Known};
+use super::known::{AllTenants, Known, Member};
 use super::plan::{Client, Rejection};
 use crate::finding::Finding;
 
@@ -70,18 +71,33 @@ pub(super) fn list(
 
 fn unfiltered_machines(tenant: &Tenant, known: &Known) -> Option<String> {
     let outward = tenant.all_ports().filter(|port| !port.address.ip().is_loopback());
-    let policies: Vec<_> = outward.filter_map(|port| port.policy.as_ref()).collect();
+    let mut policies: Vec<_> = outward.filter_map(|port| port.policy.as_ref()).collect();
+    // Most machines of an environment never connect. One that does shows among the rejections.
+    policies.retain(|policy| !policy.environment);
     let mut unfiltered = BTreeSet::new();
+    let mut kept_out = BTreeSet::new();
     let mut unknown = BTreeSet::new();
     for (node, member) in &known.members {
-        let can_filter = member.introduction.as_ref().is_none_or(|introduction| introduction.can_filter);
-        if can_filter || !policies.iter().any(|policy| known.admits(policy, node)) {
-            continue;
+        for policy in policies.iter().filter(|policy| known.admits(policy, node)) {
+            if !member.brings_strangers(policy) || is_in_range(member, policy) {
+                continue;
+            }
+            if policy.is_strict {
+                kept_out.insert(member.name.clone());
+            } else if member.addresses().is_empty() {
+                unknown.insert(member.name.clone());
+            } else {
+                unfiltered.insert(member.name.clone());
+            }
         }
-        let list = if member.addresses().is_empty() { &mut unknown } else { &mut unfiltered };
-        list.insert(member.name.clone());
     }
     let todo = "run the agent there as root, and install nftables";
+    if !kept_out.is_empty() {
+        return Some(format!(
+            "{} cannot connect, since others could connect from there too: {todo}, or add the address to `from`",
+            shorten(Vec::from_iter(kept_out))
+        ));
+    }
     if !unknown.is_empty() {
         return Some(format!(
             "{} cannot connect, for lack of a known address: {todo}",
@@ -94,13 +110,19 @@ fn unfiltered_machines(tenant: &Tenant, known: &Known) -> Option<String> {
     None
 }
 
+fn is_in_range(member: &Member, policy: &NetworkPolicy) -> bool {
+    member.addresses().into_iter().any(|address| policy.networks.iter().any(|range| range.contains(address)))
+}
+
 fn describe(client: &Client) -> String {
     match client {
         Client::Application(name) => format!("the application {name}"),
         Client::OtherUser => "a user without an application".to_owned(),
+        Client::Guest => "a container or guest without an application".to_owned(),
         Client::Machine { name, other_environment: None } => format!("the machine {name}"),
         Client::Machine { name, other_environment: Some(ring) } => format!("the machine {name} in {ring}"),
         Client::Unconfirmed { name } => format!("the machine {name}, until its agent answers,"),
+        Client::Unfiltered { name } => format!("the machine {name}, until its agent can use nftables,"),
         Client::BehindNat { name, address } => format!("{address}, which {name} shares with another machine"),
     }
 }

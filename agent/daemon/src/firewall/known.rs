@@ -21,6 +21,8 @@ pub(super) struct Known {
     pub(super) addresses: BTreeSet<IpAddr>,
     /// The other machines of each name in this machine's policies.
     pub(super) clients: BTreeMap<ComponentName, BTreeSet<NodeId>>,
+    /// The other machines of this environment that are always on. This is `None` unless a policy admits them.
+    pub(super) environment: Option<BTreeSet<NodeId>>,
     pub(super) members: BTreeMap<NodeId, Member>,
     pub(super) processes: BTreeMap<ComponentName, Processes>,
     pub(super) containers: BTreeMap<ComponentName, Vec<Endpoint>>,
@@ -45,6 +47,13 @@ pub(super) struct Member {
     pub(super) link: Option<IpAddr>,
     /// For each of its addresses, the one from which this machine would connect.
     pub(super) sources: BTreeMap<IpAddr, IpAddr>,
+}
+
+/// A part of a policy that stands for other machines.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RemoteClient {
+    Environment,
+    Application(ComponentName),
 }
 
 /// How far a call has got.
@@ -92,6 +101,12 @@ impl Member {
         !said.can_filter || said.filtered.contains(&port) && !self.withdrawn.contains(&port)
     }
 
+    /// Whether it cannot filter, and so would bring along clients that the policy does not admit.
+    pub(super) fn brings_strangers(&self, policy: &NetworkPolicy) -> bool {
+        let Some(said) = &self.introduction else { return false };
+        !said.can_filter && (said.is_router || !policy.environment)
+    }
+
     /// Returns the ports that it has confirmed, or is about to hear of in `latest`, but that `sent` lacks.
     pub(super) fn withdrawn_by(&self, sent: &Introduction, latest: &Introduction) -> BTreeSet<u16> {
         let mut ports: BTreeSet<u16> = latest.ports.iter().map(|port| port.number).collect();
@@ -128,7 +143,15 @@ impl Member {
 
 impl Known {
     pub(super) fn admits(&self, policy: &NetworkPolicy, node: &NodeId) -> bool {
+        if policy.environment && self.environment.as_ref().is_some_and(|nodes| nodes.contains(node)) {
+            return true;
+        }
         policy.applications.iter().filter_map(|name| self.clients.get(name)).any(|nodes| nodes.contains(node))
+    }
+
+    /// Returns the machines that any policy of this one admits.
+    pub(super) fn all_clients(&self) -> BTreeSet<NodeId> {
+        self.clients.values().chain(&self.environment).flatten().copied().collect()
     }
 
     /// Whether a policy concerns this machine, at either end.
@@ -137,8 +160,12 @@ impl Known {
     }
 
     /// Whether every machine of this client has had the chance to confirm the port.
-    pub(super) fn has_asked(&self, client: &ComponentName, port: u16) -> bool {
-        let Some(nodes) = self.clients.get(client) else { return false };
+    pub(super) fn has_asked(&self, client: &RemoteClient, port: u16) -> bool {
+        let nodes = match client {
+            RemoteClient::Environment => self.environment.as_ref(),
+            RemoteClient::Application(name) => self.clients.get(name),
+        };
+        let Some(nodes) = nodes else { return false };
         nodes.iter().all(|node| {
             self.members.get(node).is_some_and(|member| member.is_silent || member.has_confirmed(port))
         })
@@ -164,12 +191,21 @@ pub(super) fn client_names(tenants: &AllTenants) -> BTreeSet<ComponentName> {
     tenants.values().flat_map(Tenant::policies).flat_map(|policy| &policy.applications).cloned().collect()
 }
 
-/// Returns each of those names with a port at which other machines can reach it.
-pub(super) fn remote_clients(tenants: &AllTenants) -> BTreeSet<(ComponentName, u16)> {
+pub(super) fn admits_environment(tenants: &AllTenants) -> bool {
+    tenants.values().flat_map(Tenant::policies).any(|policy| policy.environment)
+}
+
+/// Returns each client in this machine's policies, with a port at which other machines can reach it.
+pub(super) fn remote_clients(tenants: &AllTenants) -> BTreeSet<(RemoteClient, u16)> {
     let mut clients = BTreeSet::new();
     for port in tenants.values().flat_map(Tenant::all_ports).filter(|port| !port.address.ip().is_loopback()) {
-        let names = port.policy.iter().flat_map(|policy| &policy.applications);
-        clients.extend(names.map(|name| (name.clone(), port.address.port())));
+        let Some(policy) = &port.policy else { continue };
+        let number = port.address.port();
+        if policy.environment {
+            clients.insert((RemoteClient::Environment, number));
+        }
+        clients
+            .extend(policy.applications.iter().map(|name| (RemoteClient::Application(name.clone()), number)));
     }
     clients
 }

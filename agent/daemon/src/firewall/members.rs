@@ -16,11 +16,11 @@ use groundswell_application::{Clients, Fleet, may_be_process_of};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_running::firewall::{Events, find_nft, is_container_bridge};
+use groundswell_running::firewall::{Events, find_nft, is_container_bridge, is_router};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::known::{Delivery, Known, Member, client_names, has_policy};
+use super::known::{Delivery, Known, Member, admits_environment, client_names, has_policy};
 use super::{Firewall, sleep_if_any};
 use crate::discovery::source_for;
 use crate::mailbox::{Mailbox, Request};
@@ -49,6 +49,13 @@ struct Contact {
     under_way: Option<Introduction>,
     failures: u32,
     next_call_at: Option<Instant>,
+}
+
+/// The part of an [`Introduction`] that is the same for all members.
+#[derive(Clone, Copy, Default)]
+struct Abilities {
+    can_filter: bool,
+    is_router: bool,
 }
 
 struct EndedCall {
@@ -105,6 +112,7 @@ pub(super) async fn follow(
     loop {
         let names = client_names(&wanted.borrow_and_update().tenants);
         let is_server = has_policy(&wanted.borrow().tenants);
+        let is_for_environment = admits_environment(&wanted.borrow().tenants);
         let is_concerned = is_server || !known.borrow().members.is_empty();
         let ring = environment.borrow_and_update().clone().unwrap_or_default();
         if is_concerned && let Some(census) = peers.census() {
@@ -119,6 +127,8 @@ pub(super) async fn follow(
             firewall.learn(|known| {
                 known.clients.clone_from(&clients.machines);
                 known.clients.retain(|name, _| names.contains(name));
+                known.environment =
+                    is_for_environment.then(|| without_devices(&clients.environment, &census));
                 choose_members(known, &census, peers.own_node(), is_server, &contacts);
                 describe_members(known, &census, &clients.environment, &peers.routes());
             });
@@ -126,9 +136,9 @@ pub(super) async fn follow(
 
         let nodes = call_order(&known.borrow_and_update());
         contacts.retain(|node, _| known.borrow().members.contains_key(node));
-        let can_filter = is_concerned && firewall.can_filter();
+        let abilities = if is_concerned { firewall.abilities() } else { Abilities::default() };
         for node in nodes {
-            let latest = firewall.introduction_for(&node, can_filter);
+            let latest = firewall.introduction_for(&node, abilities);
             let contact = contacts.entry(node).or_default();
             if calls.len() < CALLS_MAX && contact.is_due(&latest) {
                 let sent = latest.clone();
@@ -209,7 +219,7 @@ impl Firewall {
                 hear(known.members.entry(caller).or_insert(unplaced), heard);
             }
         });
-        self.introduction_for(&caller, self.can_filter())
+        self.introduction_for(&caller, self.abilities())
     }
 
     /// A call may wait for its link while a port closes and opens again, as when a service restarts.
@@ -238,11 +248,11 @@ impl Firewall {
         });
     }
 
-    fn can_filter(&self) -> bool {
-        find_nft().is_ok() && self.tenants.written.borrow().failure.is_none()
+    fn abilities(&self) -> Abilities {
+        Abilities { can_filter: find_nft().is_ok() && !self.tenants.has_failed(), is_router: is_router() }
     }
 
-    fn introduction_for(&self, node: &NodeId, can_filter: bool) -> Introduction {
+    fn introduction_for(&self, node: &NodeId, abilities: Abilities) -> Introduction {
         let known = self.known.borrow();
         let mut ports = Vec::new();
         for (component, tenant) in &self.tenants.wanted.borrow().tenants {
@@ -266,12 +276,18 @@ impl Firewall {
                 member.ports().iter().map(|port| port.number).filter(|port| member.filtered.contains(port)),
             );
         }
-        Introduction { addresses: known.addresses.clone(), ports, can_filter, filtered }
+        let Abilities { can_filter, is_router } = abilities;
+        Introduction { addresses: known.addresses.clone(), ports, can_filter, is_router, filtered }
     }
 }
 
 fn confirms(heard: &Introduction, sent: &Introduction) -> bool {
     !heard.can_filter || sent.ports.iter().all(|port| heard.filtered.contains(&port.number))
+}
+
+/// A device comes from any network, whose address would let in whoever else is there.
+fn without_devices(machines: &BTreeSet<NodeId>, census: &Census) -> BTreeSet<NodeId> {
+    census.always_on().map(|member| member.node).filter(|node| machines.contains(node)).collect()
 }
 
 /// Returns the names in other members' policies.
@@ -300,7 +316,7 @@ fn choose_members(
     is_server: bool,
     contacts: &BTreeMap<NodeId, Contact>,
 ) {
-    let mut chosen: BTreeSet<NodeId> = known.clients.values().flatten().copied().collect();
+    let mut chosen = known.all_clients();
     if is_server {
         let others = census.always_on().map(|member| member.node).filter(|node| !chosen.contains(node));
         let others: Vec<NodeId> = others.take(OTHERS_MAX).collect();
@@ -340,7 +356,7 @@ fn describe_members(known: &mut Known, census: &Census, environment: &BTreeSet<N
 
 /// Clients go first, and among them those that answer.
 fn call_order(known: &Known) -> Vec<NodeId> {
-    let clients: BTreeSet<&NodeId> = known.clients.values().flatten().collect();
+    let clients = known.all_clients();
     let mut nodes: Vec<NodeId> = known.members.keys().copied().collect();
     nodes.sort_by_cached_key(|node| (!clients.contains(node), known.members[node].is_silent));
     nodes

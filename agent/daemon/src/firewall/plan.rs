@@ -34,12 +34,18 @@ pub(super) enum Client {
     Application(ComponentName),
     /// A program on this machine that no release has started.
     OtherUser,
+    /// A container or guest that no release has started, or another computer that this machine does NAT for.
+    Guest,
     Machine {
         name: String,
         other_environment: Option<String>,
     },
     /// A client's machine, whose agent has not heard of the port.
     Unconfirmed {
+        name: String,
+    },
+    /// A client's machine, which cannot keep others from connecting under its address.
+    Unfiltered {
         name: String,
     },
     /// An admitted machine, whose address is also that of one that is not.
@@ -120,9 +126,9 @@ impl<'a> Planner<'a> {
         rule.admitted.networks.clone_from(&policy.networks);
         rule.admitted.users.extend(port.front);
 
-        let mut names = policy.applications.clone();
-        names.insert(tenant.application.as_ref().unwrap_or(component).clone());
-        self.sort_tenants(&mut rule, component, &names);
+        let mut with_own = policy.clone();
+        with_own.applications.insert(tenant.application.as_ref().unwrap_or(component).clone());
+        self.sort_tenants(&mut rule, component, &with_own);
 
         let previews =
             self.known.processes.get(component).into_iter().flat_map(|processes| &processes.previews);
@@ -155,12 +161,16 @@ impl<'a> Planner<'a> {
         }
 
         let mut rule = Rule::new(Destination::Member(addresses), port.number);
-        self.sort_tenants(&mut rule, &port.component, &port.policy.applications);
+        rule.admitted.guests.clone_from(&port.policy.networks);
+        self.sort_tenants(&mut rule, &port.component, &port.policy);
+        self.count(&mut rule, &port.component, Source::AnyGuest, Client::Guest);
         self.plan.ruleset.rules.push(rule);
     }
 
-    /// Admits the components of this machine that have one of the names, and counts the others.
-    fn sort_tenants(&mut self, rule: &mut Rule, server: &ComponentName, names: &BTreeSet<ComponentName>) {
+    /// Admits the components of this machine that the policy is for, and counts the others.
+    fn sort_tenants(&mut self, rule: &mut Rule, server: &ComponentName, policy: &NetworkPolicy) {
+        let names = &policy.applications;
+        rule.admitted.all_users = policy.environment;
         for (component, tenant) in self.tenants {
             let containers = self.containers_of(component);
             let addresses: BTreeSet<IpAddr> =
@@ -170,7 +180,7 @@ impl<'a> Planner<'a> {
             users.extend(self.known.processes.get(component).into_iter().flat_map(|found| &found.users));
 
             let application = tenant.application.as_ref().unwrap_or(component);
-            if names.contains(component) || names.contains(application) {
+            if policy.environment || names.contains(component) || names.contains(application) {
                 rule.admitted.users.extend(users);
                 rule.admitted.containers.extend(addresses);
                 continue;
@@ -194,6 +204,11 @@ impl<'a> Planner<'a> {
         let links_of_others: BTreeSet<IpAddr> =
             others.iter().filter_map(|(_, member)| member.seen_at()).collect();
         for (_, member) in clients {
+            if policy.is_strict && member.brings_strangers(policy) {
+                let client = Client::Unfiltered { name: member.name.clone() };
+                self.count(rule, server, Source::Addresses(member.addresses()), client);
+                continue;
+            }
             if !member.has_confirmed(rule.port) {
                 // Any other is about to.
                 if member.is_silent {
@@ -222,7 +237,8 @@ impl<'a> Planner<'a> {
 
     fn count(&mut self, rule: &mut Rule, server: &ComponentName, source: Source, client: Client) {
         rule.counted.push((source, self.plan.counters.len()));
-        let networks = rule.admitted.networks.iter().map(ToString::to_string).collect();
+        let ranges = rule.admitted.networks.iter().chain(&rule.admitted.guests);
+        let networks = ranges.map(ToString::to_string).collect();
         self.plan.counters.push(Rejection { server: server.clone(), port: rule.port, client, networks });
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, pending, select_all};
 use groundswell_components::status::Statuses;
-use groundswell_components::tenants::Tenant;
+use groundswell_components::tenants::{Tenant, confine_private_ports};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::inner_ports::InnerPorts;
 use groundswell_running::service::{Overview, proc};
@@ -21,6 +21,11 @@ const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// By this age a process has its ports and its user.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
+/// Without nftables, a program that does not listen yet is looked at after this share of its age, within these bounds.
+const CONFINE_PAUSE_DIVISOR: u32 = 16;
+const CONFINE_PAUSE_MIN: Duration = Duration::from_millis(50);
+/// A program may also open its port anew, as at a reload.
+const CONFINE_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn follow(firewall: &Firewall, statuses: &Statuses) {
     loop {
@@ -29,9 +34,13 @@ pub(super) async fn follow(firewall: &Firewall, statuses: &Statuses) {
         firewall.learn(Known::forget_ended);
         let mut all = firewall.known.borrow().processes.clone();
         let mut pauses = Vec::new();
+        changes.push(next_failure(firewall));
         for (component, tenant) in &tenants {
             let Some(overview) = watch_overview(statuses, component, &mut changes) else { continue };
             pauses.extend(look(all.entry(component.clone()).or_default(), tenant, &overview));
+            if firewall.tenants.has_failed() {
+                pauses.extend(confine(tenant, &overview).await);
+            }
             if !tenant.former_ports.is_empty() {
                 release_former_ports(firewall, component, &overview);
                 pauses.push(LOOK_PAUSE_MAX);
@@ -74,6 +83,32 @@ fn next_change<T: Send + Sync + 'static>(receiver: &watch::Receiver<T>) -> BoxFu
         }
     };
     change.boxed()
+}
+
+/// Waits until the table cannot be written, unless that is so already.
+fn next_failure(firewall: &Firewall) -> BoxFuture<'static, ()> {
+    let mut written = firewall.tenants.written.subscribe();
+    let has_failed = firewall.tenants.has_failed();
+    let failure = async move {
+        if has_failed || written.wait_for(|now| now.failure.is_some()).await.is_err() {
+            pending::<()>().await;
+        }
+    };
+    failure.boxed()
+}
+
+/// Closes the private ports of programs that have started by themselves. Returns when to look again, if they have any.
+async fn confine(tenant: &Tenant, overview: &Overview) -> Option<Duration> {
+    if !tenant.has_private_ports() {
+        return None;
+    }
+    let pids = overview.instances.iter().filter_map(|instance| instance.status.borrow().pid);
+    let youngest = pids.filter_map(|number| proc::age(Pid::from_raw(number.cast_signed())?)).min()?;
+    // A switch refuses a version whose ports cannot be closed.
+    if confine_private_ports(tenant, overview).await.unwrap_or(true) {
+        return Some(CONFINE_PAUSE_MAX);
+    }
+    Some((youngest / CONFINE_PAUSE_DIVISOR).clamp(CONFINE_PAUSE_MIN, CONFINE_PAUSE_MAX))
 }
 
 /// Brings `processes` up to date. Returns when to look again, if that is needed.

@@ -22,7 +22,11 @@ fn addresses(text: &str) -> BTreeSet<IpAddr> {
 }
 
 fn policy() -> NetworkPolicy {
-    NetworkPolicy { applications: [name("web")].into(), networks: vec!["10.8.0.0/16".parse().unwrap()] }
+    NetworkPolicy {
+        applications: [name("web")].into(),
+        networks: vec!["10.8.0.0/16".parse().unwrap()],
+        ..NetworkPolicy::default()
+    }
 }
 
 fn member(own: &str, link: &str) -> Member {
@@ -30,22 +34,57 @@ fn member(own: &str, link: &str) -> Member {
         addresses: addresses(own),
         ports: Vec::new(),
         can_filter: true,
+        is_router: false,
         filtered: [5432].into(),
     };
     Member { introduction: Some(introduction), link: link.parse().ok(), ..Member::default() }
 }
 
-#[test]
-fn a_nat_is_admitted_unless_another_member_is_seen_behind_it() {
+fn database(policy: NetworkPolicy) -> AllTenants {
     let port = ClosedPort {
         name: "sql".to_owned(),
         address: "0.0.0.0:5432".parse().unwrap(),
-        policy: Some(policy()),
+        policy: Some(policy),
         front: None,
         is_bound_by_program: true,
         inside: None,
     };
-    let tenants = AllTenants::from([(name("db"), Tenant { ports: vec![port], ..Tenant::default() })]);
+    AllTenants::from([(name("db"), Tenant { ports: vec![port], ..Tenant::default() })])
+}
+
+#[test]
+fn a_port_for_its_environment_admits_all_programs_of_those_machines() {
+    let tenants = database(NetworkPolicy { environment: true, ..NetworkPolicy::default() });
+    let mut known = Known { environment: Some([PublicKey([1; 32])].into()), ..Known::default() };
+    known.members.insert(PublicKey([1; 32]), member("10.0.0.1", "10.0.0.1"));
+    known.members.insert(PublicKey([2; 32]), member("10.0.0.2", "10.0.0.2"));
+    let admitted = plan(&tenants, &known).ruleset.rules.remove(0).admitted;
+    assert!(admitted.all_users);
+    assert_eq!(admitted.members, addresses("10.0.0.1"));
+}
+
+#[test]
+fn a_machine_that_cannot_filter_is_kept_out_if_it_would_bring_strangers() {
+    let strict = NetworkPolicy { is_strict: true, ..policy() };
+    let environment = NetworkPolicy { environment: true, ..strict.clone() };
+    for (policy, is_router, is_admitted) in [
+        (policy(), true, true),
+        (strict, false, false),
+        (environment.clone(), false, true),
+        (environment, true, false),
+    ] {
+        let said = Introduction { addresses: addresses("10.0.0.1"), is_router, ..Introduction::default() };
+        let mut known = Known::default();
+        known.clients.insert(name("web"), [PublicKey([1; 32])].into());
+        known.members.insert(PublicKey([1; 32]), Member { introduction: Some(said), ..Member::default() });
+        let admitted = plan(&database(policy.clone()), &known).ruleset.rules.remove(0).admitted;
+        assert_eq!(!admitted.members.is_empty(), is_admitted, "{policy:?}, router: {is_router}");
+    }
+}
+
+#[test]
+fn a_nat_is_admitted_unless_another_member_is_seen_behind_it() {
+    let tenants = database(policy());
     let mut known = Known::default();
     known.clients.insert(name("web"), [PublicKey([1; 32])].into());
     known.members.insert(PublicKey([1; 32]), member("10.0.0.1", "192.0.2.1"));
@@ -74,6 +113,7 @@ fn programs_are_kept_only_from_a_server_of_their_environment_that_no_range_opens
     known.members.insert(PublicKey([1; 32]), server.clone());
     let rules = plan(&AllTenants::new(), &known).ruleset.rules;
     assert_eq!(rules[0].destination, Destination::Member(addresses("10.0.0.1")));
+    assert_eq!(rules[0].admitted.guests, policy().networks);
 
     server.other_environment = Some("staging".to_owned());
     known.members.insert(PublicKey([1; 32]), server);

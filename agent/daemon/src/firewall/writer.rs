@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use groundswell_components::tenants::{Wanted, Written};
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::{read_json, write_atomic, write_json};
 use groundswell_release::problem::Problem;
 use groundswell_running::firewall::{self, Events, FirewallError, table_name};
@@ -14,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::findings::{self, Rejections};
-use super::known::{AllTenants, Known, Member, remote_clients};
+use super::known::{AllTenants, Known, Member, RemoteClient, remote_clients};
 use super::plan::{Plan, plan};
 use super::{Firewall, sleep_if_any};
 
@@ -118,8 +117,8 @@ fn confirm_ports(known: &mut Known, written: &Known) {
     }
 }
 
-async fn wait_for_clients(clients: BTreeSet<(ComponentName, u16)>, known: &mut watch::Receiver<Known>) {
-    let have_been_asked = |known: &Known| clients.iter().all(|(name, port)| known.has_asked(name, *port));
+async fn wait_for_clients(clients: BTreeSet<(RemoteClient, u16)>, known: &mut watch::Receiver<Known>) {
+    let have_been_asked = |known: &Known| clients.iter().all(|(client, port)| known.has_asked(client, *port));
     let _ = timeout(CLIENTS_TIMEOUT, known.wait_for(have_been_asked)).await;
 }
 

@@ -131,11 +131,14 @@ impl Surroundings {
             let is_behind_front = traits.host_port.as_ref().is_some_and(|named| named.name == port.name);
             let (whom, clients, opening) = match released.clients.get(&port.name) {
                 Some(Clients::Everyone) => ("its clients", self.outside(Source::Anyone), Opening::ToAll),
-                Some(Clients::Only(policy)) if policy.applications.is_empty() => continue,
+                Some(Clients::Only(policy)) if policy.applications.is_empty() && !policy.environment => {
+                    continue;
+                }
                 Some(Clients::Only(_)) => {
                     ("the applications in its `from`", applications.clone(), Opening::ToAll)
                 }
-                None if is_behind_front => continue,
+                Some(Clients::ByDefault) | None if is_behind_front => continue,
+                Some(Clients::ByDefault) => ("its environment", applications.clone(), Opening::ToAll),
                 None => ("other applications", applications.clone(), Opening::ToClient),
             };
             let what = format!("port {} of {component} to {whom}", port.address.port());

@@ -2,6 +2,8 @@
 //!
 //! It is one value for all of them, or a table by their numbers on the machine.
 
+use std::net::IpAddr;
+
 use serde_json::Value as Json;
 use toml_edit::Value;
 
@@ -17,9 +19,12 @@ impl Translation<'_> {
         Some(words.iter().map(|word| self.component_or_same(word)).collect())
     }
 
-    /// Whether `from` closes a published port to anybody.
-    pub(super) fn is_limited(&self, published: &str) -> bool {
-        self.written_clients(published).is_some_and(is_limit)
+    /// Whether a published port must be closed to anybody. Without `from` it is for its environment.
+    pub(super) fn is_limited(&self, published: &str, host: Option<IpAddr>) -> bool {
+        match self.written_clients(published) {
+            Some(written) => is_limit(written),
+            None => !host.is_some_and(|host| host.is_loopback()),
+        }
     }
 
     /// Refuses a `from` that applies to none of the `published` ports, since its author believes something closed.

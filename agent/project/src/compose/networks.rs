@@ -136,11 +136,11 @@ impl Translation<'_> {
                 let new = FixedPort { inside, outside, host, has_ipv6, is_direct, from };
                 new.note_clients(&port);
                 new.add_to(&mut fixed);
-            } else if self.is_limited(&published) {
+            } else if self.is_limited(&published, host) {
                 let why = format!(
-                    "`from` covers only a long-running service's first {PORTS_MAX} TCP ports with a fixed number. \
-                     Publish this one on a private address, and limit the others by number, as in \
-                     `from: {{ \"5432\": [web] }}`"
+                    "only a long-running service's first {PORTS_MAX} TCP ports with a fixed number can be closed to \
+                     strangers. Publish this one on 127.0.0.1, or open it to all who reach its address, with \
+                     `x-swell: {{ from: {{ \"{published}\": everyone }} }}`"
                 );
                 port.refuse("", why);
             } else {

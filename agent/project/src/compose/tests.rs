@@ -184,6 +184,7 @@ fn ports_limits_and_options_keep_their_meaning() {
         "services:
   a:
     ports: [{ target: 5432, published: '5433', host_ip: 127.0.0.1 }, { target: 80, published: '8080' }, { target: 53, published: '53', protocol: udp }]
+    x-swell: { from: { '53': everyone } }
     deploy: { resources: { limits: { cpus: '1.5', memory: '536870912' }, reservations: { devices: [{ capabilities: [gpu], count: -1 }] } } }
     stop_grace_period: 1m30s
     user: '1000:50'
@@ -466,7 +467,10 @@ fn from_limits_published_ports_or_is_refused() {
         (tcp, "[web, billing, 10.0.0.0/8]", Ok("billing, shop-web, 10.0.0.0/8")),
         (tcp, "'Web, billing'", Ok("billing, shop-web")),
         (tcp, "''", Ok("its own application")),
-        (both.as_str(), "{ '5433': web }", Ok("shop-web")),
+        (both.as_str(), "{ '5433': web, '53': everyone }", Ok("shop-web")),
+        (both.as_str(), "{ '5433': web }", Err("\"53\": everyone")),
+        ("{ target: 6379 }", "{}", Err("TCP ports with a fixed number")),
+        (tcp, "environment", Ok("its environment")),
         (both.as_str(), "everyone", Ok("")),
         (both.as_str(), "[web]", Err("TCP ports with a fixed number")),
         ("{ target: 80, published: '8000-8009' }", "[web]", Err("TCP ports with a fixed number")),

@@ -17,8 +17,7 @@ retry_on_old_version = true
 const TRUSTED: &str =
     "trusted_proxies = [] # only these may set X-Forwarded-For, like [\"127.0.0.1\"] behind your own nginx\n";
 const PUBLIC: &str = "from = \"everyone\"";
-const FROM_HINT: &str =
-    "# `from` may list applications and address ranges, like [\"web\", \"10.0.0.0/8\"].\n";
+const FROM_HINT: &str = "# `from` may list applications and address ranges, like [\"web\", \"10.0.0.0/8\"]. Without it, only its environment connects.\n";
 const EXCLUSIVE: &str = "exclusive = true # only one in the fleet, since a second would run its jobs twice\n";
 const IN_TURN: &str = "
 # The old version keeps running during a trial. If it keeps a file's data in memory, it may overwrite what the new \

@@ -10,25 +10,37 @@ use toml::Value;
 use super::host_values::Network;
 use super::types::{Definition, Port};
 
-const EVERYONE: &str = "everyone";
+pub(super) const EVERYONE: &str = "everyone";
+const ENVIRONMENT: &str = "environment";
 /// Other tools have these words for [`EVERYONE`]. Read as applications' names, they would close the port.
 const LIKE_EVERYONE: [&str; 6] = ["*", "all", "any", "anyone", "anywhere", "everybody"];
-const HOW_TO_WRITE: &str =
-    "`from` is \"everyone\", or lists applications and address ranges, like [\"web\", \"10.0.0.0/8\"]";
+const HOW_TO_WRITE: &str = "`from` is \"everyone\" or \"environment\", or lists applications and address ranges, like [\"web\", \"10.0.0.0/8\"]";
+
+static OWN_ENVIRONMENT: NetworkPolicy =
+    NetworkPolicy { environment: true, applications: BTreeSet::new(), networks: Vec::new(), is_strict: true };
 
 /// What `from` says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Clients {
     Everyone,
     Only(NetworkPolicy),
+    /// It says nothing, so the port is for its environment. A port that 0.5.0 has signed without `from` has no
+    /// [`Clients`] at all, and is open.
+    ByDefault,
 }
 
 /// Who may connect, besides root and the port's own application on its machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct NetworkPolicy {
+    /// Every program on the machines of the port's environment, except on devices.
+    pub environment: bool,
     /// Each is an application or one of its processes, in the environment of the port's machine.
     pub applications: BTreeSet<ComponentName>,
     pub networks: Vec<Network>,
+    /// An application is not admitted from a machine that cannot keep its other programs out. This is `false` for a
+    /// release that 0.5.0 has signed.
+    pub is_strict: bool,
 }
 
 impl Clients {
@@ -56,6 +68,10 @@ impl NetworkPolicy {
         if word == EVERYONE || LIKE_EVERYONE.contains(&word) {
             return Err(format!("to let all clients in, write from = \"{EVERYONE}\" and nothing else"));
         }
+        if word == ENVIRONMENT {
+            self.environment = true;
+            return Ok(());
+        }
         if word == "localhost" {
             return Err(
                 "for all programs that connect to localhost, write \"127.0.0.1\" and \"::1\" in `from`"
@@ -71,26 +87,93 @@ impl NetworkPolicy {
         self.applications.insert(name);
         Ok(())
     }
+
+    /// Returns the entries of a `from` that means this.
+    pub fn entries(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        if self.environment {
+            words.push(ENVIRONMENT.to_owned());
+        }
+        words.extend(self.applications.iter().map(ToString::to_string));
+        words.extend(self.networks.iter().map(ToString::to_string));
+        words
+    }
+
+    /// Whether it is certain to admit all that `other` does.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        (self.environment || !other.environment)
+            && other.applications.iter().all(|name| self.has_application(name))
+            && other.networks.iter().all(|network| self.has_network(network))
+    }
+
+    /// Returns the policy of those that both admit.
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        let mut applications = &self.applications | &other.applications;
+        applications.retain(|name| self.has_application(name) && other.has_application(name));
+        let mut networks = Vec::new();
+        for network in self.networks.iter().chain(&other.networks) {
+            if self.has_network(network) && other.has_network(network) && !networks.contains(network) {
+                networks.push(*network);
+            }
+        }
+        Self {
+            environment: self.environment && other.environment,
+            applications,
+            networks,
+            is_strict: self.is_strict || other.is_strict,
+        }
+    }
+
+    fn has_application(&self, name: &ComponentName) -> bool {
+        self.environment || self.applications.contains(name)
+    }
+
+    fn has_network(&self, network: &Network) -> bool {
+        self.networks.iter().any(|own| own.covers(network))
+    }
 }
 
 impl fmt::Display for NetworkPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut words: Vec<String> = self.applications.iter().map(ToString::to_string).collect();
-        words.extend(self.networks.iter().map(ToString::to_string));
+        let mut words = self.entries();
         if words.is_empty() {
             return f.write_str("its own application");
+        }
+        if self.environment {
+            "its environment".clone_into(&mut words[0]);
         }
         f.write_str(&words.join(", "))
     }
 }
 
 impl Definition {
-    /// Returns `None` for a port that takes whoever reaches its address.
+    /// Returns the policy that a machine must enforce, or `None` for a port that takes whoever reaches its address.
     pub fn policy_of(&self, port: &Port) -> Option<&NetworkPolicy> {
+        let policy = self.stated_policy_of(port)?;
+        // Only its own machine reaches loopback. A release that runs nothing names another program's port.
+        let has_nothing_to_close =
+            port.address.ip().is_loopback() || !self.has_process() && !self.installs.is_machine_wide();
+        if policy.environment && has_nothing_to_close { None } else { Some(policy) }
+    }
+
+    /// Returns the port's policy wherever a machine's `agent.toml` may move it.
+    pub(super) fn stated_policy_of(&self, port: &Port) -> Option<&NetworkPolicy> {
         match self.clients.get(&port.name)? {
             Clients::Everyone => None,
             Clients::Only(policy) => Some(policy),
+            Clients::ByDefault => Some(&OWN_ENVIRONMENT),
         }
+    }
+
+    /// Whether a port that other machines can reach is for its environment.
+    pub fn admits_environment(&self) -> bool {
+        let mut outward = self.ports.iter().filter(|port| !port.address.ip().is_loopback());
+        outward.any(|port| self.stated_policy_of(port).is_some_and(|policy| policy.environment))
+    }
+
+    /// Whether it would rather not run than have a port answer to strangers.
+    pub fn has_strict_policy(&self) -> bool {
+        self.ports.iter().filter_map(|port| self.stated_policy_of(port)).any(|policy| policy.is_strict)
     }
 
     /// Whether machines keep a port on loopback from answering elsewhere, whatever its program binds. The definition of
@@ -103,7 +186,7 @@ impl Definition {
 
     /// Whether a machine needs nftables to run it.
     pub fn has_network_policy(&self) -> bool {
-        self.clients.values().any(|clients| *clients != Clients::Everyone)
+        self.ports.iter().any(|port| self.policy_of(port).is_some())
     }
 }
 
@@ -126,6 +209,7 @@ mod tests {
             ("['FD00::/8', '192.0.2.1']", "fd00::/8, 192.0.2.1/32"),
             ("[]", "its own application"),
             ("['Everyone']", EVERYONE),
+            ("['10.0.0.0/8', 'environment']", "its environment, 10.0.0.0/8"),
         ] {
             assert_eq!(read(from).as_deref(), Ok(meant), "{from}");
         }

@@ -75,7 +75,7 @@ pub(super) struct DefinitionFile {
     /// The fronts and the certificates of `host`.
     https: Option<Https>,
     /// The addresses or networks of the proxies in front of it, such as `["10.0.0.0/8"]`. Only they may set
-    /// `X-Forwarded-For` and the like. Default: none with `host`; otherwise every client may, with a warning.
+    /// `X-Forwarded-For` and the like. Default: none.
     #[serde(deserialize_with = "networks")]
     trusted_proxies: Option<Vec<Network>>,
     /// Removes the component from the machines; `"purge"` also deletes its data. `swell component remove` writes this.

@@ -136,6 +136,11 @@ impl Network {
         equal_bits >= self.prefix
     }
 
+    /// Whether it has every address of `other`.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.prefix <= other.prefix && self.contains(other.address)
+    }
+
     fn read(text: &str) -> Option<Self> {
         let mut parts = text.splitn(2, '/');
         let address = parts.next()?.trim_matches(['[', ']']).parse::<IpAddr>().ok()?.to_canonical();

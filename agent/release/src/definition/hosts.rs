@@ -10,7 +10,6 @@ use serde::{Deserialize, Deserializer};
 use toml::Value;
 
 use super::host_values::{Authority, Host, Network};
-use super::kinds::Runs;
 use super::mistakes::{Mistake, mistakes_if};
 use super::proxy::Protocol;
 use super::replicas::Labels;
@@ -287,23 +286,6 @@ impl Definition {
         }
         found
     }
-
-    pub(super) fn host_warning(&self) -> Option<&'static str> {
-        if self.host_port().is_some_and(|port| port.address.ip().is_unspecified()) {
-            return Some(
-                "it also answers anyone in plain HTTP, since the port of its `host` has a public address: \
-                 unless you want that, take the address out or move it to 127.0.0.1",
-            );
-        }
-        let passes_http = self.proxied.values().any(|passing| passing.protocol == Protocol::Http);
-        if passes_http && self.trusted_proxies.is_none() && !matches!(self.runs, Runs::Folder(_)) {
-            return Some(
-                "any client can forge its address and scheme: write trusted_proxies = [], or list the proxies before \
-                 it, like [\"127.0.0.1\"]; in a Compose file, that key goes under x-swell",
-            );
-        }
-        None
-    }
 }
 
 #[cfg(test)]
@@ -330,7 +312,6 @@ mod tests {
             assert_eq!(definition.proxied["http"].protocol, Protocol::Http);
             assert_eq!(definition.ready_path(), Some("/up"));
             assert_eq!(definition.trusted_proxies, Some(Vec::new()));
-            assert_eq!(definition.host_warning(), None);
         }
     }
 
@@ -419,13 +400,5 @@ mod tests {
             let definition = parse(&format!("image = 'a@sha256:0'\n{keys}"));
             assert_eq!(definition.proxied.values().next().unwrap().protocol, expected, "{keys}");
         }
-    }
-
-    #[test]
-    fn forged_headers_and_plain_http_are_warned_of() {
-        let old = "run = 's'\nports.http = { address = 8080, opened_by = 'proxy' }";
-        assert!(parse(old).warnings()[0].contains("trusted_proxies"));
-        assert!(parse(&format!("{old}\ntrusted_proxies = []")).warnings().is_empty());
-        assert!(parse(&format!("{old}\nhost = 'a.test'")).warnings()[0].contains("plain HTTP"));
     }
 }

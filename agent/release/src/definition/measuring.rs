@@ -174,7 +174,6 @@ impl Definition {
     /// What is valid, and probably not meant. A machine's settings may still make up for it.
     pub fn warnings(&self) -> Vec<&'static str> {
         let mut general = self.runs.warnings(self);
-        general.extend(self.host_warning());
         // With [state] the data is evidently each machine's own.
         if self.hooks.commands.contains_key(&super::Hook::BeforeRollback) && self.state.is_none() {
             general.push(

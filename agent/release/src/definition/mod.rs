@@ -11,6 +11,7 @@ mod ai_model;
 mod boot;
 mod building;
 mod clients;
+mod closing;
 mod container;
 mod failover;
 mod file;
@@ -20,6 +21,7 @@ mod key_hints;
 mod kinds;
 mod measuring;
 mod mistakes;
+mod narrowing;
 mod needs;
 mod ports;
 mod probes;
@@ -46,6 +48,7 @@ pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, Validation
 pub use boot::{Boot, BootEntry, BootHook};
 pub use building::{Build, Dependencies, PYTHON_PACKAGES, RUNTIME_FOLDER};
 pub use clients::{Clients, NetworkPolicy};
+pub use closing::has_default_proxies;
 pub use container::{Completes, Container, ImageSource, Source, Volume, is_dockerfile, is_known_option};
 pub use failover::Failover;
 pub use host_values::{Authority, Host, Network, is_private_name};
@@ -53,6 +56,7 @@ pub use hosts::{FRONT_PORTS, FRONT_USER, HOST_PORT, Hosts, Https, Site};
 pub use kinds::{Installs, Privilege, Removed, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use mistakes::Mistake;
+pub use narrowing::{differ_only_in_clients, keep_closed};
 pub use needs::{find_cycle, needs_of};
 pub use processes::{Process, WORKER_GRACE};
 pub use project_state::{is_named_like_database, state_link_target};
@@ -114,6 +118,9 @@ impl Definition {
         let mut definition = file.into_definition(folder, &mut mistakes);
         if let Some(written) = &mut definition.state {
             written.is_live = state::has_live_mark(text);
+        }
+        if closing::has_closed_mark(text) {
+            definition.close_ports();
         }
         mistakes.extend(definition.contradictions());
         if diagnostics.has_errors() {

@@ -43,15 +43,16 @@ struct PortFile {
     /// How the proxy passes connections on. `"http"` covers HTTP/1.1, HTTP/2 without TLS and gRPC, whose errors and
     /// latency it measures. `"tcp"` forwards any protocol without inspecting it, such as TLS. `"auto"` decides by the
     /// first bytes of each connection. Default: `"http"`; for a container, what is usual on its port number, or else
-    /// `"auto"`. With `trusted_proxies`, the port named `http` gets `"http"` in place of `"auto"`.
+    /// `"auto"`. The port named `http` gets `"http"` in place of `"auto"`.
     protocol: Option<Protocol>,
     /// The proxy begins each connection to the program with the client's address, in version 1 of the PROXY protocol.
     /// Default: `false`.
     proxy_protocol: Option<bool>,
     /// The port on which the program listens inside its container. Default: the same number as in `address`, or else 80.
     inside: Option<u16>,
-    /// Who may connect: applications of the same environment and address ranges, such as `["web", "10.0.0.0/8"]`, or
-    /// `"everyone"`. A list needs nftables, and an agent that runs as root. Default: everyone, with a warning.
+    /// Who may connect: applications of the same environment and address ranges, such as `["web", "10.0.0.0/8"]`;
+    /// `"environment"`, alone or in that list; or `"everyone"`. A machine needs nftables and an agent that runs as root,
+    /// except for `"everyone"` and for `"environment"` on loopback. Default: `"environment"`.
     from: Option<Clients>,
 }
 

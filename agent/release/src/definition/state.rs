@@ -6,6 +6,7 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use super::closing::close_text;
 use super::mistakes::{Mistake, bad_times, goes_up, mistakes_if};
 use super::types::{Definition, Hook, State, SwitchMode};
 
@@ -24,6 +25,7 @@ pub(super) fn has_live_mark(text: &str) -> bool {
 /// Returns a definition's text as the manifest of a new release has it.
 pub fn text_for_new_release(text: &str) -> String {
     let Ok(written) = Definition::parse(text) else { return text.to_owned() };
+    let text = &close_text(text, &written);
     if written.state.is_none() || written.has_live_snapshots() {
         return text.to_owned();
     }
@@ -41,6 +43,7 @@ impl Definition {
     /// Returns it as machines will read it from [`text_for_new_release`].
     #[must_use]
     pub fn for_new_release(mut self) -> Self {
+        self.close();
         if !self.has_live_snapshots() && self.overlaps_only_by_its_hook() {
             self.switch = Some(SwitchMode::InTurn);
         }

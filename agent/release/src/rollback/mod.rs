@@ -35,7 +35,7 @@ use groundswell_protocol::wire::codec;
 
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
-use crate::definition::Definition;
+use crate::definition::{Definition, keep_closed};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
 use crate::lanes::short_trial_s;
@@ -79,7 +79,27 @@ pub struct Rollback<'a> {
 impl Rollback<'_> {
     /// Returns the oldest agent version that can take part.
     pub fn needs_agent(&self) -> AgentVersion {
-        min_agent::for_release([self.target.manifest.needs_agent, self.bundle.needs_agent()])
+        let mut floors = vec![self.target.manifest.needs_agent, self.bundle.needs_agent()];
+        if let Some(Ok(definition)) = self.definition().as_deref().map(Definition::parse) {
+            floors.push(min_agent::for_definition(&definition));
+        }
+        min_agent::for_release(floors)
+    }
+
+    /// Returns the target's definition, with no port more open than it is now.
+    fn definition(&self) -> Option<String> {
+        let text = self.target.manifest.definition.as_deref()?;
+        // A machine that is behind may still run a release whose limits were lifted since.
+        let is_replaced = |release: &PastRelease| {
+            self.leaving.iter().any(|later| {
+                later.completed
+                    && later.manifest.order > release.manifest.order
+                    && later.manifest.select.covers(&release.manifest.select)
+            })
+        };
+        let in_force = self.leaving.iter().filter(|release| !is_replaced(release));
+        let present: Vec<_> = in_force.filter_map(|release| definition_of(&release.manifest)).collect();
+        Some(keep_closed(text, &present))
     }
 
     /// Writes the unsigned release into the empty folder `out`.
@@ -137,6 +157,7 @@ impl Rollback<'_> {
             note: RollbackNote::encode(old.order.sequence, self.reason),
             needs_agent: self.needs_agent(),
             left_out,
+            definition: self.definition(),
             rolls_back: true,
             bundle: None,
             migrates: false,
@@ -164,8 +185,7 @@ impl Rollback<'_> {
             plan.rings.clear();
         }
         // The version that is left has a job to finish, and its `grace` may be longer than the target's.
-        let texts = self.leaving.iter().filter_map(|release| release.manifest.definition.as_deref());
-        let definitions = texts.filter_map(|text| Definition::parse(text).ok());
+        let definitions = self.leaving.iter().filter_map(|release| definition_of(&release.manifest));
         let processes = definitions.filter(|definition| definition.application.is_some());
         allow_for_grace(&mut plan, processes.map(|process| process.grace()).max().unwrap_or_default());
         plan
@@ -195,6 +215,10 @@ impl Rollback<'_> {
             "ask another agent; if a stolen key drove it up, run `swell fleet rotate --raise-epoch`",
         ))
     }
+}
+
+fn definition_of(manifest: &Manifest) -> Option<Definition> {
+    Definition::parse(manifest.definition.as_deref()?).ok()
 }
 
 /// Returns the plan as one wave, with a trial that is just long enough for the probes to give their verdict.
@@ -259,15 +283,23 @@ pub(crate) fn check_original(
     }
     let signed = read_bounded(&ReleasePaths(release.path()).original(), 2 * MANIFEST_MAX)?;
     let new = release.manifest();
+    let no_repetition = || {
+        let what = format!("cannot verify the rollback {}", release.path().display());
+        Problem::bad_input(what, "it does not repeat a signed release", "do not sign it; ask who made it")
+    };
     let original = PastRelease::verify(&ArchivedRelease { signed, ..ArchivedRelease::default() }, bundle)
         .filter(|old| old.is_repeated_in_any_ring_by(new) && old.manifest.plan.probes == new.plan.probes)
         .filter(|old| measures_no_more(&new.plan, &old.manifest.plan))
-        .ok_or_else(|| {
-            let what = format!("cannot verify the rollback {}", release.path().display());
-            Problem::bad_input(what, "it does not repeat a signed release", "do not sign it; ask who made it")
-        })?;
+        .ok_or_else(no_repetition)?;
 
     let mut warnings = Vec::new();
+    if new.definition != original.manifest.definition {
+        let (kept, signed) =
+            definition_of(new).zip(definition_of(&original.manifest)).ok_or_else(no_repetition)?;
+        for change in kept.describe_narrowing(&signed).ok_or_else(no_repetition)? {
+            warnings.push(format!("{change}, since only a deployment lets more clients in"));
+        }
+    }
     if original.withdrawn {
         warnings.push("it repeats a release whose keys may no longer sign".to_owned());
     }

@@ -15,6 +15,7 @@ use super::note::RollbackNote;
 use super::reissue::{ReissueNote, audience_after};
 use crate::audiences;
 use crate::bundle::FleetBundle;
+use crate::definition::differ_only_in_clients;
 use crate::nearest::nearest;
 use crate::problem::Problem;
 
@@ -92,8 +93,16 @@ impl PastRelease {
         let files = |manifest: &Manifest| -> Vec<_> {
             manifest.all_builds().into_iter().map(|build| (build.platform, build.tree)).collect()
         };
-        (&own.component, &own.version, files(own), &own.definition)
-            == (&other.component, &other.version, files(other), &other.definition)
+        (&own.component, &own.version, files(own)) == (&other.component, &other.version, files(other))
+            && self.has_definition_of(other)
+    }
+
+    /// A rollback may admit fewer clients than the release that it repeats.
+    fn has_definition_of(&self, other: &Manifest) -> bool {
+        match (&self.manifest.definition, &other.definition) {
+            (Some(own), Some(other)) => differ_only_in_clients(own, other),
+            (own, other) => own == other,
+        }
     }
 
     /// Whether `other` is the same thing again, for all of its machines or some of them.
@@ -113,7 +122,7 @@ impl PastRelease {
             return true;
         }
         let own = &self.manifest;
-        if own.version != other.version || own.definition != other.definition {
+        if own.version != other.version || !self.has_definition_of(other) {
             return false;
         }
         if let Some(note) = ReissueNote::of(own) {

@@ -21,6 +21,16 @@ pub fn table_name(data: &Path) -> String {
     format!("groundswell_ports_{:.8}", hash.to_hex().as_str())
 }
 
+/// Whether this machine passes on the packets of others, such as containers and guests. Any user can read that.
+pub fn is_router() -> bool {
+    let is_on = |setting| match std::fs::read_to_string(Path::new("/proc/sys/net").join(setting)) {
+        Ok(value) => value.trim() != "0",
+        // A kernel may have no IPv6.
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    };
+    ["ipv4/ip_forward", "ipv6/conf/all/forwarding"].into_iter().any(is_on)
+}
+
 /// Asks the kernel whether it would take a network policy, and changes nothing.
 pub async fn check() -> Result<(), FirewallError> {
     let rule = Rule::new(Destination::AllAddresses, 1);

@@ -4,6 +4,8 @@
 //! - Arriving packets are judged before NAT, by which an engine leads them to a container.
 //! - Those are dropped, not refused: a client that is admitted a moment later gets in with its next try.
 //! - A program's user is known only where its packet leaves, so that is where programs are told apart.
+//! - A container or guest that leaves under this machine's address looks the same to the receiver. It is judged after
+//!   NAT, by the address that it had before, which the kernel tracks wherever it does NAT.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,6 +19,11 @@ const STAMP: &str = "rules-";
 const REFUSE: &str = "meta l4proto tcp reject with tcp reset";
 /// A fragment that is too short to have flags matches neither line, and is judged.
 const PASS_ALL_BUT_SYN: &str = "meta l4proto != tcp accept\ntcp flags & (syn | ack) != syn accept";
+/// What this machine routes for others under their own addresses is for the receiver to judge.
+const PASS_ALL_BUT_GUESTS: &str = "meta iif 0 accept\nfib saddr type != local accept";
+// The priorities of the hooks.
+const BEFORE_NAT: i32 = -140;
+const AFTER_NAT: i32 = 300;
 const NOT_LOCALHOST: [&str; 2] = ["ip daddr != 127.0.0.1", "ip6 daddr != ::1"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,18 +53,21 @@ pub enum Destination {
     Address(IpAddr),
     /// A program behind a proxy, which is reached only at `localhost`.
     BehindProxy,
-    /// Another machine. The rule holds for the programs and containers of this one.
+    /// Another machine. The rule holds for all that connects there under this machine's address.
     Member(BTreeSet<IpAddr>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Admitted {
+    pub all_users: bool,
     pub users: BTreeSet<u32>,
     pub containers: BTreeSet<IpAddr>,
     /// The networks that a container shares with others. This machine has an address in them too, which does not count.
     pub bridges: Vec<Network>,
     pub members: BTreeSet<IpAddr>,
     pub networks: Vec<Network>,
+    /// With [`Destination::Member`]: the addresses for which this machine may forward connections under its own.
+    pub guests: Vec<Network>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +75,7 @@ pub enum Source {
     User(u32),
     AnyUser,
     Addresses(BTreeSet<IpAddr>),
+    AnyGuest,
 }
 
 pub fn is_container_bridge(interface: &str) -> bool {
@@ -81,6 +92,7 @@ struct Hooks {
     prerouting: Vec<String>,
     input: Vec<String>,
     output: Vec<String>,
+    postrouting: Vec<String>,
 }
 
 impl Ruleset {
@@ -104,19 +116,23 @@ impl Ruleset {
         for (index, rule) in self.rules.iter().enumerate() {
             rule.add_jumps(index, &mut hooks);
             parts.push(chain(&format!("programs_{index}"), &rule.for_programs()));
-            if rule.destination != Destination::BehindProxy {
-                parts.push(chain(&format!("others_{index}"), &rule.for_others(&self.announced)));
-            }
+            let others = match rule.destination {
+                Destination::BehindProxy => continue,
+                Destination::Member(_) => rule.for_guests(),
+                Destination::AllAddresses | Destination::Address(_) => rule.for_others(&self.announced),
+            };
+            parts.push(chain(&format!("others_{index}"), &others));
         }
         for (index, address) in self.confined.iter().enumerate() {
             hooks.input.push(format!("tcp dport {} jump confined_{index}", address.port()));
             parts.push(chain(&format!("confined_{index}"), &self.confinement(address.port())));
         }
-        for (hook, mut lines) in
-            [("prerouting", hooks.prerouting), ("input", hooks.input), ("output", hooks.output)]
-        {
-            lines.insert(0, format!("type filter hook {hook} priority -140;\n{PASS_ALL_BUT_SYN}"));
-            parts.push(chain(hook, &lines));
+        parts.push(hook_chain("prerouting", BEFORE_NAT, hooks.prerouting));
+        parts.push(hook_chain("input", BEFORE_NAT, hooks.input));
+        parts.push(hook_chain("output", BEFORE_NAT, hooks.output));
+        if !hooks.postrouting.is_empty() {
+            hooks.postrouting.insert(0, PASS_ALL_BUT_GUESTS.to_owned());
+            parts.push(hook_chain("postrouting", AFTER_NAT, hooks.postrouting));
         }
         let digest = blake3::hash(parts.concat().as_bytes());
         parts.push(chain("stamp", &[format!("return comment \"{STAMP}{:.16}\"", digest.to_hex().as_str())]));
@@ -154,15 +170,15 @@ impl Rule {
                 Destination::BehindProxy => {
                     hooks.input.extend(NOT_LOCALHOST.map(|address| format!("{port} {address} {REFUSE}")));
                 }
-                // What this machine routes for others is for the receiver to judge.
-                Destination::Member(_) => {
-                    hooks.prerouting.extend(BRIDGES.map(|start| format!("iifname \"{start}*\" {jump}")));
-                }
+                Destination::Member(_) => hooks.postrouting.push(jump),
             }
         }
     }
 
     fn for_programs(&self) -> Vec<String> {
+        if self.admitted.all_users {
+            return vec!["return".to_owned()];
+        }
         let users = [&0].into_iter().chain(&self.admitted.users);
         let mut lines: Vec<String> = users.map(|user| format!("meta skuid {user} return")).collect();
         lines.extend(self.admitted.networks.iter().map(admit_network));
@@ -171,7 +187,7 @@ impl Rule {
             match source {
                 Source::User(user) => lines.push(format!("meta skuid {user} {verdict}")),
                 Source::AnyUser => lines.push(verdict),
-                Source::Addresses(_) => {}
+                Source::Addresses(_) | Source::AnyGuest => {}
             }
         }
         lines.push(REFUSE.to_owned());
@@ -197,6 +213,29 @@ impl Rule {
         lines.push("drop".to_owned());
         lines
     }
+
+    /// The containers of releases go by their names alone, although an engine's addresses may lie in an admitted range.
+    fn for_guests(&self) -> Vec<String> {
+        let mut by_address = with_addresses("saddr", &self.admitted.containers, "return");
+        let mut rest = "drop".to_owned();
+        for (source, number) in &self.counted {
+            let verdict = format!("counter name c{number} drop");
+            match source {
+                Source::Addresses(addresses) => {
+                    by_address.extend(with_addresses("saddr", addresses, &verdict))
+                }
+                Source::AnyGuest => rest = verdict,
+                Source::User(_) | Source::AnyUser => {}
+            }
+        }
+        by_address.extend(self.admitted.guests.iter().map(admit_network));
+        by_address.iter().map(|line| format!("ct original {line}")).chain([rest]).collect()
+    }
+}
+
+fn hook_chain(hook: &str, priority: i32, mut lines: Vec<String>) -> String {
+    lines.insert(0, format!("type filter hook {hook} priority {priority};\n{PASS_ALL_BUT_SYN}"));
+    chain(hook, &lines)
 }
 
 fn chain(name: &str, lines: &[String]) -> String {

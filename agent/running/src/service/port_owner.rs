@@ -112,7 +112,7 @@ fn sockets_in(folder: &str) -> Vec<SocketEntry> {
 }
 
 /// Lists the address of each listening socket, and what a descriptor of it links to.
-fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
+pub(super) fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
     sockets_in("/proc/net")
         .into_iter()
         .filter(|socket| socket.listens)

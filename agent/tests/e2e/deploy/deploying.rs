@@ -58,11 +58,10 @@ fn mistakes_are_named_and_the_old_version_serves_on() {
     fleet.says("deploy", 4, &["swell init"]);
     fleet.says("deploy web --yes", 1, &["FileNotFoundError"]);
     fleet.write("web/text", "1");
-    fleet.says(DEPLOY, 0, &["its version is the time", "warning: web opens 0.0.0.0:8080 to everyone"]);
-    fleet.until_prints("doctor", "web opens 0.0.0.0:8080 to everyone");
+    fleet.says(DEPLOY, 0, &["its version is the time", "private 0.0.0.0:8080 of web, from its environment"]);
+    fleet.until_prints("doctor", "0.0.0.0:8080 of web, from its environment");
     fleet.write("web/component.toml", SERVER.replace("8080,", "8080, from = 'everyone',"));
-    let said = fleet.exits("deploy web --dry-run", 0);
-    assert!(said.contains("public  0.0.0.0:8080 of web") && !said.contains("web opens"), "{said}");
+    fleet.says("deploy web --dry-run", 0, &["public  0.0.0.0:8080 of web"]);
     fleet.write("web/component.toml", SERVER.replace("8080,", "8080, from = ['api'],"));
     fleet.says("deploy web --dry-run --force", 0, &["of web, from api", "api, which is not deployed"]);
     fleet.says("deploy web --yes --environment prod", 4, &["no machine is in environment prod"]);

@@ -18,7 +18,8 @@ const MACHINES: [&str; 5] = ["a", "b", "c", "d", "device"];
 const DEPLOY: &str = "deploy web --yes --plan plan.toml";
 const DEFINITION: &str = "name = 'web'
 run = ['sh', '-c', 'echo $SWELL_VERSION >> $STATE_DIRECTORY/starts; echo up; test ! -e bad && exec python3 -m http.server $PORT --bind 127.0.0.1']
-ports.http = { address = 8080, opened_by = 'proxy' }
+ports.http = { address = 8080, opened_by = 'proxy', from = 'everyone' }
+trusted_proxies = []
 tasks.hello = ['echo', 'hello']
 [state]";
 

@@ -161,7 +161,11 @@ fn deploy_next_version(fleet: &Fleet) {
     // The stored policy expires one day.
     fleet.ok("fleet rotate @m1");
     fleet.write("web/version", "3");
-    fleet.ok("deploy web --yes --plan plan.toml --release-version 3 --class server @m1");
+    let deploy = "deploy web --yes --plan plan.toml --release-version 3 --class server @m1";
+    fleet.says(deploy, 6, &["from = \"environment\"", "from = \"everyone\"", "trusted_proxies = []"]);
+    let definition = fleet.read("web/component.toml").replace("8080,", "8080, from = 'everyone',");
+    fleet.write("web/component.toml", format!("trusted_proxies = []\n{definition}"));
+    fleet.ok(deploy);
     fleet.until_confirmed("web", "3");
     for machine in MEMBERS.map(|name| fleet.machine(name)) {
         assert_eq!(get(machine.service(), "/version").as_deref(), Some("3"));

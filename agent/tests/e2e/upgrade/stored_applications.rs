@@ -33,7 +33,10 @@ fn applications_of_the_fourth_version_are_as_they_were_and_take_the_next_deploym
 
     // The stored policy expires one day.
     fleet.ok("fleet rotate");
+    fleet.until_prints("doctor", "port 8080 of shop is open to everyone who reaches it, by an old default");
     fleet.write("shop/version", "3");
+    let definition = fleet.read("shop/component.toml").replace("8080,", "8080, from = 'environment',");
+    fleet.write("shop/component.toml", definition);
     fleet.ok("deploy shop --yes --plan plan.toml --release-version 3");
     assert_serves(&fleet, "m1", "3");
     fleet.write("db/version", "2");

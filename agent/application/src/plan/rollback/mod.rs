@@ -105,7 +105,6 @@ pub fn plan(fleet: &Fleet, archive: &Archive, request: &Request<'_>) -> Result<P
     plan.add_processes(fleet, archive, request)?;
     plan.add_certificates(fleet, archive);
     plan.warnings.extend(plan.steps.iter().filter_map(|step| describe_purged_state(step, fleet)));
-    plan.warnings.extend(plan.steps.iter().filter_map(|step| describe_opened_port(step, fleet)));
 
     if current.running().next().is_none() && current.variables.iter().any(|release| release.is_removal()) {
         let name = request.name;
@@ -177,25 +176,6 @@ fn describe_purged_state(step: &Step, fleet: &Fleet) -> Option<String> {
     Some(format!(
         "{name} was purged, so it starts with an empty $STATE_DIRECTORY; if other members have copies, run \
          `swell snapshot restore {name} --at TIME` afterwards, with a time before the purge"
-    ))
-}
-
-/// A version from before its port got a `from` opens that again.
-fn describe_opened_port(step: &Step, fleet: &Fleet) -> Option<String> {
-    let name = step.component();
-    let target = definition_of(&step.target);
-    let mut closed = BTreeSet::new();
-    for release in fleet.present(name, &step.audience) {
-        let ports =
-            release.definition.ports.iter().filter(|port| release.definition.policy_of(port).is_some());
-        closed.extend(ports.map(|port| port.address.port()));
-    }
-    let mut open = target.ports.iter().filter(|port| target.policy_of(port).is_none());
-    let opened = open.find(|port| closed.contains(&port.address.port()))?;
-    Some(format!(
-        "that version of {name} opens {} to everyone who reaches it; to keep it closed, deploy its files with \
-         today's `from` instead",
-        opened.address
     ))
 }
 

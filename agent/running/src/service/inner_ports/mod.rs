@@ -3,6 +3,9 @@
 //! For each port the proxy holds an abstract Unix socket, whose name keeps other proxies away. It lists the ports in the
 //! name of a file in memory, which the agent finds among its descriptors. The agent closes the ports in its firewall,
 //! and then connects to the proxy's *gate*, which lets that start the program.
+//! Without a firewall, [`loopback`] closes them to other machines.
+
+pub mod loopback;
 
 use std::collections::BTreeSet;
 use std::io;
