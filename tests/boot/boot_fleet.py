@@ -16,7 +16,7 @@ from setting import HERE, Setting, copy, write
 
 WEB = """run = ["./web"]
 [ports]
-http = { address = 8080, opened_by = "program" }
+http = { address = 8080, opened_by = "program", from = "everyone" }
 [ready]
 tcp = true
 """

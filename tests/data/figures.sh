@@ -75,7 +75,8 @@ large_end() {
 write_store() {
     mkdir -p "$1"
     printf '%s\n' "name = '$1'" "image = '$registry/web:1'" "environment.VERSION = '$(now_ms)'" \
-        "ports.http = { address = $2, inside = 8000 }" "container.options = ['--label=store=$1']" "${@:3}" >"$1/component.toml"
+        "ports.http = { address = $2, inside = 8000, from = 'everyone' }" \
+        "container.options = ['--label=store=$1']" "${@:3}" >"$1/component.toml"
 }
 
 # update_store NAME PORT [LINE]...

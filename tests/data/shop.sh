@@ -22,6 +22,7 @@ services:
       DATABASE_URL: postgres://shop:\${DB_PASSWORD}@db/shop
       VERSION: "1"
     ports: ["80:8000"]
+    x-swell: { from: everyone }
     volumes:
       - uploads:/files/uploads
       - ./invoices:/files/invoices

@@ -43,8 +43,8 @@ publish() {
 write_service() {
     mkdir -p build
     echo "version = '$1'" >build/service.toml
-    printf '%s\n' "run = ['/usr/bin/swell', 'demo-service', '.']" "ports.http = $2" "ready.notify = true" "${3:-}" \
-        >build/component.toml
+    printf '%s\n' "run = ['/usr/bin/swell', 'demo-service', '.']" "ports.http = { address = $2, from = 'everyone' }" \
+        "ready.notify = true" "${3:-}" >build/component.toml
 }
 
 # release COMPONENT VERSION PORT [LINE OF ITS DEFINITION]: publishes that service, by plan.toml.

@@ -48,6 +48,6 @@ def write_project(project: Path, database: Path) -> None:
     (project / "component.toml").write_text(f"""name = "web"
 image = "Dockerfile"
 retry_on_old_version = true
-ports.http = 8080
+ports.http = {{ address = 8080, from = "everyone" }}
 container.volumes = ["/usr:/usr:ro", "{database}:{database}:ro"]
 """)

@@ -39,7 +39,7 @@ def write_project(version: str, mode: str, story: Story, site: Site) -> None:
     Path("web/component.toml").write_text("""name = "web"
 run = ["python3", "-S", "shop.py"]
 retry_on_old_version = true
-ports.http = { address = 8080, opened_by = "proxy" }
+ports.http = { address = 8080, opened_by = "proxy", from = "everyone" }
 """)
 
 

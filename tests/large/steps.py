@@ -27,7 +27,7 @@ SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage =
 SERVICE = 'run = ["sh", "-c", "echo greeting; exec sleep 1000000"]\n'
 # Only an instance with a port beyond loopback is named to other machines. Nothing opens it, since all share a network.
 SERVICE_ADDRESS = "10.88.0.1"
-PORT = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8080", opened_by = "program" }}\n'
+PORT = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8080", opened_by = "program", from = "everyone" }}\n'
 LOSS_SHOWN_SECONDS = 30
 # Services are restarted on one machine after the other.
 RESTART_SECONDS = 5

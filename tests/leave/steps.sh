@@ -37,8 +37,8 @@ write_proxied() {
     # shellcheck disable=SC2016
     printf '%s\n' '#!/bin/sh' 'cd "$STATE_DIRECTORY" && echo started >>index.html' \
         'exec python3 -m http.server --bind 127.0.0.1 "$PORT"' | install /dev/stdin "$1/serve"
-    printf '%s\n' "name = '$1'" "run = ['./serve']" "ports.http = { address = $2, opened_by = 'proxy' }" "${@:3}" \
-        >"$1/component.toml"
+    printf '%s\n' "name = '$1'" "run = ['./serve']" "ports.http = { address = $2, opened_by = 'proxy', from = 'everyone' }" \
+        "${@:3}" >"$1/component.toml"
 }
 
 # run_agent COMMAND...: in the background, as a supervisor without systemd would.
@@ -292,6 +292,7 @@ services:
     command: busybox httpd -f -p 8080 -h /bin
     init: true
     ports: ["8080:8080"]
+    x-swell: { from: everyone }
     depends_on: [store]
   store:
     image: mine

@@ -13,6 +13,8 @@ from_container() { ssh "$1" "$(engine_of "$1") exec $(container_of "$1" "$2") ti
 engine_of() { if [[ $1 == pod-* ]]; then echo podman; else echo docker; fi; }
 container_of() { ssh "$1" "$(engine_of "$1") ps --quiet --latest --filter label=swell.serves --filter name=swell-$2-"; }
 
+from_guest() { ssh pod-1 "ip netns exec guest curl --fail --silent --show-error --connect-timeout 2 http://$1/"; }
+
 admits() { says hello "$@"; }
 # Both clients name the connection that failed, which tells that from a broken command.
 rejects() { refuses onnect "$@"; }
@@ -119,6 +121,30 @@ step_programs() {
     eventually admits as desk root 10.9.0.2:7001
 }
 
+step_defaults() {
+    local machine
+    step "a port without \`from\` admits only its environment"
+    program cache "run = ['busybox', 'httpd', '-f', '-p', '7006']" "ports.http = { address = 7006, opened_by = 'program' }"
+    quietly deploy_anew cache --ring production --class db
+    for machine in web-1 pod-1; do admits as $machine nobody 10.9.0.2:7006; done
+    rejects as test-1 root 10.9.0.2:7006
+    rejects as desk root 10.9.0.2:7006
+
+    step "a guest behind an admitted machine's NAT gets in only by its own range"
+    ssh pod-1 'ip netns add guest && ip link add lxdbr0 up type veth peer name eth0 netns guest &&
+        ip address add 10.77.0.1/24 dev lxdbr0 && ip -n guest address add 10.77.0.2/24 dev eth0 &&
+        ip -n guest link set eth0 up && ip -n guest route add default via 10.77.0.1 &&
+        echo 1 >/proc/sys/net/ipv4/ip_forward &&
+        nft "table ip guests { chain out { type nat hook postrouting priority 100; ip saddr 10.77.0.0/24 masquerade; }; }"'
+    rejects from_guest 10.9.0.2:7006
+    rejects from_guest $db4
+    database 'web, box, 10.77.0.0/24'
+    eventually admits from_guest $db4
+    database 'web, box'
+    ssh pod-1 'nft delete table ip guests; ip link delete lxdbr0'
+    quietly swell component remove cache --yes --plan plan.toml
+}
+
 step_firewall() {
     local machine
     step "the rules return after a flush"
@@ -137,13 +163,15 @@ step_firewall() {
     ssh web-1 systemctl start groundswell
     admits as pod-1 swell-web $db4
 
-    step "a machine without nftables refuses a policy, and is named as a client"
+    step "a machine without nftables refuses a policy, and is not admitted as a client"
     ssh pod-1 'mv /usr/sbin/nft /usr/sbin/nft.away; systemctl start groundswell'
-    eventually says "every program on pod-1" swell status
+    eventually says "pod-1 cannot connect" swell status
+    rejects as pod-1 root $db4
     refuses nftables deploy_anew db --ring production --class default
     [[ $said != *"rolling out"* ]] || fail "it was signed: $said"
     ssh pod-1 mv /usr/sbin/nft.away /usr/sbin/nft
-    eventually refuses "did not say" says "every program" swell status
+    eventually refuses "did not say" says "cannot connect" swell status
+    eventually admits as pod-1 swell-web $db4
 }
 
 step_containers() {

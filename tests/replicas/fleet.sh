@@ -22,7 +22,7 @@ write_web() {
     cp "$repository/agent/tests/e2e/deploy/server.py" web/
     printf %s "$2" >web/text
     printf '%s\n' "name = 'web'" "user = 'swell-web'" "run = ['python3', 'server.py']" "live.http = '/'" "replicas = $1" \
-        "ports.http = { address = 8080, opened_by = 'proxy' }" >web/component.toml
+        "ports.http = { address = 8080, opened_by = 'proxy', from = 'everyone' }" >web/component.toml
 }
 
 # holders COMPONENT: the machines on which a process of it runs.

@@ -198,7 +198,10 @@ class Checks:
         if name == "notes" and any(words[2] not in fleet.marks[number] for number, words in serving.items()):
             found["state is not the last imported"] = f"{dict(fleet.marks)} are possible: {serving}"
         if name in ("web", "jobs") and "jobs" in done and serving and not found:
-            found |= policies.troubles(fleet, name, is_closed=name == "jobs" or version.endswith("closed"))
+            is_closed = name == "jobs" or version.endswith("closed")
+            # A rollback keeps the `from` of the version that it leaves, if that is narrower.
+            if is_closed or not done[name]["note"].startswith("rollback"):
+                found |= policies.troubles(fleet, name, is_closed)
         if name == "api":
             found |= self.troubles_of_fronts(version)
         if name == "web" and serving:

@@ -33,7 +33,7 @@ MACHINES_MAX = 5
 COMPONENTS = "db,db.variables,shop,shop-worker,shop.variables,blue.test.certificate,green.test.certificate"
 RUN = f'["{PYTHON}", "-IS", "marked_app.py", "%s"]'
 DATABASE = """replicas = "all"
-ports.http = { address = 8086, opened_by = "proxy" }
+ports.http = { address = 8086, opened_by = "proxy", from = "everyone" }
 [state]
 """
 SHOP = f"""https.authority = "own"

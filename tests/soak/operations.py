@@ -30,12 +30,12 @@ ports.http.opened_by = "proxy"
 retry_on_old_version = true
 """,
     "api": f"""replicas = {{ min = 2, max = 3 }}
-ports.http = {{ address = 8081, opened_by = "proxy" }}
+ports.http = {{ address = 8081, opened_by = "proxy", from = "everyone" }}
 host = "{HOST}"
 https.authority = "own"
 """,
     "cron": """exclusive = true
-ports.http = { address = 8082, opened_by = "program" }
+ports.http = { address = 8082, opened_by = "program", from = "everyone" }
 """,
     "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy", {FROM} }}
 tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * * *" }}
@@ -43,16 +43,16 @@ tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * *
     # Only a user who cannot write to the weights shares them.
     "model": """user = "nobody"
 kind = "ai-model"
-ports.http = 8087
+ports.http = { address = 8087, from = "everyone" }
 model = { path = "/api/generate", validation = "validation.jsonl" }
 """,
     # Its snapshots come so often that faults hit some.
     "notes": """replicas = "all"
-ports.http = { address = 8085, opened_by = "proxy" }
+ports.http = { address = 8085, opened_by = "proxy", from = "everyone" }
 state.every = "15s"
 """,
     "db": f"""replicas = 1
-ports.http = {{ address = 8086, opened_by = "program" }}
+ports.http = {{ address = 8086, opened_by = "program", from = "everyone" }}
 state.every = "{database.EVERY_S}s"
 """,
 }
@@ -61,7 +61,7 @@ WITH_STATE = ("notes", "db")
 WORKER = f"""[processes.worker]
 run = ["{PYTHON}", "-IS", "app.py", "jobs-worker"]
 grace = "3s"
-ports.http = {{ address = 8084, opened_by = "proxy" }}
+ports.http = {{ address = 8084, opened_by = "proxy", from = "everyone" }}
 ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
 """
 
@@ -83,7 +83,8 @@ def write_project(name: str, version: str, mode: str) -> None:
     release = {"name": name, "version": version, "mode": mode, "shared": str(Path("shared").absolute())}
     (folder / "release.json").write_text(json.dumps(release))
     hook = f'hooks.migrate = ["{PYTHON}", "-IS", "app.py", "migrate"]\n' if "migrate" in mode else ""
-    policy = f"ports.http.{FROM}\n" if mode == "closed" else ""
+    clients = FROM if mode == "closed" else 'from = "everyone"'
+    policy = f"ports.http.{clients}\n" if name == "web" else ""
     worker = WORKER if name == "jobs" and mode != "noworker" else ""
     # What a bad version of db has acknowledged is then set aside.
     undoing = "state.restore_on_rollback = true\n" if name == "db" and mode not in GOOD_MODES else ""

@@ -174,7 +174,7 @@ class Sqlite(Service):
         Path(self.name, "component.toml").write_text(f"""name = "{self.name}"
 run = ["{PYTHON}", "-IS", "sqlite_app.py", "{self.port}"]
 replicas = 1
-ports.sql = {{ address = {self.port}, opened_by = "program" }}
+ports.sql = {{ address = {self.port}, opened_by = "program", from = "everyone" }}
 hooks.{BACKUP_HOOK}
 # If its agent hangs during a snapshot, it is still frozen when its lease ends.
 state.freeze_max = "40s"

@@ -230,7 +230,8 @@ step_docker() {
     mkdir -p boxed
     ssh "$name" 'tar -C /usr -c bin/busybox | docker import - boxed >/dev/null && docker save boxed' >boxed/image.tar
     printf '%s\n' "name = 'boxed'" "image = 'image.tar'" "run = ['/bin/busybox', 'httpd', '-f', '-p', '8080', '-h', '/etc']" \
-        "user = 'swell-boxed'" "ports.http = 8080" "live.http = '/hosts'" "grace = '1s'" >boxed/component.toml
+        "user = 'swell-boxed'" "ports.http = { address = 8080, from = 'everyone' }" \
+        "live.http = '/hosts'" "grace = '1s'" >boxed/component.toml
     within 60 swell deploy boxed --dry-run --plan plan.toml --class docker
     quietly swell deploy boxed --yes --plan plan.toml --class docker
 
