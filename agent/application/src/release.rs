@@ -10,6 +10,9 @@ use groundswell_settings::{certificates, variables};
 
 /// Begins the definition of the settings that hold a Compose service's sealed values.
 pub const SEALED_VALUES_MARK: &str = "# digest: ";
+/// Ends the definition of a Compose service whose sealed values include some that its file spells out. Their version
+/// follows, so that a change of one is a new version of the service, which a rollback undoes.
+pub const WRITTEN_VALUES_MARK: &str = "# with the values ";
 
 /// How far a release's rollout has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

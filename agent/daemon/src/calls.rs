@@ -9,6 +9,7 @@ use groundswell_api::calls::firewall::Introduction;
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::packs::PackRequest;
 use groundswell_api::calls::permit::Order;
+use groundswell_api::calls::plain_values::PlainKey;
 use groundswell_api::calls::space::SpaceRequest;
 use groundswell_api::calls::tar::TarFrame;
 use groundswell_api::calls::{Call, CopyStep, Request as _, request};
@@ -217,6 +218,9 @@ impl CallServer {
                     secret_keys::grant(&self.membership, &self.mailbox, caller, &header, sealed.as_deref())
                         .await?;
                 request::Key::answer(&key)
+            }
+            Call::PlainKey(asked) => {
+                PlainKey::answer(&secret_keys::grant_to_deployer(&self.membership, &asked)?)
             }
 
             // Releases

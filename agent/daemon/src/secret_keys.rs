@@ -1,14 +1,17 @@
-//! Passes the key of a secret on to a member that was not among its recipients.
+//! Passes the key of a secret on to a member that was not among its recipients, and that of a plain variable to somebody
+//! who may deploy its application.
 
 use std::io;
 
 use groundswell_api::calls::message::refusal;
+use groundswell_api::calls::plain_values::{PlainKey, ReplyKey};
 use groundswell_application::Fleet;
 use groundswell_application::secret_keys::may_have_key;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::encryption::envelope::Binding;
+use groundswell_settings::variables::plain;
 
 use crate::mailbox::{KeyClaim, Mailbox, Request};
 use crate::membership::Membership;
@@ -30,6 +33,20 @@ pub(crate) async fn grant(
     }
     tracing::info!(node = caller.short(), "Passed a key on to a member that joined after its sealing.");
     Ok(key)
+}
+
+/// Returns the key of a plain variable, as it is sealed for the key that a deployer has named.
+pub(crate) fn grant_to_deployer(membership: &Membership, asked: &PlainKey) -> io::Result<String> {
+    let refused = || refusal("only a key that may deploy the application gets the key of a plain variable");
+    let (reply_to, signers) = asked.reply_to.open::<ReplyKey>().ok_or_else(refused)?;
+    let binding = Binding::parse(&asked.header).ok_or_else(refused)?;
+    let bundle = membership.bundle().ok_or_else(refused)?;
+    // The key opens only under its own header, so what that says is true.
+    let deployers = plain::deployers(&binding.header, bundle.newest_policy());
+    if binding.header.fleet != bundle.fleet() || !deployers.iter().any(|key| signers.include(key)) {
+        return Err(refused());
+    }
+    membership.keyring.pass_on(&binding, asked.sealed.as_deref(), &reply_to.public).ok_or_else(refused)
 }
 
 async fn is_entitled(

@@ -22,6 +22,7 @@
 //! | [`compose`] | translates a Compose file |
 //! | [`recognition`] | guesses a first definition, for `swell init` |
 //! | [`postgres`] | the files of a database, for `swell init` |
+//! | [`built_in`] | whether a build has used a variable |
 //! | [`git`] | a project's version |
 //! | [`tools`] | runs a build's programs, and shows their output |
 //!
@@ -32,6 +33,7 @@
 //! # What is deliberately absent
 //! Nothing here contacts an agent or signs anything. The caller says what the machines are, in [`Targets`].
 
+pub mod built_in;
 mod cache;
 pub mod compose;
 pub mod container;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use futures::future::select_ok;
 use groundswell_api::calls::{Caller as _, Transport, request};
-use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
@@ -200,9 +200,13 @@ impl Keyring {
         {
             return None;
         }
+        self.pass_on(&binding, sealed, caller)
+    }
+
+    /// Seals an envelope's key for `to`, whose right to it the caller has checked. Both keys are in base64.
+    pub fn pass_on(&self, binding: &Binding, sealed: Option<&str>, to: &PublicKey) -> Option<String> {
         let sealed = sealed.and_then(|text| BASE64.decode(text.as_bytes()).ok());
-        let key = self.open(&binding, sealed.as_deref())?;
-        let sealed_for_caller = binding.seal(&key, caller)?;
-        Some(BASE64.encode(&sealed_for_caller))
+        let key = self.open(binding, sealed.as_deref())?;
+        Some(BASE64.encode(&binding.seal(&key, to)?))
     }
 }

@@ -14,11 +14,13 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Binding, Envelope, Header};
 use groundswell_release::encryption::source::{KeySource, WrappedKey};
 use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
 use serde::{Deserialize, Serialize};
 
 use crate::Mistake;
 use crate::folder::{File, Folder};
 use crate::formats::decode;
+use crate::overlay::Overlay;
 use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
 use crate::variables::database_url;
@@ -28,7 +30,7 @@ pub(crate) const PIECE: &[u8] = b"secret";
 const GENERATED_BYTES: usize = 24;
 
 /// What anybody may know of a secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
     /// Random, and new with each value.
     pub id: String,
@@ -42,9 +44,17 @@ pub struct About {
     /// It is a variable with a PostgreSQL URL. Secrets from 0.5.0 do not say so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database_url: Option<database_url::Summary>,
+    /// It is sealed, but is no secret. So a rollback takes it back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_plain: bool,
 }
 
 impl About {
+    /// Describes a secret that is set now.
+    pub fn now() -> Result<Self, Problem> {
+        Ok(Self { id: generate()?, set_unix_s: unix_seconds(), ..Self::default() })
+    }
+
     pub fn due_unix_s(&self) -> Option<u64> {
         self.rotate_every_s.map(|every| self.set_unix_s.saturating_add(every))
     }
@@ -74,6 +84,11 @@ pub fn about(file: &File) -> Result<About, Mistake> {
         Some(envelope) => serde_json::from_value(envelope.binding.header.about).map_err(|_| damaged(file)),
         None => Stored::read(file).map(|stored| stored.about),
     }
+}
+
+/// Whether the file holds a value that is sealed, but no secret.
+pub fn is_plain(file: &File) -> bool {
+    about(file).is_ok_and(|about| about.is_plain)
 }
 
 fn damaged(file: &File) -> Mistake {
@@ -199,27 +214,42 @@ fn check_uses(
     Ok(doubts.into_iter().collect())
 }
 
-/// Returns the names of the secrets in all overlays.
+/// Returns the names of the sealed values in all overlays.
 pub fn names(folder: &Folder) -> BTreeSet<String> {
     folder.files().filter_map(|(_, path, _)| Some(name_of(path)?.to_owned())).collect()
 }
 
+/// Returns those of the [`names`] that stand for secrets, and not for plain values.
+pub fn hidden_names(folder: &Folder) -> BTreeSet<String> {
+    let secrets = folder.files().filter(|(_, path, file)| name_of(path).is_some() && !is_plain(file));
+    secrets.filter_map(|(_, path, _)| Some(name_of(path)?.to_owned())).collect()
+}
+
+/// Returns the id of a sealed value in each overlay that has it.
+fn ids<'a>(folder: &'a Folder, name: &str) -> Vec<(&'a Overlay, Option<String>)> {
+    let files = folder.files().filter(|(_, path, _)| name_of(path) == Some(name));
+    files.map(|(overlay, _, file)| (overlay, about(file).ok().map(|about| about.id))).collect()
+}
+
 /// The secrets of `newer` that `older` lacks, or has with other values or for other machines.
 pub fn replaced(older: &Folder, newer: &Folder) -> Vec<String> {
-    let values = |folder: &Folder, name: &str| -> Vec<_> {
-        let files = folder.files().filter(|(_, path, _)| name_of(path) == Some(name));
-        files.map(|(overlay, _, file)| (overlay.clone(), about(file).ok().map(|about| about.id))).collect()
-    };
-    names(newer).into_iter().filter(|name| values(older, name) != values(newer, name)).collect()
+    hidden_names(newer).into_iter().filter(|name| ids(older, name) != ids(newer, name)).collect()
+}
+
+/// Whether both have the same sealed values, even if those were sealed anew.
+pub fn have_same_values(one: &Folder, other: &Folder) -> bool {
+    names(one).union(&names(other)).all(|name| ids(one, name) == ids(other, name))
 }
 
 /// Gives `older` the secrets of `newer`. All files of a name go, so that no overlay keeps an old value.
 pub fn carry_over(older: &mut Folder, newer: &Folder) {
-    let names = names(newer);
+    let names = hidden_names(newer);
     for files in older.overlays.values_mut() {
         files.retain(|path, _| name_of(path).is_none_or(|name| !names.contains(name)));
     }
-    for (overlay, path, file) in newer.files().filter(|(_, path, _)| name_of(path).is_some()) {
+    for (overlay, path, file) in
+        newer.files().filter(|(_, path, file)| name_of(path).is_some() && !is_plain(file))
+    {
         older.overlays.entry(overlay.clone()).or_default().insert(path.to_owned(), file.clone());
     }
     older.overlays.retain(|_, files| !files.is_empty());

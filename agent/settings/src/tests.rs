@@ -68,8 +68,7 @@ fn stored(value: &str) -> String {
         set_unix_s: 1,
         rotate_every_s: None,
         is_generated: false,
-        is_unmasked: false,
-        database_url: None,
+        ..About::default()
     };
     String::from_utf8(Stored::new(value.into(), about, &ProgramSource::new("sh -c rev")).unwrap().to_bytes())
         .unwrap()

@@ -33,6 +33,7 @@ pub mod memory;
 pub mod message;
 pub mod packs;
 pub mod permit;
+pub mod plain_values;
 pub mod request;
 pub mod space;
 pub mod tar;

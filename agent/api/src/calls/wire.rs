@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::certificate::Certificate;
 use super::firewall::Introduction;
 use super::permit;
+use super::plain_values::PlainKey;
 use super::space::SpaceRequest;
 use crate::network::Waiting;
 use crate::receivers;
@@ -77,6 +78,7 @@ pub enum Call {
         header: String,
         sealed: Option<String>,
     },
+    PlainKey(PlainKey),
     Certificate(Certificate),
     Migration {
         migration: duty::Migration,

@@ -13,6 +13,8 @@ pub type Values = BTreeMap<String, Value>;
 #[cfg_attr(test, derive(Debug))]
 pub enum Value {
     Plain(String),
+    /// A plain value that no key at hand opens. It stays as the release before has it.
+    Closed,
     NewSecret(String),
     /// A secret that stays as the release before has it.
     Sealed,

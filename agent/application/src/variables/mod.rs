@@ -16,5 +16,5 @@ mod tests;
 
 pub use change::{Change, SECRET, Value, Values, Wanted};
 pub use choice::{TakesNone, UnclearEnvironment, choose_environments, component_for, environments_by_size};
-pub use plan::{Current, Goal, Plan, Request, Step, StepKind, plan};
+pub use plan::{Current, Goal, Plan, Request, Step, StepKind, plan, present_readers};
 pub(crate) use reach::may_read;

@@ -3,6 +3,7 @@
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_settings::variables::plain::Storage;
 use groundswell_settings::variables::{Readers, read_by};
 
 use super::change::{Change, Value, Values};
@@ -15,6 +16,8 @@ pub struct Request<'a> {
     pub environment: &'a Select,
     pub current: Option<Current<'a>>,
     pub goal: Goal<'a>,
+    /// How the plain values are to be stored.
+    pub storage: Storage,
 }
 
 /// The environment's newest completed release of the variables.
@@ -29,7 +32,7 @@ pub enum Goal<'a> {
     Change { change: &'a Change, repeats: bool },
     /// The machines of these releases, which are about to be published, have the variables.
     SendAhead(&'a [Release]),
-    /// Machines that may no longer run the application give up its secrets.
+    /// Machines that may no longer run the application give up its values, and those in clear are sealed.
     Withdraw,
 }
 
@@ -38,9 +41,9 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The differences, without their values.
     pub changes: Vec<String>,
-    /// Only these machines can read the secrets afterwards.
+    /// Only these machines can read the sealed values afterwards.
     pub readers: Readers,
-    /// No machine outside it can ever be given the key of a secret that is sealed now.
+    /// No machine outside it can ever be given the key of a value that is sealed now.
     pub boundary: Select,
     /// These releases of the application restart with the variables.
     pub restarts: Vec<RolloutId>,
@@ -77,7 +80,7 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
     let mut steps = Vec::new();
     if let Goal::Change { change, repeats } = request.goal {
         changes = change.apply(&mut values);
-        if repeats || !changes.is_empty() {
+        if repeats || !changes.is_empty() || request.changes_storage() {
             if request.current.is_none() && !restarts.is_empty() {
                 steps.push(Step { kind: StepKind::Begin, audience: audience.clone(), values: Values::new() });
             }
@@ -85,8 +88,8 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
         }
     }
 
-    let gets_secret = values.values().any(|value| matches!(value, Value::NewSecret(_)));
-    let can_withdraw = gets_secret || request.with_secrets().is_some();
+    let will_be_sealed = values.values().any(|value| is_sealed(value, request.storage));
+    let can_withdraw = will_be_sealed || request.with_sealed().is_some();
     let former = if can_withdraw { request.former_readers(fleet, &readers) } else { Vec::new() };
     let wide = enclosing(request.environment, &Vec::from_iter(former.iter().chain([&audience])));
     let falls_short = request.falls_short(&audience, &readers);
@@ -97,7 +100,7 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
         Goal::SendAhead(_) if request.coming().is_empty() => false,
         // An application that is down would fail the move, and the deployment may be its fix.
         Goal::SendAhead(_) => falls_short || (restarts.is_empty() && !former.is_empty()),
-        Goal::Withdraw => !former.is_empty(),
+        Goal::Withdraw => !former.is_empty() || request.changes_storage(),
     };
     if must_move && !awaits_deployment {
         steps.push(Step { kind: StepKind::Move, audience: wide, values: once_sealed(values) });
@@ -105,6 +108,19 @@ pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
 
     let boundary = request.environment.clone();
     Plan { steps, changes, readers, boundary, restarts, awaits_deployment }
+}
+
+/// Returns the machines that may run the application now, unless it is not deployed in the environment.
+pub fn present_readers(fleet: &Fleet, application: &ComponentName, environment: &Select) -> Option<Readers> {
+    let releases = processes(fleet, application, environment);
+    if releases.is_empty() {
+        return None;
+    }
+    Some(readers_of(&releases, environment))
+}
+
+fn is_sealed(value: &Value, storage: Storage) -> bool {
+    storage == Storage::Sealed || !matches!(value, Value::Plain(_))
 }
 
 fn once_sealed(mut values: Values) -> Values {
@@ -126,18 +142,26 @@ impl<'a> Request<'a> {
         releases.iter().filter(is_own).collect()
     }
 
-    /// Returns the current release, if it has secrets.
-    fn with_secrets(&self) -> Option<&Manifest> {
+    /// Returns the current release, if it has sealed values.
+    fn with_sealed(&self) -> Option<&Manifest> {
         let current = self.current.as_ref()?;
-        current.values.values().any(|value| *value == Value::Sealed).then_some(current.manifest)
+        let storage = Storage::of(current.manifest);
+        current.values.values().any(|value| is_sealed(value, storage)).then_some(current.manifest)
     }
 
-    /// Returns who is to get the variables, and who may read the secrets.
+    /// Whether the current release has plain values, and stores them in another way than is wanted.
+    fn changes_storage(&self) -> bool {
+        let Some(current) = &self.current else { return false };
+        let has_plain = current.values.values().any(|value| matches!(value, Value::Plain(_) | Value::Closed));
+        has_plain && Storage::of(current.manifest) != self.storage
+    }
+
+    /// Returns who is to get the variables, and who may read those that are sealed.
     fn reach(&self, fleet: &Fleet, releases: &[&Release]) -> (Select, Readers) {
         let (audiences, readers) = if !releases.is_empty() {
             let audiences = releases.iter().map(|release| release.audience()).collect();
             (audiences, readers_of(releases, self.environment))
-        } else if let Some(current) = self.with_secrets() {
+        } else if let Some(current) = self.with_sealed() {
             (vec![&current.select], Readers::of_release(current))
         } else {
             (Vec::new(), first_readers(fleet, self.environment))
@@ -145,17 +169,17 @@ impl<'a> Request<'a> {
         (enclosing(self.environment, &audiences), readers)
     }
 
-    /// Whether a machine that may run the application lacks the current variables, or cannot read their secrets.
+    /// Whether a machine that may run the application lacks the current variables, or cannot open them.
     fn falls_short(&self, audience: &Select, readers: &Readers) -> bool {
         let Some(current) = self.current.as_ref().filter(|current| !current.manifest.removes) else {
             return false;
         };
-        let lacks_secrets =
-            self.with_secrets().is_some() && !Readers::of_release(current.manifest).cover(readers);
-        lacks_secrets || !current.manifest.select.covers(audience)
+        let lacks_keys =
+            self.with_sealed().is_some() && !Readers::of_release(current.manifest).cover(readers);
+        lacks_keys || !current.manifest.select.covers(audience)
     }
 
-    /// Returns audiences with all machines that may have secrets open and are not among `readers`.
+    /// Returns audiences with all machines that may have values open and are not among `readers`.
     fn former_readers(&self, fleet: &Fleet, readers: &Readers) -> Vec<Select> {
         let Some(current) = self.current.as_ref().map(|current| current.manifest) else { return Vec::new() };
         let mut former = Vec::new();

@@ -7,6 +7,7 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::placement::{Placement, Replicas};
 use groundswell_release::testing::enrolment;
 use groundswell_settings::variables::Readers;
+use groundswell_settings::variables::plain::Storage;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 
@@ -68,6 +69,7 @@ impl World {
             current: newest
                 .map(|release| Current { manifest: &release.manifest, values: self.values.clone() }),
             goal,
+            storage: Storage::Sealed,
         };
         plan(&self.fleet, &request)
     }
@@ -78,7 +80,8 @@ impl World {
         for mut step in plan.steps {
             assert_eq!(step.audience.rings, ["production"]);
             assert!(step.kind == StepKind::Change || step.values == self.values);
-            let release = self.release("shop.variables", &step.audience, &plan.readers.definition());
+            let definition = plan.readers.definition(Storage::Sealed);
+            let release = self.release("shop.variables", &step.audience, &definition);
             self.fleet.insert(release);
             for value in step.values.values_mut().filter(|value| matches!(value, Value::NewSecret(_))) {
                 *value = Value::Sealed;
@@ -124,12 +127,12 @@ impl World {
 
         let is_removed =
             application.running().count() == 0 && !self.fleet.releases(&name("shop-jobs")).is_empty();
-        if is_removed || self.values.values().all(|value| *value != Value::Sealed) {
+        if is_removed || self.values.is_empty() {
             return;
         }
         let reads = may_read(&self.fleet, &variables, machine);
-        assert!(reads || !may_run, "{machine:?} lacks the secrets");
-        assert!(!reads || may_run, "{machine:?} has the secrets");
+        assert!(reads || !may_run, "{machine:?} lacks the values");
+        assert!(!reads || may_run, "{machine:?} has the values");
     }
 }
 
@@ -140,7 +143,7 @@ fn fits(release: &Release, machine: &Enrolment) -> bool {
 
 proptest! {
     #[test]
-    fn secrets_are_where_the_application_may_run_and_nowhere_else(
+    fn values_are_where_the_application_may_run_and_nowhere_else(
         actions in prop::collection::vec(action(), 1..10),
     ) {
         let mut world = World::new();
@@ -167,6 +170,25 @@ fn a_machine_that_an_earlier_release_left_behind_gives_up_the_secrets() {
     let plan = world.plan(Goal::Withdraw);
     assert_eq!(plan.steps[0].audience, environment("production"));
     assert_eq!(plan.readers, Readers::all_of(&web));
+}
+
+#[test]
+fn a_deployment_seals_values_in_clear_once_it_is_done() {
+    let mut world = World::new();
+    let production = environment("production");
+    let web = Select { classes: vec!["web".to_owned()], ..production.clone() };
+    let deployed = world.release("shop", &web, "run = ['web']");
+    let variables = world.release("shop.variables", &production, "kind = 'config'");
+    world.fleet.insert(variables);
+    world.fleet.insert(deployed.clone());
+    world.values.insert("A".to_owned(), Value::Plain("hunter".to_owned()));
+
+    assert!(world.plan(Goal::SendAhead(&[deployed])).steps.is_empty());
+    let plan = world.plan(Goal::Withdraw);
+    assert_eq!(plan.steps[0].audience, production);
+    assert_eq!(plan.readers, Readers::all_of(&web));
+    world.pursue(Goal::Withdraw);
+    assert!(world.plan(Goal::Withdraw).steps.is_empty());
 }
 
 #[test]

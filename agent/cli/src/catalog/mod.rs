@@ -6,6 +6,7 @@ pub(crate) mod audience;
 pub(crate) mod claims;
 pub(crate) mod envelopes;
 pub(crate) mod model;
+pub(crate) mod plain_values;
 pub(crate) mod predecessors;
 pub(crate) mod released_files;
 pub(crate) mod surroundings;

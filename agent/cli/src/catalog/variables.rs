@@ -2,7 +2,7 @@
 
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::trust::manifest::{Requirement, Select};
+use groundswell_protocol::trust::manifest::{Manifest, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
@@ -12,6 +12,7 @@ use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::variables::{Variables, from_released, read_by};
 use groundswell_terminal::failure::{CliError, Code};
 
+use super::plain_values::Opener;
 use super::released_files::Holders;
 use super::{Agent, is_removal, rollouts_of, title_of};
 
@@ -54,14 +55,37 @@ impl<'a> Record<'a> {
         there.max_by_key(|release| release.manifest.order)
     }
 
-    /// Fetches the variables of this environment from its machines.
-    pub(crate) fn variables(&self, environment: &Select) -> Result<Variables, CliError> {
-        Ok(self.contents(environment)?.0)
+    /// Returns the release that was current in this environment when `application` was built there.
+    pub(crate) fn required_by(&self, application: &Manifest, environment: &Select) -> Option<&PastRelease> {
+        let is_required = |release: &&PastRelease| {
+            let Manifest { component, order, select, .. } = &*release.manifest;
+            let mut requirements = application.requires.iter();
+            select.overlaps(environment)
+                && requirements.any(|one| one.component == *component && one.min_sequence == order.sequence)
+        };
+        self.releases.iter().find(is_required).or_else(|| self.current(environment))
     }
 
-    /// Fetches the variables of this environment, and the files that hold them.
-    pub(crate) fn contents(&self, environment: &Select) -> Result<(Variables, Folder), CliError> {
-        let Some(release) = self.current(environment).filter(|release| !is_removal(&release.manifest)) else {
+    /// Fetches the variables of this environment from its machines. What is sealed stays so.
+    pub(crate) fn variables(&self, environment: &Select) -> Result<Variables, CliError> {
+        Ok(self.contents(self.current(environment))?.0)
+    }
+
+    /// Fetches the variables of a release and the files that hold them, and opens as many plain values as it can.
+    pub(crate) fn open(
+        &self,
+        release: Option<&PastRelease>,
+        opener: &Opener<'_>,
+    ) -> Result<(Variables, Folder), CliError> {
+        let (mut variables, folder) = self.contents(release)?;
+        if let Some(release) = release {
+            opener.open(&mut variables, &folder, &release.manifest);
+        }
+        Ok((variables, folder))
+    }
+
+    fn contents(&self, release: Option<&PastRelease>) -> Result<(Variables, Folder), CliError> {
+        let Some(release) = release.filter(|release| !is_removal(&release.manifest)) else {
             return Ok((Variables::new(), Folder::default()));
         };
         let title = title_of(&release.manifest);

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use groundswell_application::Release;
 use groundswell_application::compose::{Deployed, Leftover, audience_of_project, volume_owners};
 use groundswell_application::homes::project::ProjectHomes;
 use groundswell_application::on_same_machines;
 use groundswell_application::volumes::{borrowed, how_to_move};
+use groundswell_application::{Release, WRITTEN_VALUES_MARK};
 use groundswell_project::BuildOutput;
-use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
+use groundswell_project::compose::{
+    Compose, Fleet, Mark, Service, Translated, differing_build_argument, placement,
+};
 use groundswell_project::container::{TreeContents, write_trees};
 use groundswell_project::image::{CachedImage, Images, PullPolicy};
 use groundswell_project::tools::Tools;
@@ -29,6 +31,7 @@ use super::publication::roll_out;
 use super::session::{ScratchLocation, Session, unclear_audience};
 use super::shared_volumes::lasting_owner;
 use super::takeover::Candidate;
+use super::variables::building::refuse_promotion;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
@@ -222,7 +225,9 @@ impl<'a> Deployment<'a> {
     fn translation_in_force(&self, service: &Service) -> Option<String> {
         let current = self.session.predecessors(&service.component, self.audience_of(&service.name));
         let release = current.in_force.iter().find(|release| !is_removal(&release.manifest))?;
-        String::from_utf8(current.holders.open(release)?.read(DEFINITION_FILE)?).ok()
+        let mut text = String::from_utf8(current.holders.open(release)?.read(DEFINITION_FILE)?).ok()?;
+        text.truncate(text.rfind(WRITTEN_VALUES_MARK).unwrap_or(text.len()));
+        Some(text)
     }
 
     /// Refuses a service that would wait for one which is neither deployed nor chosen.
@@ -460,10 +465,13 @@ impl<'a> Deployment<'a> {
         resolved: Resolved<'_>,
         images: &Images<'_>,
     ) -> Result<(), CliError> {
-        let Resolved { service, translated, mut image } = resolved;
+        let Resolved { service, mut translated, mut image } = resolved;
         parts.audience = self.audience_of(&service.name).clone();
         if !translated.values.is_empty() {
-            parts.add_values(&service.values, &translated.values)?;
+            let version = parts.add_values(&service.values, &translated.values)?;
+            if translated.values.values().any(|value| value.is_plain) {
+                translated.definition += &format!("{WRITTEN_VALUES_MARK}{version}\n");
+            }
         }
 
         let folder = &self.project.folder;
@@ -495,6 +503,16 @@ impl<'a> Deployment<'a> {
             parts.audience = self.audience_of(&service.name).clone();
             let original = parts.find_original(&service.component, environment)?;
             let definition = definition_of(&original.manifest).unwrap_or_default();
+
+            let text = original.manifest.definition.as_deref().unwrap_or_default();
+            if !self.session.context.accepts(Risk::BuiltInValues)
+                && let Some(name) = differing_build_argument(text, &translated.definition)
+            {
+                let service = &service.name;
+                return Err(refuse_promotion(format!(
+                    "the image of {service} in {environment} was not built with the {name} that the project has now"
+                )));
+            }
 
             let missing =
                 definition.all_secrets().into_iter().find(|name| !translated.values.contains_key(*name));

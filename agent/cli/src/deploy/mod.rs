@@ -170,7 +170,6 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     if let Some(environment) = &args.same_as {
         parts.add_same(&name, environment, args)?;
     } else if let Some(project) = &mut project {
-        variables::deployment::add_to_build(&mut project.definition, &name, &parts.audience, &session)?;
         args.add_project(&mut parts, &name, project)?;
     }
     parts.add_certificates(&args.folder)?;
@@ -212,7 +211,7 @@ impl DeployArgs {
         &self,
         parts: &mut Parts<'_>,
         name: &ComponentName,
-        project: &Project,
+        project: &mut Project,
     ) -> Result<(), CliError> {
         let session = parts.session;
         if project.definition.is_settings() {
@@ -228,10 +227,12 @@ impl DeployArgs {
         };
         parts.add_project_settings(&project.definition, self)?;
 
+        let withheld = parts.add_variables_to_build(project, name)?;
         let output = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen)?;
         if let Some(image) = &output.image {
             parts.refuse_moved_tag(name, &project.definition, image)?;
         }
+        withheld.refuse_use(project, &output.trees)?;
         parts.add_project_output(name, output, &project.folder, self.release_version.as_deref())
     }
 }

@@ -48,6 +48,8 @@ impl<'a> Parts<'a> {
             ));
         }
         self.refuse_taken(component, &definition)?;
+        let project = args.has_definition_file().then_some(args.folder.as_path());
+        self.refuse_built_in(manifest, environment, &trees, project)?;
         self.add_project_settings(&definition, args)?;
 
         let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };

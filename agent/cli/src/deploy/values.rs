@@ -30,15 +30,14 @@ use super::keepers::{Keepers, keeper_of, release_keys, stored_digests};
 use super::parts::Parts;
 use crate::secrets_key::Handover;
 use crate::settings::folder::FolderArgs;
-use crate::settings::secret::about;
 
 impl Parts<'_> {
-    /// Adds a service's sealed values as the settings `component`, if they have changed.
+    /// Adds a service's sealed values as the settings `component`, if they have changed. Returns their version.
     pub(super) fn add_values(
         &mut self,
         component: &ComponentName,
         values: &BTreeMap<String, Sealed>,
-    ) -> Result<(), CliError> {
+    ) -> Result<String, CliError> {
         let session = self.session;
         let before = session.predecessors(component, &self.audience);
         let subject = Subject::new(&self.audience.rings, Some(component));
@@ -58,7 +57,11 @@ impl Parts<'_> {
         };
         if !self.args.force && self.fleet_already_has(component, &before, is_same) {
             self.note_running_rollouts(component);
-            return Ok(());
+            return Ok(before
+                .in_force
+                .first()
+                .map(|release| release.manifest.version.clone())
+                .unwrap_or_default());
         }
         let is_unreadable =
             |manifest: &Manifest| keeper_of(manifest).is_some() && digest_in(manifest, &readers).is_none();
@@ -81,7 +84,8 @@ impl Parts<'_> {
             write_secrets(&folder, values, keeper.as_ref())?;
         }
         let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
-        self.add_settings(&settings, build_key)
+        self.add_settings(&settings, build_key)?;
+        Ok(self.built.last().map(|part| part.release.manifest().version.clone()).unwrap_or_default())
     }
 
     /// Returns the operators' key, of which the public half may be all that is known.
@@ -106,6 +110,9 @@ fn digest_of_values(values: &BTreeMap<String, Sealed>) -> Digest {
     let mut digests = Vec::new();
     for (name, sealed) in values {
         digests.extend(Digest::of_parts("value", &[name.as_bytes(), &[0], &sealed.value]).0);
+        if sealed.is_plain {
+            digests.push(0);
+        }
     }
     Digest::of_parts("groundswell values", &[&digests])
 }
@@ -117,7 +124,7 @@ fn digest_in(manifest: &Manifest, readers: &[&dyn KeySource]) -> Option<Vec<u8>>
 fn write_definition(folder: &Path, digest: Digest, readers: &[&dyn KeySource]) -> Result<(), Problem> {
     let mut definition = String::new();
     for key in readers {
-        let stored = Stored::new(digest.0.to_vec(), about(None, false)?, *key)?;
+        let stored = Stored::new(digest.0.to_vec(), About::now()?, *key)?;
         let line = serde_json::to_string(&stored).expect("BUG: a secret is plain data");
         definition += &format!("{SEALED_VALUES_MARK}{line}\n");
     }
@@ -131,7 +138,7 @@ fn write_secrets(
     key: &dyn KeySource,
 ) -> Result<(), Problem> {
     for (name, sealed) in values {
-        let about = About { is_unmasked: sealed.is_unmasked, ..about(None, false)? };
+        let about = About { is_unmasked: sealed.is_unmasked, is_plain: sealed.is_plain, ..About::now()? };
         let stored = Stored::new(sealed.value.clone(), about, key)?;
         write_file(&folder.join(secrets::path_of(name)), &stored.to_bytes())?;
     }

@@ -27,6 +27,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Cont
     check_expiry(findings, agent, &wording);
     super::hosts::check(findings, agent, &wording);
     super::environments::check(findings, &agent.node, context);
+    super::variables::check(findings, &agent.node, context);
     super::ports::check(findings, &agent.node, context);
     super::databases::check(findings, &agent.node, context);
     super::compose::check(findings, &agent.node, context);

@@ -9,6 +9,7 @@ mod keys;
 mod neighbours;
 mod ports;
 mod setup;
+mod variables;
 mod voters;
 
 use std::fmt::Write;

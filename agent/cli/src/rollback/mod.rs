@@ -7,6 +7,7 @@ mod component;
 mod processes;
 pub(crate) mod secrets;
 mod step;
+mod variables;
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -332,7 +333,7 @@ impl<'a> Choice<'a> {
             if let Some(loss) = worst_loss(&present.in_force, manifest) {
                 self.warnings.push(loss.effect().to_owned());
             }
-            releases.push(secrets::keep_newest(plain, step, &present, &folder, &mut self.warnings)?);
+            releases.push(variables::revise(plain, step, &present, agent, &folder, &mut self.warnings)?);
         }
 
         for process in &self.processes.ending {

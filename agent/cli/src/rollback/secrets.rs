@@ -5,9 +5,10 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use groundswell_application::{Role, SEALED_VALUES_MARK};
+use groundswell_application::SEALED_VALUES_MARK;
 use groundswell_delta::{ChunkRef, EntryKind, Tree};
 use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::encryption::DataKey;
@@ -20,9 +21,7 @@ use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::check;
 use groundswell_settings::folder::{File, Folder};
-use groundswell_settings::secrets::{carry_over, names, replaced, unreadable};
-use groundswell_settings::variables::sealing::carry_readers;
-use groundswell_settings::variables::{Readers, are_variables};
+use groundswell_settings::secrets::{carry_over, have_same_values, hidden_names, replaced, unreadable};
 
 use super::component::Component;
 use super::step::Step;
@@ -55,94 +54,110 @@ pub(super) fn keep_newest(
         .filter(|release| settings_of(release).is_some() && release.manifest.tree != manifest.tree)
         .collect();
     if args.old_secrets {
-        if !newer.is_empty() {
-            warnings.push(format!("the secrets of {step} return to use, even those that were rotated since"));
-        }
+        warn_of_old_secrets(step, &newer, warnings);
         return Ok(plain);
     }
 
     // Find the secrets that have changed since the target.
-    let mut reader = Reader { args, holders: present.holders, context: &fleet.context, source: None };
+    let mut reader = Reader::new(step, present);
     let newer_folders = newer.iter().map(|release| reader.read(release)).collect::<Result<Vec<_>, _>>()?;
-    let is_in_force = present.in_force.iter().any(|release| release.manifest.tree == manifest.tree);
-    if !is_in_force && matches!(Role::of(&manifest.component, manifest.kind, None), Role::VariablesOf(_)) {
-        refuse_removed(&reader.read(target)?, &newer_folders, step)?;
-    }
     let Some(newest) = newer.first() else { return Ok(plain) };
-    if newer_folders.iter().all(|folder| names(folder).is_empty()) {
+    if newer_folders.iter().all(|folder| hidden_names(folder).is_empty()) {
         return Ok(plain);
     }
     let mut folder = reader.read(target)?;
     warnings.extend(describe_returning(&folder, &newer_folders));
     let rotated =
         newer_folders.iter().map(|newer| replaced(&folder, newer)).find(|secrets| !secrets.is_empty());
-    // Who may read an application's secrets follows from where it runs now, so that does not go back either.
-    let is_of_application = are_variables(&manifest.component, &folder);
-    // The definition of Compose's values has their digest, by which the next deployment tells whether they have changed.
-    let has_digest =
-        target.manifest.definition.as_deref().is_some_and(|text| text.starts_with(SEALED_VALUES_MARK));
-    let defining = if is_of_application || (has_digest && rotated.is_some()) { *newest } else { target };
-    if rotated.is_none() && defining.manifest.definition == target.manifest.definition {
-        return Ok(plain);
-    }
-    let rotated = rotated.unwrap_or_default().join(", ");
+    let Some(rotated) = rotated else { return Ok(plain) };
 
     // Put their newest values among the old files, and check the result.
     carry_over(&mut folder, &newer_folders[0]);
-    if is_of_application {
-        carry_readers(&mut folder, &newer_folders[0], &Readers::of_release(&defining.manifest));
+    let mut text = target.manifest.definition.clone();
+    if text.as_ref().is_some_and(|text| text.starts_with(SEALED_VALUES_MARK)) {
+        // The definition of Compose's values has their digest, by which the next deployment tells whether they have
+        // changed. Old plain values with new secrets match neither release's.
+        let is_newest = have_same_values(&folder, &newer_folders[0]);
+        text = if is_newest { newest.manifest.definition.clone() } else { Some(without_digest()) };
     }
-    let changes_nothing =
-        folder == newer_folders[0] && defining.manifest.definition == newest.manifest.definition;
-    if changes_nothing && rotated.is_empty() && !args.force {
-        let why = format!("{step} has the same values as {}", title_of(&newest.manifest));
-        return Err(Problem::refused(UNSIGNED, why, "name an earlier version"));
+    // Values that go back with their service are no reason to refuse that.
+    let is_named = manifest.component == args.component;
+    if is_named && folder == newer_folders[0] && text == newest.manifest.definition {
+        refuse_unchanged(step, newest, &rotated)?;
     }
-    if changes_nothing && !args.force {
-        let why = format!(
-            "{step} differs from {} only in the secrets {rotated}, and a rollback keeps the newest",
-            title_of(&newest.manifest)
-        );
-        let todo = "add --old-secrets to put the earlier values back into use";
-        return Err(Problem::refused(UNSIGNED, why, todo));
-    }
-    let audience = (census.as_ref(), &manifest.select);
-    let mut mistakes = check(&folder, &definition, Some(audience)).mistakes;
-    mistakes.extend(unreadable(&folder, audience));
-    if let Some(mistake) = mistakes.first() {
-        let why = format!("the newest secrets do not fit {step}: {mistake}");
-        return Err(Problem::refused(UNSIGNED, why, OTHERWISE));
-    }
+    check_fit(&folder, &definition, manifest, step)?;
 
     // Make a release of it, which is encrypted if any that was read is.
+    let written = text.as_deref().unwrap_or_default();
     let mut tree = new_folder(scratch, "files")?;
     folder.write(&tree)?;
-    write_definition(&tree, defining)?;
+    write_definition_text(&tree, written)?;
     if let Some(source) = reader.source.as_deref() {
         tree = encrypt_tree(&tree, &plain, census, source, scratch)?;
-        write_definition(&tree, defining)?;
+        write_definition_text(&tree, written)?;
     }
+    warn_of_kept(&rotated, warnings);
+    refill_with_definition(&plain, text, &tree, &scratch.join("release"))
+}
+
+fn without_digest() -> String {
+    format!("{SEALED_VALUES_MARK}unknown\nkind = \"config\"\n")
+}
+
+pub(super) fn warn_of_old_secrets(step: &Step<'_>, newer: &[&PastRelease], warnings: &mut Vec<String>) {
+    if !newer.is_empty() {
+        warnings.push(format!("the secrets of {step} return to use, even those that were rotated since"));
+    }
+}
+
+pub(super) fn warn_of_kept(rotated: &[String], warnings: &mut Vec<String>) {
     if !rotated.is_empty() {
+        let names = rotated.join(", ");
         warnings
-            .push(format!("secrets keep their newest values ({rotated}); --old-secrets rolls them back too"));
+            .push(format!("secrets keep their newest values ({names}); --old-secrets rolls them back too"));
     }
-    refill_with_definition(&plain, defining.manifest.definition.clone(), &tree, &scratch.join("release"))
+}
+
+/// Refuses a step that would leave all values as `newest` has them.
+pub(super) fn refuse_unchanged(
+    step: &Step<'_>,
+    newest: &PastRelease,
+    rotated: &[String],
+) -> Result<(), Problem> {
+    if step.component.args.force {
+        return Ok(());
+    }
+    let title = title_of(&newest.manifest);
+    if rotated.is_empty() {
+        let why = format!("{step} has the same values as {title}");
+        return Err(Problem::refused(UNSIGNED, why, "name an earlier version"));
+    }
+    let why = format!(
+        "{step} differs from {title} only in the secrets {}, and a rollback keeps the newest",
+        rotated.join(", ")
+    );
+    Err(Problem::refused(UNSIGNED, why, "add --old-secrets to put the earlier values back into use"))
+}
+
+/// Checks the files that are to take the place of those of `release`.
+pub(super) fn check_fit(
+    folder: &Folder,
+    definition: &Definition,
+    release: &Manifest,
+    step: &Step<'_>,
+) -> Result<(), Problem> {
+    let Some(census) = step.component.fleet.bundle.census() else { return Ok(()) };
+    let audience = (census.as_ref(), &release.select);
+    let mut mistakes = check(folder, definition, Some(audience)).mistakes;
+    mistakes.extend(unreadable(folder, audience));
+    let Some(mistake) = mistakes.first() else { return Ok(()) };
+    Err(Problem::refused(UNSIGNED, format!("the newest secrets do not fit {step}: {mistake}"), OTHERWISE))
 }
 
 /// Returns the target's secrets that no newer release has.
-fn removed_since(target: &Folder, newer: &[Folder]) -> Vec<String> {
-    let was_removed = |secret: &String| newer.iter().all(|folder| !names(folder).contains(secret));
-    names(target).into_iter().filter(was_removed).collect()
-}
-
-/// A secret variable that was unset or purged has no newest value to keep, and its old one may have leaked.
-fn refuse_removed(target: &Folder, newer: &[Folder], step: &Step<'_>) -> Result<(), Problem> {
-    let removed = removed_since(target, newer);
-    if removed.is_empty() {
-        return Ok(());
-    }
-    let why = format!("{step} has secrets that were removed since: {}", removed.join(", "));
-    Err(Problem::refused(UNSIGNED, why, "set them anew with `swell env set`, or add --old-secrets"))
+pub(super) fn removed_since(target: &Folder, newer: &[Folder]) -> Vec<String> {
+    let was_removed = |secret: &String| newer.iter().all(|folder| !hidden_names(folder).contains(secret));
+    hidden_names(target).into_iter().filter(was_removed).collect()
 }
 
 fn describe_returning(target: &Folder, newer: &[Folder]) -> Option<String> {
@@ -153,7 +168,7 @@ fn describe_returning(target: &Folder, newer: &[Folder]) -> Option<String> {
     Some(format!("secrets that were removed since return as they were: {}", removed.join(", ")))
 }
 
-fn settings_of(release: &PastRelease) -> Option<Definition> {
+pub(super) fn settings_of(release: &PastRelease) -> Option<Definition> {
     definition_of(&release.manifest).filter(Definition::is_settings)
 }
 
@@ -164,8 +179,11 @@ pub(crate) fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem>
 }
 
 pub(crate) fn write_definition(tree: &Path, release: &PastRelease) -> Result<(), Problem> {
+    write_definition_text(tree, release.manifest.definition.as_deref().unwrap_or_default())
+}
+
+pub(super) fn write_definition_text(tree: &Path, text: &str) -> Result<(), Problem> {
     let path = tree.join(DEFINITION_FILE);
-    let text = release.manifest.definition.as_deref().unwrap_or_default();
     let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
     std::fs::write(&path, text).map_err(|error| Problem::writing(&path, &error))?;
     std::fs::set_permissions(&path, readable).map_err(|error| Problem::writing(&path, &error))
@@ -195,7 +213,7 @@ fn encrypt_tree(
 }
 
 /// Reads released settings from the machines.
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     args: &'a RollbackArgs,
     holders: Holders<'a>,
     context: &'a Context,
@@ -203,8 +221,13 @@ struct Reader<'a> {
     source: Option<Box<dyn KeySource>>,
 }
 
-impl Reader<'_> {
-    fn read(&mut self, release: &PastRelease) -> Result<Folder, Problem> {
+impl<'a> Reader<'a> {
+    pub(super) fn new(step: &'a Step<'_>, present: &Predecessors<'a>) -> Self {
+        let Component { args, fleet, .. } = step.component;
+        Self { args, holders: present.holders, context: &fleet.context, source: None }
+    }
+
+    pub(super) fn read(&mut self, release: &PastRelease) -> Result<Folder, Problem> {
         let title = title_of(&release.manifest);
         let missing = || {
             let why = format!(

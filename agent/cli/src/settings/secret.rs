@@ -200,14 +200,7 @@ impl Edit {
 
 /// Returns the description of a value that is set now.
 pub(crate) fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Problem> {
-    Ok(About {
-        id: secrets::generate()?,
-        set_unix_s: unix_seconds(),
-        rotate_every_s,
-        is_generated,
-        is_unmasked: false,
-        database_url: None,
-    })
+    Ok(About { rotate_every_s, is_generated, ..About::now()? })
 }
 
 fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {

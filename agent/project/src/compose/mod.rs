@@ -25,6 +25,7 @@
 
 mod backups;
 mod bound_volumes;
+mod build_arguments;
 mod clients;
 mod extension;
 mod hosts;
@@ -60,6 +61,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
 use serde_json::Value;
 
+pub use self::build_arguments::differing_build_argument;
 use self::keys::{EXTENSION, Findings, Keys, Remark, Remarks};
 pub use self::passwords::is_password;
 use self::placement::Placement;

@@ -407,7 +407,9 @@ impl Translation<'_> {
 
         if let Some(file) = file {
             let value = read_to_seal(&declared, "file", &file)?;
-            return Some(self.seal_file(&file, Sealed { value, is_unmasked: kind == "configs" }));
+            return Some(
+                self.seal_file(&file, Sealed { is_unmasked: kind == "configs", ..Sealed::masked(value) }),
+            );
         }
         if let Some(content) = content {
             return Some(self.seal(name, Sealed::masked(content)));

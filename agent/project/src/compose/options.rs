@@ -87,7 +87,7 @@ impl Translation<'_> {
         for (name, value) in keys.pairs("labels") {
             let mut value = text_of(&value);
             if name != traefik::NETWORK_LABEL {
-                value = self.sealing.seal_value("label", &name, &value);
+                value = self.sealing.seal_label(&name, &value);
             }
             self.options.push(format!("--label={name}={value}"));
         }

@@ -1,6 +1,6 @@
 //! Guesses whether a value is a password, or holds one.
 //!
-//! The guess decides only what is encrypted. It misses some, so nothing may show a value merely because it looks harmless.
+//! For a variable, the guess decides only what is masked and hidden. It misses some, so every variable is sealed.
 
 const WORDS_IN_NAMES: [&str; 11] =
     ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "DSN", "PRIVATE", "SALT", "COOKIE"];

@@ -1,6 +1,6 @@
 //! Decides which values of a service may stand in its definition, which every member reads.
 //!
-//! Only what the Compose file spells out may, and of that no password. All else is sealed for the service's machines.
+//! Only what the Compose file spells out may, and of that no variable and no password. All else is sealed for the service's machines.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,13 @@ pub struct Sealed {
     pub value: Vec<u8>,
     /// Whether it may show in output. Masking `production` or `8080` would make that unreadable.
     pub is_unmasked: bool,
+    /// The Compose file spells it out, and it looks like no password. So a rollback takes it back.
+    pub is_plain: bool,
 }
 
 impl Sealed {
     pub(super) fn masked(value: impl Into<Vec<u8>>) -> Self {
-        Self { value: value.into(), is_unmasked: false }
+        Self { value: value.into(), is_unmasked: false, is_plain: false }
     }
 }
 
@@ -68,15 +70,29 @@ impl<'a> Sealing<'a> {
         format!("${{secret:{}}}", self.add(kind, key, sealed))
     }
 
-    /// Returns the value of a variable or a label, or a placeholder if it must be sealed.
-    pub(super) fn seal_value(&mut self, kind: &str, key: &str, value: &str) -> String {
-        let is_password = is_password(key, value);
-        let is_public = !is_password && !has_placeholder(value) && self.source_files.has_pair(key, value);
-        if value.is_empty() || is_public {
+    /// Returns the placeholder for a variable's value. Any of them may be a password, whatever it looks like.
+    pub(super) fn seal_variable(&mut self, name: &str, value: &str) -> String {
+        if value.is_empty() {
+            return String::new();
+        }
+        self.add_placeholder("env", name, self.classify(name, value))
+    }
+
+    /// Returns the value of a label, or a placeholder if it must be sealed.
+    pub(super) fn seal_label(&mut self, name: &str, value: &str) -> String {
+        let sealed = self.classify(name, value);
+        if value.is_empty() || (sealed.is_plain && !has_placeholder(value)) {
             return value.to_owned();
         }
-        let is_unmasked = !is_password && is_common(value);
-        self.add_placeholder(kind, key, Sealed { value: value.into(), is_unmasked })
+        self.add_placeholder("label", name, sealed)
+    }
+
+    fn classify(&self, name: &str, value: &str) -> Sealed {
+        if is_password(name, value) {
+            return Sealed::masked(value);
+        }
+        let is_plain = self.source_files.has_pair(name, value);
+        Sealed { value: value.into(), is_unmasked: is_plain || is_common(value), is_plain }
     }
 
     /// Returns the words of a command, with placeholders for those that must be sealed.

@@ -56,7 +56,7 @@ fn a_definition_names_the_engines_volumes_unless_they_are_the_usual() {
 }
 
 #[test]
-fn only_what_the_file_spells_out_stands_in_a_definition() {
+fn no_variable_and_only_what_the_file_spells_out_stands_in_a_definition() {
     let text = "services:\n  a:\n    command: [serve, --port, '80', --requirepass, written1, '${A}']\n    labels: { rule: 'Host(${B})' }\n    \
                 healthcheck: { test: [CMD-SHELL, 'ping -a ${A}'] }\n    environment: { PLAIN: shown, DB_PASSWORD: written2, \
                 URL: 'db://me:written3@db/', MODE: '${C}', EMPTY: '', UNSET: null, KEY_FILE: /run/key, FROM_FILE: 1 }";
@@ -79,15 +79,31 @@ fn only_what_the_file_spells_out_stands_in_a_definition() {
         .filter(|(_, value)| !value.contains("secret:"))
         .map(|(name, _)| name)
         .collect();
-    assert_eq!(plain, ["EMPTY", "KEY_FILE", "PLAIN"]);
+    assert_eq!(plain, ["EMPTY"]);
     assert!(own.definition.contains(
         r#"["serve", "--port", "80", "--requirepass", "${secret:command-requirepass}", "${secret:command-word}"]"#
     ));
     assert!(definition.all_secrets().into_iter().eq(own.values.keys()));
     let unmasked: Vec<_> =
         own.values.iter().filter(|(_, one)| one.is_unmasked).map(|(name, _)| name).collect();
-    assert_eq!(unmasked, ["env-MODE", "env-OTHER"]);
+    assert_eq!(unmasked, ["env-KEY_FILE", "env-MODE", "env-OTHER", "env-PLAIN"]);
+    let going_back: Vec<_> =
+        own.values.iter().filter(|(_, one)| one.is_plain).map(|(name, _)| name).collect();
+    assert_eq!(going_back, ["env-KEY_FILE", "env-PLAIN"]);
     assert_eq!(definition.config[0].as_str(), "shop-a-values");
+}
+
+#[test]
+fn images_with_other_build_arguments_are_told_apart() {
+    let text = "services:\n  a:\n    build: { context: ., args: { API: '${A}', NPM_TOKEN: '${B}' } }";
+    let definition = |api: &str, token: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        let project = project(folder.path(), text, &[("${A}", api), ("${B}", token)]);
+        translate_on(1, &project, &json!({})).remove(0).1.definition
+    };
+    let staging = definition("staging", "one");
+    assert_eq!(differing_build_argument(&staging, &definition("staging", "two")), None);
+    assert_eq!(differing_build_argument(&staging, &definition("production", "one")), Some("API"));
 }
 
 #[test]

@@ -165,7 +165,7 @@ impl<'a> Translation<'a> {
 
         // A variable without a value is not set.
         for (name, value) in keys.pairs("environment").into_iter().filter(|(_, value)| !value.is_null()) {
-            let value = self.sealing.seal_value("env", &name, &text_of(&value));
+            let value = self.sealing.seal_variable(&name, &text_of(&value));
             section(&mut self.definition, "environment").insert(&name, value.into());
         }
     }
@@ -196,6 +196,7 @@ impl<'a> Translation<'a> {
         Translated {
             definition: self.project.mark_of(self.service).line()
                 + &self.origins
+                + &self.project.describe_build_arguments(self.service)
                 + &self.definition.to_string(),
             values: self.sealing.values,
             volumes: self.volumes,

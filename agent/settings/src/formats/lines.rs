@@ -9,6 +9,7 @@ use groundswell_release::placeholders::{Part, parts};
 use serde_json::{Map, Value};
 
 use super::env_quoting::is_literal;
+use super::references::{BadReference, Expanded, Scope};
 use super::{Fill, Format, is_template};
 
 /// One occurrence of a key. Its ranges are byte offsets in the file.
@@ -170,34 +171,57 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
     Ok(table.into())
 }
 
-/// Reads a `.env` file whose values are taken out of it, so that no part of one may be overlooked. Errors name the line,
-/// and quote no value.
+/// Reads a `.env` file whose values are taken out of it, so that no part of one may be overlooked. `shell` gives the
+/// operator's own variables. Errors name the line, and quote no value.
 pub fn read_variables(
     text: &str,
     check_name: impl Fn(&str) -> Result<(), String>,
-) -> Result<BTreeMap<String, String>, String> {
-    let mut variables = BTreeMap::new();
+    shell: &dyn Fn(&str) -> Option<String>,
+) -> Result<BTreeMap<String, Expanded>, String> {
+    let mut entries = Vec::new();
     for (name, repeats) in read(text, Format::Env)?.into_values().flat_map(|section| section.entries) {
-        for entry in repeats {
-            let start = entry.lines.start;
-            let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
-            check_name(&name).map_err(|why| mistake(&why))?;
+        entries.extend(repeats.into_iter().map(|entry| (name.clone(), entry)));
+    }
+    // A reference means what the lines before it have set.
+    entries.sort_by_key(|(_, entry)| entry.lines.start);
 
-            let rest = text[entry.span.end..entry.lines.end].trim_end();
-            let is_comment = rest.starts_with(char::is_whitespace) && rest.trim_start().starts_with('#');
-            if entry.is_quoted && !rest.is_empty() && !is_comment {
-                return Err(mistake(
-                    r#"the value goes on after its closing quote: put all of it in double quotes, with \" for each within"#,
-                ));
-            }
-            variables.insert(name.clone(), entry.text);
+    let mut variables = BTreeMap::new();
+    for (name, entry) in entries {
+        let start = entry.lines.start;
+        let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
+        check_name(&name).map_err(|why| mistake(&why))?;
+
+        let rest = text[entry.span.end..entry.lines.end].trim_end();
+        let is_comment = rest.starts_with(char::is_whitespace) && rest.trim_start().starts_with('#');
+        if entry.is_quoted && !rest.is_empty() && !is_comment {
+            return Err(mistake(
+                r#"the value goes on after its closing quote: put all of it in double quotes, with \" for each within"#,
+            ));
         }
+        let scope = Scope { earlier: &variables, shell };
+        let value = expand(&entry, text, &scope).map_err(|why| mistake(&format!("{name}: {why}")))?;
+        variables.insert(name, value);
     }
     // A failed export leaves such a file.
     if variables.is_empty() {
         return Err("it has no variables".to_owned());
     }
     Ok(variables)
+}
+
+/// Returns the value of an entry of the `.env` file `text`, with its references filled in.
+fn expand(entry: &Entry, text: &str, scope: &Scope<'_>) -> Result<Expanded, BadReference> {
+    let written = &text[entry.span.clone()];
+    if !entry.is_quoted {
+        return scope.expand(&entry.text);
+    }
+    if written.starts_with('\'') {
+        return Ok(Expanded { text: entry.text.clone(), ..Expanded::default() });
+    }
+    // In double quotes `\$` is a literal sign, which a template spells `$$`.
+    let pieces: Vec<String> = written.split(r"\\").map(|piece| piece.replace(r"\$", "$$")).collect();
+    let template = read_value(&pieces.join(r"\\"), 0, Format::Env).ok_or(BadReference::Malformed)?;
+    scope.expand(&template.text)
 }
 
 /// Makes `text` literal between these quotes, or without any; in `.env`, for a shell and systemd. `None` if it cannot be.

@@ -9,6 +9,7 @@ mod env_quoting;
 mod json;
 mod lines;
 mod patch;
+mod references;
 #[cfg(test)]
 mod tests;
 mod toml;
@@ -25,6 +26,7 @@ use crate::keys;
 pub(crate) use env_quoting::describe_dispute;
 pub use lines::read_variables;
 use patch::{Mode, Patch};
+pub use references::Expanded;
 
 const NOT_IN_PLACE: &str = "the value cannot be changed without changing others";
 

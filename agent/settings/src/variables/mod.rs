@@ -1,9 +1,10 @@
 //! An application's variables, as a folder of settings that only the fleet keeps.
 //!
-//! Those of `web` are the component `web.variables`, which its processes read without naming it. Plain values are in
-//! one file, and each secret is a secret of the variable's name.
+//! Those of `web` are the component `web.variables`, which its processes read without naming it. Each value is sealed
+//! as a secret of the variable's name, also a [`plain`] one. Values in clear, as 0.5.0 and earlier stored plain ones, are in one file.
 
 pub mod database_url;
+pub mod plain;
 mod readers;
 pub mod sealing;
 
@@ -17,7 +18,7 @@ use self::database_url::{DatabaseUrl, Summary, Tls};
 pub use self::readers::Readers;
 use crate::folder::{File, Folder, VARIABLES_FILE};
 use crate::overlay::Overlay;
-use crate::secrets::{self, Stored};
+use crate::secrets::{self, About, Stored};
 
 /// A runner passes all plain values in one variable, for which the kernel takes 128 KiB.
 const VALUE_BYTES_MAX: usize = 32 << 10;
@@ -27,6 +28,8 @@ pub type Variables = BTreeMap<String, Value>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     Plain(String),
+    /// A plain value that has not been opened.
+    SealedPlain(About),
     Secret(Stored),
 }
 
@@ -35,6 +38,7 @@ impl Value {
     pub fn database_url(&self) -> Option<Summary> {
         match self {
             Self::Plain(text) => DatabaseUrl::parse(text).as_ref().map(DatabaseUrl::summary),
+            Self::SealedPlain(about) => about.database_url.clone(),
             Self::Secret(stored) => stored.about.database_url.clone(),
         }
     }
@@ -106,30 +110,34 @@ fn put_file(folder: &mut Folder, origin: String, bytes: Vec<u8>) {
     files.insert(origin.clone(), File { origin, bytes, is_executable: false });
 }
 
-/// Makes the folder that a release is built from.
-pub fn to_folder(variables: &Variables) -> Folder {
+/// Writes the file of values in clear, with the plain ones of `variables`. Every release of variables has that file.
+pub fn write_in_clear(folder: &mut Folder, variables: &Variables) {
     let mut plain = BTreeMap::new();
-    let mut contents = Vec::new();
     for (name, value) in variables {
-        match value {
-            Value::Plain(text) => {
-                plain.insert(name, text);
-            }
-            Value::Secret(stored) => contents.push((secrets::path_of(name), stored.to_bytes())),
+        if let Value::Plain(text) = value {
+            plain.insert(name, text);
         }
     }
     let text = serde_json::to_string_pretty(&plain).expect("BUG: texts are plain data") + "\n";
     // With JSON's own escape, nothing in a value is taken for a placeholder.
-    contents.push((VARIABLES_FILE.to_owned(), text.replace("${", "\\u0024{").into_bytes()));
-
-    let mut folder = Folder::default();
-    for (origin, bytes) in contents {
-        put_file(&mut folder, origin, bytes);
-    }
-    folder
+    put_file(folder, VARIABLES_FILE.to_owned(), text.replace("${", "\\u0024{").into_bytes());
 }
 
-/// Reads the variables from a release's files. Secrets stay encrypted.
+/// Removes all plain values from a release's files, whether they are sealed or in clear.
+pub fn remove_plain(folder: &mut Folder) {
+    for files in folder.overlays.values_mut() {
+        files.retain(|path, file| secrets::name_of(path).is_none() || !secrets::is_plain(file));
+    }
+    write_in_clear(folder, &Variables::new());
+}
+
+/// Whether two releases have the same values, as far as that shows without a key.
+pub fn are_alike(one: &Folder, other: &Folder) -> bool {
+    base_file(one, VARIABLES_FILE) == base_file(other, VARIABLES_FILE)
+        && secrets::have_same_values(one, other)
+}
+
+/// Reads the variables from a release's files. What is sealed stays so.
 pub fn from_released(folder: &Folder) -> Result<Variables, String> {
     let foreign = || "it was not made by `swell env`".to_owned();
     let files = folder.overlays.get(&Overlay::Base).ok_or_else(foreign)?;
@@ -140,7 +148,13 @@ pub fn from_released(folder: &Folder) -> Result<Variables, String> {
     for (path, file) in files {
         // A rollback keeps the newest secrets, so a name may be plain too. The secret wins.
         if let Some(name) = secrets::name_of(path) {
-            variables.insert(name.to_owned(), Value::Secret(Stored::from_sealed(file).ok_or_else(foreign)?));
+            let about = secrets::about(file).map_err(|_| foreign())?;
+            let value = if about.is_plain {
+                Value::SealedPlain(about)
+            } else {
+                Value::Secret(Stored::from_sealed(file).ok_or_else(foreign)?)
+            };
+            variables.insert(name.to_owned(), value);
         }
     }
     // The agent's own variables decide what a container mounts, so a machine checks the names too.
@@ -154,6 +168,12 @@ pub fn from_released(folder: &Folder) -> Result<Variables, String> {
 mod tests {
     use super::*;
     use crate::check::check;
+
+    fn to_folder(variables: &Variables) -> Folder {
+        let mut folder = Folder::default();
+        write_in_clear(&mut folder, variables);
+        folder
+    }
 
     fn only(name: &str, value: &str) -> Variables {
         [(name.to_owned(), Value::Plain(value.to_owned()))].into()

@@ -1,4 +1,4 @@
-//! The machines that may read an application's secrets, among those that its variables are released to.
+//! The machines that may read an application's variables, among those that its variables are released to.
 //!
 //! One audience cannot say "the web servers, and the machines for jobs, but no reserved ones". So a release states its
 //! readers apart: in a file for the machines that install it, and in its definition for members that have only the manifest.
@@ -8,6 +8,7 @@ use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use serde::{Deserialize, Serialize};
 
+use super::plain::Storage;
 use super::{base_file, put_file};
 use crate::folder::Folder;
 
@@ -93,8 +94,8 @@ impl Readers {
     }
 
     /// Returns the definition of a release of variables with these readers.
-    pub fn definition(&self) -> String {
-        format!("kind = \"config\"\n{MARK}{}\n", self.to_json())
+    pub fn definition(&self, storage: Storage) -> String {
+        format!("kind = \"config\"\n{MARK}{}\n{}", self.to_json(), storage.mark())
     }
 
     fn to_json(&self) -> String {

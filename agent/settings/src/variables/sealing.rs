@@ -1,10 +1,10 @@
-//! Seals an application's secrets so that later releases can carry them on without opening them.
+//! Seals an application's variables so that later releases can carry them on without opening them.
 //!
 //! An envelope's header is bound to its keys, but its list of recipients is not. So the header names only the component
 //! and its environment, and anybody can strike recipients. A machine that becomes a reader asks one that is, which goes by
 //! the signed [`Readers`].
 //!
-//! Before the first deployment the readers are not known. The envelope for the whole environment is then *held*: encrypted
+//! Before the first deployment the readers are not known. A secret's envelope for the whole environment is then *held*: encrypted
 //! once more, for the release keys. Neither such a key nor a machine can read the value, but the key can hand it to machines.
 
 use data_encoding::BASE64;
@@ -19,7 +19,8 @@ use groundswell_release::encryption::source::{FileSource, KeySource, WrappedKey}
 use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
-use super::{Readers, base_file, put_file};
+use super::database_url::DatabaseUrl;
+use super::{Readers, base_file, plain, put_file};
 use crate::folder::Folder;
 use crate::secrets::{self, About, PIECE};
 
@@ -45,10 +46,7 @@ impl Held {
 
     fn lock(envelope: Vec<u8>, holders: &[PublicKey]) -> Result<Vec<u8>, Problem> {
         let key = DataKey::generate()?;
-        let mut keys = Vec::new();
-        for holder in holders {
-            keys.push(FileSource::of_public(*holder).wrap(&key)?);
-        }
+        let keys = wrap_for(holders, &key)?;
         let held = Self { keys, encrypted: BASE64.encode(&key.encrypt(HELD_PIECE, envelope)) };
         Ok(serde_json::to_vec(&held).expect("BUG: plain data"))
     }
@@ -61,7 +59,11 @@ impl Held {
     }
 }
 
-/// The release that secrets are sealed for.
+fn wrap_for(holders: &[PublicKey], key: &DataKey) -> Result<Vec<WrappedKey>, Problem> {
+    holders.iter().map(|holder| FileSource::of_public(*holder).wrap(key)).collect()
+}
+
+/// The release that values are sealed for.
 pub struct Sealer<'a> {
     pub fleet: FleetId,
     pub census: &'a Census,
@@ -69,8 +71,10 @@ pub struct Sealer<'a> {
     /// No machine outside it can ever be given the key.
     pub boundary: &'a Select,
     pub readers: &'a Readers,
-    /// These are the release keys while the application is not deployed, and otherwise none.
-    pub holders: &'a [PublicKey],
+    /// These keys may release the component there.
+    pub deployers: &'a [PublicKey],
+    /// It is not known yet where the application will run.
+    pub awaits_deployment: bool,
 }
 
 /// A secret cannot reach all its readers unless it is opened and sealed anew.
@@ -78,7 +82,7 @@ pub struct Sealer<'a> {
 pub struct OutOfReach;
 
 impl Sealer<'_> {
-    /// Adds a value to `folder`. Only the public half of `keeper`, the operators' key, is needed.
+    /// Adds a secret to `folder`. Only the public half of `keeper`, the operators' key, is needed.
     pub fn seal(
         &self,
         folder: &mut Folder,
@@ -89,22 +93,62 @@ impl Sealer<'_> {
     ) -> Result<(), Problem> {
         let key = DataKey::generate()?;
         let about = serde_json::to_value(about).expect("BUG: plain data");
+        let whole = self.envelope(value, &key, about, Some(keeper.wrap(&key)?));
+        self.put_for_readers(folder, name, &whole);
+        if self.awaits_deployment {
+            put_file(folder, Held::path(name), Held::lock(whole, self.deployers)?);
+        }
+        Ok(())
+    }
+
+    /// Adds a plain value to `folder`. `earlier` is an envelope that holds the same value, whose id it keeps.
+    pub fn seal_plain(
+        &self,
+        folder: &mut Folder,
+        name: &str,
+        text: &str,
+        earlier: Option<&Envelope<'_>>,
+        keeper: Option<&dyn KeySource>,
+    ) -> Result<(), Problem> {
+        let about = match earlier.and_then(|envelope| plain::about(&envelope.binding.header)) {
+            Some(about) => about,
+            None => {
+                let database_url = DatabaseUrl::parse(text).as_ref().map(DatabaseUrl::summary);
+                About { is_plain: true, is_unmasked: true, database_url, ..About::now()? }
+            }
+        };
+        let key = DataKey::generate()?;
+        let mut about = serde_json::to_value(about).expect("BUG: plain data");
+        about[plain::DEPLOYERS] =
+            serde_json::to_value(wrap_for(self.deployers, &key)?).expect("BUG: plain data");
+        let kept = keeper.map(|keeper| keeper.wrap(&key)).transpose()?;
+        self.put_for_readers(folder, name, &self.envelope(text.as_bytes().to_vec(), &key, about, kept));
+        Ok(())
+    }
+
+    /// Seals a value for all machines within the boundary.
+    fn envelope(
+        &self,
+        value: Vec<u8>,
+        key: &DataKey,
+        about: serde_json::Value,
+        kept: Option<WrappedKey>,
+    ) -> Vec<u8> {
         let header = Header {
             fleet: self.fleet,
             census: self.census.version,
             audience: Audience { selects: vec![self.boundary.clone()], only: None },
             key_id: key.id(),
-            kept: Some(keeper.wrap(&key)?),
+            kept,
             about,
         };
-        let header = header.bound_to(self.component, &key);
-        let whole = Envelope::make(header, &key, self.census, &key.encrypt(PIECE, value), &|| {});
-        let envelope = Envelope::parse(&whole).expect("BUG: it was just made");
+        let header = header.bound_to(self.component, key);
+        Envelope::make(header, key, self.census, &key.encrypt(PIECE, value), &|| {})
+    }
+
+    fn put_for_readers(&self, folder: &mut Folder, name: &str, whole: &[u8]) {
+        let envelope = Envelope::parse(whole).expect("BUG: it was just made");
         put_file(folder, secrets::path_of(name), envelope.only_for(&self.members_among(self.readers)));
-        if !self.holders.is_empty() {
-            put_file(folder, Held::path(name), Held::lock(whole, self.holders)?);
-        }
-        Ok(())
     }
 
     /// Whether a secret of the release `before` is a copy of another application's or environment's.
@@ -119,7 +163,7 @@ impl Sealer<'_> {
         Ok(false)
     }
 
-    /// Adds a secret of the release `before` to `folder`, unopened.
+    /// Adds a value of the release `before` to `folder`, unopened.
     pub fn carry(
         &self,
         folder: &mut Folder,
@@ -133,10 +177,10 @@ impl Sealer<'_> {
 
         let mut unlocked = None;
         if let Some(held) = base_file(before, &Held::path(name)) {
-            if self.holders.is_empty() {
-                unlocked = Held::unlock(&held.bytes, release_keys);
-            } else {
+            if self.awaits_deployment {
                 put_file(folder, Held::path(name), held.bytes.clone());
+            } else {
+                unlocked = Held::unlock(&held.bytes, release_keys);
             }
         }
         if let Some(whole) = unlocked.as_deref().and_then(Envelope::parse)
@@ -175,12 +219,9 @@ impl Sealer<'_> {
     }
 }
 
-/// Gives `older` what belongs to the secrets of `newer`: their readers, and their held envelopes.
-pub fn carry_readers(older: &mut Folder, newer: &Folder, readers: &Readers) {
-    if Readers::of_folder(older).is_some() || Readers::of_folder(newer).is_some() {
-        readers.write_to(older);
-    }
-    for path in secrets::names(newer).iter().map(|name| Held::path(name)) {
+/// Gives `older` the held envelopes that belong to the secrets of `newer`.
+pub fn carry_held(older: &mut Folder, newer: &Folder) {
+    for path in secrets::hidden_names(newer).iter().map(|name| Held::path(name)) {
         for files in older.overlays.values_mut() {
             files.remove(&path);
         }

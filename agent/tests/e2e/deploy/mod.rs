@@ -15,6 +15,7 @@ mod naming;
 mod neighbours;
 mod network_policies;
 mod own_certificates;
+mod plain_variables;
 mod platforms;
 mod processes;
 mod project;

@@ -109,6 +109,31 @@ fn a_failed_takeover_brings_compose_back_and_the_next_has_its_newer_data() {
 }
 
 #[test]
+fn a_variable_that_the_file_spells_out_is_sealed_and_goes_back_with_its_service() {
+    let fleet = begin();
+    let write = |value: &str| {
+        let service =
+            json!({ "image": "app.invalid/app:1", "pull_policy": "never", "environment": { "PIN": value } });
+        fleet
+            .write("shop/compose.yaml", json!({ "name": "shop", "services": { "db": service } }).to_string());
+    };
+    let given = || {
+        let folders = fs::read_dir(fleet.data("memory/shop-db-values")).unwrap();
+        folders.map(|folder| fs::read_to_string(folder.unwrap().path().join("env-PIN")).unwrap_or_default())
+    };
+    for value in ["Tulip-1", "Tulip-2"] {
+        write(value);
+        deploy(&fleet, "--no-take-over", true);
+    }
+    assert!(!read(fleet.data("components/shop-db/active/component.toml")).contains("Tulip"));
+    assert!(deploy(&fleet, "--no-take-over", true).contains("nothing has changed"));
+
+    fleet.ok("rollback shop-db --yes @n01");
+    fleet.ok("rollout wait shop-db @n01");
+    until("the earlier value", || given().eq(["Tulip-1"]));
+}
+
+#[test]
 fn after_a_crash_compose_runs_again_and_the_release_alone_takes_nothing() {
     let mut fleet = begin();
     fleet.write("old/is-slow", "");

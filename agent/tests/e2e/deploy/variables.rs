@@ -208,7 +208,7 @@ fn a_machine_without_a_replica_does_not_vouch_for_them() {
     fleet.ok("env set web COLOUR=green");
     fleet.ok("deploy web --yes --plan quick.toml --release-version 1");
     fleet.ok("env set web COLOUR=blue --plan quick.toml");
-    fleet.until_rollout("2", |rollout| {
+    fleet.until_rollout("3", |rollout| {
         rollout.votes.iter().filter(|vote| vote.numbers == HealthNumbers::UNSTARTED).count() == 1
     });
 }

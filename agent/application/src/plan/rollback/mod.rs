@@ -4,6 +4,7 @@
 
 mod bundled;
 mod history;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,6 +80,8 @@ pub fn plan(fleet: &Fleet, archive: &Archive, request: &Request<'_>) -> Result<P
     let mut own_parts: BTreeSet<_> = listed.keys().chain(current.processes.keys().copied()).collect();
     let has_processes = !own_parts.is_empty();
     own_parts.extend(current.variables.iter().map(|release| release.component()));
+    let written_values = values::written_values_of(&plan.named.target);
+    own_parts.extend(&written_values);
     match LeftBundle::of(history, &plan.named, &own_parts, archive, request.scope) {
         Some(bundle) if request.whole => {
             plan.steps = bundle.steps;
@@ -102,6 +105,7 @@ pub fn plan(fleet: &Fleet, archive: &Archive, request: &Request<'_>) -> Result<P
         }
         None => {}
     }
+    plan.add_written_values(fleet, archive);
     plan.add_processes(fleet, archive, request)?;
     plan.add_certificates(fleet, archive);
     plan.warnings.extend(plan.steps.iter().filter_map(|step| describe_purged_state(step, fleet)));
@@ -140,6 +144,16 @@ impl Plan {
         let after_main = self.steps.iter().position(|step| step.component() == request.name).unwrap_or(0) + 1;
         self.steps.splice(after_main..after_main, steps);
         Ok(())
+    }
+
+    /// Puts the values of each Compose service before it, as in a deployment.
+    fn add_written_values(&mut self, fleet: &Fleet, archive: &Archive) {
+        for service in self.steps.clone() {
+            let Some(values) = values::step_for(&service, fleet, archive) else { continue };
+            self.steps.retain(|step| step.component() != values.component());
+            let position = self.steps.iter().position(|step| step.component() == service.component());
+            self.steps.insert(position.unwrap_or(0), values);
+        }
     }
 
     fn add_certificates(&mut self, fleet: &Fleet, archive: &Archive) {

@@ -9,7 +9,7 @@ use groundswell_project::compose::is_password;
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_settings::folder::FILE_BYTES_MAX;
-use groundswell_settings::formats::{decode, read_variables};
+use groundswell_settings::formats::{Expanded, decode, read_variables};
 use groundswell_settings::variables::{check_name, check_value};
 
 use super::UNCHANGED;
@@ -25,13 +25,13 @@ pub(super) struct InputArgs {
     /// NAME=VALUE, or the NAME of a secret
     #[arg(value_name = "VARIABLE", required_unless_present_any = ["env_file", "force"])]
     variables: Vec<String>,
-    /// Also set the variables of this .env file
+    /// Also set the variables of this .env file, in which ${NAME} stands for an earlier line's value
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
     /// Store all the variables as secrets
     #[arg(long)]
     secret: bool,
-    /// Store none of the variables as a secret, so that the build gets them and every member can read them
+    /// Store none of the variables as a secret, so that the build gets them and `swell env list` shows them
     #[arg(long, conflicts_with = "secret")]
     plain: bool,
     #[command(flatten)]
@@ -47,7 +47,7 @@ impl InputArgs {
         let mut bare = Vec::new();
         for word in &self.variables {
             if let Some((name, value)) = word.split_once('=') {
-                given.insert(name.to_owned(), value.to_owned());
+                given.insert(name.to_owned(), literal(value.to_owned()));
             } else {
                 bare.push(word.clone());
             }
@@ -58,20 +58,23 @@ impl InputArgs {
         }
         for name in &bare {
             let text = String::from_utf8(self.source.read_trimmed(name)?);
-            given.insert(name.clone(), text.map_err(|_| bad_input(format!("{name} is not text")))?);
+            let text = text.map_err(|_| bad_input(format!("{name} is not text")))?;
+            given.insert(name.clone(), literal(text));
         }
 
+        let is_secret = |name: &String| bare.contains(name) || looks_secret(name, &given[name].text);
         let mut change = Change::default();
-        for (name, value) in given {
-            check_value(&name, &value).map_err(bad_input)?;
+        for (name, Expanded { text, sources }) in &given {
+            check_value(name, text).map_err(bad_input)?;
+            let value = text.clone();
             let wanted = if self.plain || value.is_empty() {
                 Wanted::Plain(value)
-            } else if self.secret || bare.contains(&name) || looks_secret(&name, &value) {
+            } else if self.secret || is_secret(name) || sources.iter().any(is_secret) {
                 Wanted::Secret(value)
             } else {
                 Wanted::Either(value)
             };
-            change.0.insert(name, wanted);
+            change.0.insert(name.clone(), wanted);
         }
         Ok(change)
     }
@@ -94,14 +97,18 @@ impl InputArgs {
     }
 }
 
+fn literal(text: String) -> Expanded {
+    Expanded { text, ..Expanded::default() }
+}
+
 fn bad_input(why: String) -> Problem {
     Problem::bad_input(UNCHANGED, why, "correct it")
 }
 
-fn read_env_file(path: &Path) -> Result<BTreeMap<String, String>, Problem> {
+fn read_env_file(path: &Path) -> Result<BTreeMap<String, Expanded>, Problem> {
     let unusable = |why: String| bad_input(format!("{}: {why}", path.display()));
     let text = decode(&read_bounded(path, FILE_BYTES_MAX)?).map_err(unusable)?;
-    read_variables(&text, check_name).map_err(unusable)
+    read_variables(&text, check_name, &|name| std::env::var(name).ok()).map_err(unusable)
 }
 
 fn looks_secret(name: &str, value: &str) -> bool {
@@ -118,14 +125,15 @@ mod tests {
 
     #[test]
     fn a_file_is_read_whole_or_refused_with_its_line() {
-        let variables = read_variables("A=0\nA=\"x\\\"\ny\" # note\nB= # none\nC='z'", check_name).unwrap();
-        assert_eq!(Vec::from_iter(variables.into_values()), ["x\"\ny", "", "z"]);
+        let read = |text: &str| read_variables(text, check_name, &|_| None);
+        let variables = read("A=0\nA=\"x\\\"\ny\" # note\nB= # none\nC='z'").unwrap();
+        assert_eq!(Vec::from_iter(variables.into_values().map(|value| value.text)), ["x\"\ny", "", "z"]);
 
         for line in [r#"B="{"a":1}""#, r"B='it'\''s'", "B='a'#b'", "B=\"open\nC=\"c\"", "b.c=1"] {
-            let why = read_variables(&format!("A=1\n{line}\n"), check_name).unwrap_err();
+            let why = read(&format!("A=1\n{line}\n")).unwrap_err();
             assert!(why.starts_with("line 2: "), "{line}: {why}");
         }
-        assert!(read_variables("# nothing\n", check_name).is_err());
+        assert!(read("# nothing\n").is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What `swell deploy` does about variables. It never changes their values.
+//! Moves the variables to the machines of a deployment. That never changes their values.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,48 +7,20 @@ use groundswell_application::variables::{Goal, environments_by_size};
 use groundswell_application::{Fleet, Release, Role, Stage};
 use groundswell_project::compose::Mark;
 use groundswell_protocol::node::Status;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::Definition;
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_settings::variables::{Value, component_of};
+use groundswell_settings::variables::component_of;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
 
 use super::releasing::{Progress, ReleaseArgs, Releaser};
 use super::targets::Target;
-use crate::catalog::variables::Record;
 use crate::catalog::{Agent, model, rollouts_of};
 use crate::context::Context;
 use crate::deploy::session::{ScratchLocation, Session};
 use crate::deploy::{FleetArgs, UNDEPLOYED};
 use crate::secrets_key::SecretsKeyArgs;
-
-/// Gives a build the plain variables on which all its environments agree. The definition's text is what is released, and
-/// that stays as it is.
-pub(in crate::deploy) fn add_to_build(
-    definition: &mut Definition,
-    application: &ComponentName,
-    audience: &Select,
-    session: &Session,
-) -> Result<(), CliError> {
-    let Some(component) = component_of(application) else { return Ok(()) };
-    if definition.build.is_none() || !session.components().contains(&component) {
-        return Ok(());
-    }
-    let record = Record::read(&component, session.agent(), &session.fleet)?;
-    let mut sets = Vec::new();
-    for environment in environments_by_size(&session.model, audience) {
-        sets.push(record.variables(&environment)?);
-    }
-    for (name, value) in sets.pop().unwrap_or_default() {
-        let is_shared = sets.iter().all(|other| other.get(&name) == Some(&value));
-        if is_shared && let Value::Plain(text) = value {
-            definition.environment.insert(name, text);
-        }
-    }
-    Ok(())
-}
 
 /// Sends the variables ahead to machines that the application has not been for so far.
 pub(in crate::deploy) fn send_ahead(
@@ -64,7 +36,7 @@ pub(in crate::deploy) fn send_ahead(
 }
 
 /// Sends the variables ahead of releases that no deployment has made. Those are published even if that fails, since
-/// their publisher may have no key, and machines wait for their secrets.
+/// their publisher may have no key, and machines wait for their values.
 pub(crate) fn try_sending_ahead(
     set: &ReleaseSet,
     secrets_key: &SecretsKeyArgs,
@@ -86,7 +58,7 @@ pub(crate) fn try_sending_ahead(
     }
 }
 
-/// Takes the secrets from machines that may no longer run the application, now that `set` is done.
+/// Takes the values from machines that may not run the application, now that `set` is done. That seals those in clear.
 pub(in crate::deploy) fn withdraw(set: &ReleaseSet, secrets_key: &SecretsKeyArgs, session: &Session) {
     let releases = releases_in(set);
     if targets_of(&releases, &session.model).is_empty() {
@@ -95,7 +67,7 @@ pub(in crate::deploy) fn withdraw(set: &ReleaseSet, secrets_key: &SecretsKeyArgs
     let daemon = &session.daemon;
     let now = daemon.status().and_then(|status| model::read(Agent { daemon, node: &status.node }));
     if let Err(error) = now.and_then(|now| pursue(Goal::Withdraw, &releases, &now, secrets_key, session)) {
-        warn("former machines may still have the secrets", &error);
+        warn("other machines may still be able to read the variables", &error);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Makes the files of a release of variables, with whichever keys are at hand.
 //!
-//! The holder of the operators' key seals every secret anew. Anybody else carries the others' secrets on unopened.
+//! A value is sealed anew if a key here opens it, and is otherwise carried on unopened.
 
 use groundswell_application::variables::{Plan, Value, Values};
 use groundswell_protocol::trust::policy::RoleName;
@@ -10,43 +10,37 @@ use groundswell_release::encryption::source::KeySource;
 use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets::About;
 use groundswell_settings::variables::database_url::DatabaseUrl;
+use groundswell_settings::variables::plain::{self, Storage};
 use groundswell_settings::variables::sealing::{OutOfReach, Sealer};
-use groundswell_settings::variables::{self, Variables, from_released, to_folder};
+use groundswell_settings::variables::{self, Variables, from_released, write_in_clear};
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::UNCHANGED;
 use super::targets::Target;
+use crate::catalog::plain_values;
 use crate::deploy::keepers::{Keepers, keepers_of_variables, release_keys};
 use crate::deploy::session::Session;
 use crate::secrets_key::SecretsKeyArgs;
-use crate::settings::secret::about;
 
 pub(super) struct Files<'a> {
     pub(super) session: &'a Session,
     pub(super) secrets_key: &'a SecretsKeyArgs,
     pub(super) target: &'a Target,
     pub(super) plan: &'a Plan,
+    pub(super) storage: Storage,
+}
+
+/// The release that a new one follows.
+#[derive(Clone, Copy)]
+pub(super) struct Before<'a> {
+    pub(super) values: &'a Values,
+    pub(super) folder: &'a Folder,
 }
 
 impl Files<'_> {
-    /// Returns the files for `values`. `before` has those of the release before.
-    pub(super) fn make(&self, values: &Values, before: &Folder) -> Result<Folder, CliError> {
-        let mut plain = Variables::new();
-        for (name, value) in values {
-            if let Value::Plain(text) = value {
-                plain.insert(name.clone(), variables::Value::Plain(text.clone()));
-            }
-        }
-        let mut folder = to_folder(&plain);
-        self.plan.readers.write_to(&mut folder);
-        if plain.len() < values.len() {
-            self.add_secrets(&mut folder, values, before)?;
-        }
-        Ok(folder)
-    }
-
-    fn add_secrets(&self, folder: &mut Folder, values: &Values, before: &Folder) -> Result<(), CliError> {
-        let Session { fleet, context, .. } = self.session;
+    /// Returns the files for `values`.
+    pub(super) fn make(&self, values: &Values, before: Before<'_>) -> Result<Folder, CliError> {
+        let fleet = &self.session.fleet;
         let Some(census) = fleet.census() else {
             return Err(CliError::new(
                 Code::NotFound,
@@ -63,13 +57,63 @@ impl Files<'_> {
             component: &self.target.component,
             boundary: &self.plan.boundary,
             readers: &self.plan.readers,
-            holders: if self.plan.awaits_deployment { &deployers.keys } else { &[] },
+            deployers: &deployers.keys,
+            awaits_deployment: self.plan.awaits_deployment,
         };
+
+        let mut folder = Folder::default();
+        self.plan.readers.write_to(&mut folder);
+        if values.values().any(|value| matches!(value, Value::NewSecret(_) | Value::Sealed)) {
+            self.add_secrets(&mut folder, values, before.folder, &sealer)?;
+        }
+        self.add_plain(&mut folder, values, before, &sealer)?;
+        Ok(folder)
+    }
+
+    fn add_plain(
+        &self,
+        folder: &mut Folder,
+        values: &Values,
+        before: Before<'_>,
+        sealer: &Sealer<'_>,
+    ) -> Result<(), CliError> {
+        let keeper = plain_values::keeper(folder, before.folder, self.secrets_key, &self.session.context)?;
+        let envelopes = plain::envelopes(before.folder);
+        let mut in_clear = Variables::new();
+        for (name, value) in values {
+            match value {
+                Value::Plain(text) if self.storage == Storage::Sealed => {
+                    let is_unchanged = before.values.get(name) == Some(value);
+                    let earlier = if is_unchanged { envelopes.get(name) } else { None };
+                    sealer.seal_plain(folder, name, text, earlier, keeper.as_deref())?;
+                }
+                Value::Plain(text) => {
+                    in_clear.insert(name.clone(), variables::Value::Plain(text.clone()));
+                }
+                Value::Closed => {
+                    sealer
+                        .carry(folder, name, before.folder, &[])
+                        .map_err(|OutOfReach| self.out_of_reach(name))?;
+                }
+                Value::NewSecret(_) | Value::Sealed => {}
+            }
+        }
+        write_in_clear(folder, &in_clear);
+        Ok(())
+    }
+
+    fn add_secrets(
+        &self,
+        folder: &mut Folder,
+        values: &Values,
+        before: &Folder,
+        sealer: &Sealer<'_>,
+    ) -> Result<(), CliError> {
         let earlier = from_released(before).unwrap_or_default();
         let mut staying = earlier.clone();
         staying.retain(|name, _| values.get(name) == Some(&Value::Sealed));
 
-        let own_key = self.secrets_key.existing(context)?.filter(|key| key.can_unwrap());
+        let own_key = self.secrets_key.existing(&self.session.context)?.filter(|key| key.can_unwrap());
         let release_keys = release_keys(self.session)?;
         for (name, value) in &staying {
             let variables::Value::Secret(stored) = value else { continue };
@@ -93,7 +137,7 @@ impl Files<'_> {
         for (name, value) in values {
             if let Value::NewSecret(text) = value {
                 let database_url = DatabaseUrl::parse(text).as_ref().map(DatabaseUrl::summary);
-                let about = About { database_url, ..about(None, false)? };
+                let about = About { database_url, ..About::now()? };
                 sealer.seal(folder, name, text.as_bytes().to_vec(), &about, keeper.as_ref())?;
             }
         }
@@ -112,7 +156,7 @@ impl Files<'_> {
 
     fn out_of_reach(&self, name: &str) -> CliError {
         let Target { application, environment, .. } = self.target;
-        let why = format!("no key here can give the secret {name} to the new machines of {}", self.target);
+        let why = format!("no key here can give {name} to the new machines of {}", self.target);
         let todo = format!(
             "name secrets.key with --secrets-key, or run `swell env unset {application} {name}{}` and set it again",
             audiences::options(environment)

@@ -9,10 +9,12 @@
 //! | `change` | reads what the operator wants, and tells secrets from plain values |
 //! | `targets` | turns the arguments into applications and environments |
 //! | `databases` | refuses a URL that would cut an application off from its database |
-//! | `files` | makes a release's files, and finds the keys for its secrets |
+//! | `files` | makes a release's files, and finds the keys for its values |
 //! | `releasing` | builds, signs, publishes and follows a plan's releases |
-//! | `deployment` | what `swell deploy` does about variables |
+//! | `building` | gives a build its variables, and keeps what it has built in from other environments |
+//! | `deployment` | moves the variables with a deployment |
 
+pub(super) mod building;
 mod change;
 mod databases;
 pub(crate) mod deployment;
@@ -28,8 +30,10 @@ use groundswell_application::variables::{Change, Goal, SECRET, environments_by_s
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
+use groundswell_release::problem::Problem;
 use groundswell_settings::variables::{Value, check_name};
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::{CommandOutput, table};
 use serde_json::json;
 
@@ -38,8 +42,10 @@ use self::releasing::{Progress, ReleaseArgs, Releaser};
 use self::targets::{Target, variables_component};
 use super::FleetArgs;
 use super::session::{ScratchLocation, Session};
+use crate::catalog::plain_values::{Opener, first_closed};
 use crate::catalog::variables::Record;
 use crate::context::Context;
+use crate::secrets_key::SecretsKeyArgs;
 
 const UNCHANGED: &str = "the variables were not changed";
 
@@ -54,7 +60,9 @@ pub enum EnvVerb {
 /// Sets variables, and restarts the application with them in waves
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A NAME without a value is a secret: you are prompted for the value, or it is read from standard input.
+    after_help = "Every value is sealed for the machines that may run the application. A secret is also masked in output, and
+neither `swell env list` nor a build gets it.
+A NAME without a value is a secret: you are prompted for the value, or it is read from standard input.
 A value that looks like a password becomes a secret too.
 
 EXAMPLES:
@@ -93,9 +101,13 @@ pub struct UnsetArgs {
 
 /// Lists the variables, without the values of secrets
 #[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
+#[command(
+    after_help = "The other values take a key that may deploy the application there, or the key for secrets.
+
+EXAMPLES:
   swell env list web
-  swell env list web --ring staging --json")]
+  swell env list web --ring staging --json"
+)]
 pub struct ListArgs {
     /// The application
     #[arg(value_parser = ComponentName::new)]
@@ -103,6 +115,8 @@ pub struct ListArgs {
     /// Only the variables of this environment; may be repeated
     #[arg(long, visible_alias = "environment", value_name = "RING")]
     ring: Vec<String>,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
 }
 
 /// The environments that a change is for.
@@ -187,15 +201,22 @@ fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, CliError> {
     targets::check_rings(&args.ring, session)?;
     let scope = Select { rings: args.ring.clone(), ..Select::default() };
 
+    let opener = Opener::new(session.agent(), &session.fleet, &args.secrets_key, &session.context)?;
+
     let mut rows = Vec::new();
     let mut reports = Vec::new();
     for environment in environments_by_size(&session.model, &scope) {
         let ring = environment.rings.concat();
-        for (name, value) in record.variables(&environment)? {
+        let (variables, _) = record.open(record.current(&environment), &opener)?;
+        if let Some(name) = first_closed(&variables) {
+            let value = format!("{name}{}", audiences::suffix(&environment));
+            let Problem { what, why, todo, .. } = opener.refusal("some values are not shown", &value);
+            print_note(&format!("{what}: {why}; {todo}"));
+        }
+        for (name, value) in variables {
+            let is_secret = matches!(value, Value::Secret(_));
             let plain = if let Value::Plain(text) = &value { Some(text) } else { None };
-            reports.push(
-                json!({ "environment": ring, "name": name, "secret": plain.is_none(), "value": plain }),
-            );
+            reports.push(json!({ "environment": ring, "name": name, "secret": is_secret, "value": plain }));
             rows.push([ring.clone(), name, describe(&value)]);
         }
     }
@@ -212,6 +233,7 @@ fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, CliError> {
 fn describe(value: &Value) -> String {
     match value {
         Value::Plain(text) => format!("{text:?}"),
+        Value::SealedPlain(_) => "(sealed)".to_owned(),
         Value::Secret(_) => SECRET.to_owned(),
     }
 }

@@ -4,24 +4,28 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_api::messages::AgentStatus;
 use groundswell_application::Fleet;
 use groundswell_application::variables::{Current, Goal, Plan, Request, Step, StepKind, Value, Values, plan};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::problem::Problem;
 use groundswell_release::restores::next_sequence;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::folder::Folder;
+use groundswell_settings::variables::plain::Storage;
 use groundswell_settings::variables::{self, Variables};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use serde::Serialize;
 
 use super::UNCHANGED;
-use super::files::Files;
+use super::files::{Before, Files};
 use super::targets::Target;
+use crate::catalog::plain_values::{Opener, first_closed};
 use crate::catalog::variables::Record;
 use crate::catalog::{Agent, orders_to_exceed, rollouts_of, tracked_rollout};
 use crate::context::path_word;
@@ -31,6 +35,7 @@ use crate::options::AudienceArgs;
 use crate::publishing::{Publisher, Signatures, procedure};
 use crate::release::build::build_release;
 use crate::release::build_args::{BuildArgs, Purpose};
+use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 
 #[derive(Args, Debug, Default)]
@@ -102,29 +107,47 @@ impl<'a> Releaser<'a> {
         mut goal: Goal<'_>,
         report: &mut Report,
     ) -> Result<Progress, CliError> {
-        let Session { daemon, fleet, .. } = self.session;
+        let Session { daemon, fleet, context, .. } = self.session;
         let Target { application, component, environment } = target;
-        let node = daemon.live_status()?.node;
-        let unfinished: Vec<_> = rollouts_of(&node, component)
+        let status = daemon.live_status()?;
+        let node = &status.node;
+        let unfinished: Vec<_> = rollouts_of(node, component)
             .filter(|rollout| is_unfinished(rollout) && rollout.select.overlaps(environment))
             .collect();
         if let Goal::Change { repeats, .. } = &mut goal {
             *repeats |= !unfinished.is_empty();
         }
 
-        let record = Record::read(component, Agent { daemon, node: &node }, fleet)?;
+        let agent = Agent { daemon, node };
+        let record = Record::read(component, agent, fleet)?;
+        let current = record.current(environment);
+        let manifest = current.map(|release| &*release.manifest);
+        let is_needed_in_clear = is_needed_in_clear(manifest, &status);
+        let storage = self.storage(goal, manifest, is_needed_in_clear);
         let plan_for = |values| {
-            let current =
-                record.current(environment).map(|release| Current { manifest: &release.manifest, values });
-            plan(self.model, &Request { application, environment, current, goal })
+            let current = manifest.map(|manifest| Current { manifest, values });
+            plan(self.model, &Request { application, environment, current, goal, storage })
         };
-        // Most deployments move nothing even if there are secrets, and must not depend on a machine that has the files.
-        let any_secret = Values::from([(String::new(), Value::Sealed)]);
-        if !matches!(goal, Goal::Change { .. }) && plan_for(any_secret).steps.is_empty() {
+        // Most deployments move nothing whatever the values are, and must not depend on a machine that has the files.
+        let any_value = Values::from([(String::new(), Value::Closed)]);
+        if !matches!(goal, Goal::Change { .. }) && plan_for(any_value).steps.is_empty() {
             return Ok(Progress::Done);
         }
-        let (variables, before) = record.contents(environment)?;
-        let plan = plan_for(values_of(variables));
+
+        let opener = Opener::new(agent, fleet, &self.args.secrets_key, context)?;
+        let (variables, before) = record.open(current, &opener)?;
+        if storage != Storage::Sealed
+            && let Some(name) = first_closed(&variables)
+        {
+            return Err(opener.refusal(UNCHANGED, name).into());
+        }
+        let values = values_of(variables);
+        let has_plain = values.values().any(|value| matches!(value, Value::Plain(_)));
+        if has_plain && is_needed_in_clear && storage == Storage::Sealed && !self.args.force {
+            return Err(sealing_refusal(target));
+        }
+
+        let plan = plan_for(values.clone());
         let Some(first) = plan.steps.first() else {
             if matches!(goal, Goal::Change { .. }) {
                 self.say(format!("nothing has changed for {target}\n"))?;
@@ -133,12 +156,14 @@ impl<'a> Releaser<'a> {
         };
 
         self.refuse_advancing(unfinished.iter().copied())?;
-        self.check_machines(target, &node)?;
+        self.check_machines(target, node)?;
         if first.kind == StepKind::Begin {
             // Only later releases of the application require its variables, which keeps their trials apart.
-            self.refuse_advancing(plan.restarts.iter().filter_map(|id| tracked_rollout(&node, *id)))?;
+            self.refuse_advancing(plan.restarts.iter().filter_map(|id| tracked_rollout(node, *id)))?;
         }
-        let folders = self.make_files(target, &plan, &before)?;
+        let secrets_key = self.args.secrets_key.for_run(self.args.dry_run);
+        let files = Files { session: self.session, secrets_key: &secrets_key, target, plan: &plan, storage };
+        let folders = make_files(&files, Before { values: &values, folder: &before })?;
 
         report.changes.clone_from(&plan.changes);
         if first.kind != StepKind::Move || !unfinished.is_empty() {
@@ -148,28 +173,28 @@ impl<'a> Releaser<'a> {
             self.say("nothing was signed, since this is a dry run\n".to_owned())?;
             return Ok(Progress::Done);
         }
-        self.carry_out(target, &plan, &folders, &node, report)
+        self.carry_out(&files, &folders, node, report)
     }
 
-    /// Returns the files of each step. All are made first, so that a missing key leaves nothing half done.
-    fn make_files(&self, target: &Target, plan: &Plan, before: &Folder) -> Result<Vec<Folder>, CliError> {
-        let secrets_key = self.args.secrets_key.for_run(self.args.dry_run);
-        let files = Files { session: self.session, secrets_key: &secrets_key, target, plan };
-        let mut folders = Vec::new();
-        for step in &plan.steps {
-            folders.push(files.make(&step.values, folders.last().unwrap_or(before))?);
+    /// Returns how the plain values are to be stored. A deployment seals those in clear, unless guests may need them.
+    fn storage(&self, goal: Goal<'_>, current: Option<&Manifest>, is_needed_in_clear: bool) -> Storage {
+        match (goal, current) {
+            (Goal::Change { .. }, _) if self.session.context.accepts(Risk::Unencrypted) => Storage::Clear,
+            (Goal::SendAhead(_) | Goal::Withdraw, Some(current)) if is_needed_in_clear => {
+                Storage::of(current)
+            }
+            _ => Storage::Sealed,
         }
-        Ok(folders)
     }
 
     fn carry_out(
         &self,
-        target: &Target,
-        plan: &Plan,
+        files: &Files<'_>,
         folders: &[Folder],
         node: &Status,
         report: &mut Report,
     ) -> Result<Progress, CliError> {
+        let Files { target, plan, .. } = *files;
         // It is numbered by the status that the variables were read from. So a colleague's change in between has the
         // same number, and this one is refused instead of undoing that.
         let mut orders = Vec::new();
@@ -180,7 +205,7 @@ impl<'a> Releaser<'a> {
         let mut highest = orders.iter().map(|order| order.sequence).max().unwrap_or(0);
 
         for (step, folder) in plan.steps.iter().zip(folders) {
-            let mut build = self.prepare(target, plan, step, folder, highest)?;
+            let mut build = self.prepare(files, step, folder, highest)?;
             match step.kind {
                 StepKind::Begin => {
                     self.say("an empty set goes first, so that there is one to roll back to\n".to_owned())?;
@@ -241,16 +266,17 @@ impl<'a> Releaser<'a> {
     /// Writes a folder of settings, and returns the arguments that build it as the release after `highest`.
     fn prepare(
         &self,
-        target: &Target,
-        plan: &Plan,
+        files: &Files<'_>,
         step: &Step,
         folder: &Folder,
         highest: u64,
     ) -> Result<BuildArgs, Problem> {
+        let Files { target, plan, storage, .. } = *files;
         let tree = self.session.new_tree();
         folder.write(&tree)?;
         let path = tree.join(DEFINITION_FILE);
-        fs::write(&path, plan.readers.definition()).map_err(|error| Problem::writing(&path, &error))?;
+        fs::write(&path, plan.readers.definition(storage))
+            .map_err(|error| Problem::writing(&path, &error))?;
 
         let purpose = match step.kind {
             StepKind::Change if !plan.restarts.is_empty() => Purpose::Variables,
@@ -325,9 +351,41 @@ impl<'a> Releaser<'a> {
     }
 }
 
+/// Returns the files of each step. All are made first, so that a missing key leaves nothing half done.
+fn make_files(files: &Files<'_>, current: Before<'_>) -> Result<Vec<Folder>, CliError> {
+    let steps = &files.plan.steps;
+    let mut folders = Vec::new();
+    for step in steps {
+        let last = steps.iter().zip(&folders).next_back();
+        let before = last.map_or(current, |(step, folder)| Before { values: &step.values, folder });
+        let folder = files.make(&step.values, before)?;
+        folders.push(folder);
+    }
+    Ok(folders)
+}
+
+/// Whether the current values are in clear for guests, or guests may depend on their being so.
+fn is_needed_in_clear(current: Option<&Manifest>, status: &AgentStatus) -> bool {
+    let is_member = |node| status.node.members.iter().any(|member| member.enrolment.node == node);
+    let has_guests = status.swarm.routes.iter().any(|route| !route.outbound && !is_member(route.node));
+    match current.map(Storage::of) {
+        Some(Storage::Clear) => true,
+        Some(Storage::Legacy) => has_guests,
+        Some(Storage::Sealed) | None => false,
+    }
+}
+
+fn sealing_refusal(target: &Target) -> CliError {
+    let why =
+        format!("the plain values of {target} are in clear, and guests cannot run it once they are sealed");
+    let todo = format!("add --force to seal them, or {} to let every member read them", Risk::Unencrypted);
+    CliError::new(Code::Refused, UNCHANGED, why, todo)
+}
+
 fn values_of(variables: Variables) -> Values {
     let value_of = |value| match value {
         variables::Value::Plain(text) => Value::Plain(text),
+        variables::Value::SealedPlain(_) => Value::Closed,
         variables::Value::Secret(_) => Value::Sealed,
     };
     variables.into_iter().map(|(name, value)| (name, value_of(value))).collect()

@@ -1,24 +1,27 @@
 //! Seals secrets for an environment's new name. Its present machines have their keys, but one that joins later gets a key
 //! only if the secret's envelope names its environment.
 
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Envelope, Header};
-use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
 use groundswell_release::refill::refill;
 use groundswell_release::rollback::{PastRelease, Renaming};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::Overlay;
-use groundswell_settings::secrets::{name_of, unreadable};
-use groundswell_settings::variables::Readers;
+use groundswell_settings::secrets::{name_of, path_of, unreadable};
+use groundswell_settings::variables::{Readers, plain};
 
 use super::reissue::Reissuer;
 use crate::catalog::definition_of;
+use crate::catalog::plain_values::Opener;
 use crate::catalog::released_files::Holders;
 use crate::rollback::secrets::{folder_of, new_folder, write_definition};
 
@@ -68,12 +71,30 @@ impl Reissuer<'_> {
             return Ok(plain);
         }
 
-        let key = self.secrets_key.needed(self.context)?;
-        self.seal_for(&mut folder, manifest, census, key.as_ref())?;
+        let plain_keys = self.open_plain(&folder, &release.manifest, fleet)?;
+        self.seal_for(&mut folder, manifest, census, plain_keys)?;
         let tree = new_folder(scratch, "files")?;
         folder.write(&tree)?;
         write_definition(&tree, release)?;
         refill(&plain, &tree, &scratch.join("release"))
+    }
+
+    /// Returns the keys of plain variables by the paths of their files. Those need no key for secrets.
+    fn open_plain(
+        &self,
+        folder: &Folder,
+        release: &Manifest,
+        fleet: &FleetBundle,
+    ) -> Result<BTreeMap<String, DataKey>, Problem> {
+        let opener = Opener::new(self.survey.agent(), fleet, self.secrets_key, self.context)?;
+        let mut keys = BTreeMap::new();
+        for (name, envelope) in plain::envelopes(folder) {
+            let Some(key) = opener.key(&envelope, folder, release) else {
+                return Err(opener.refusal(self.what, &format!("{name} of {}", release.component)));
+            };
+            keys.insert(path_of(&name), key);
+        }
+        Ok(keys)
     }
 
     fn seal_for(
@@ -81,20 +102,24 @@ impl Reissuer<'_> {
         folder: &mut Folder,
         manifest: &Manifest,
         census: &Census,
-        source: &dyn KeySource,
+        mut plain_keys: BTreeMap<String, DataKey>,
     ) -> Result<(), Problem> {
+        let source = LazyCell::new(|| self.secrets_key.needed(self.context));
         let Manifest { component, select, .. } = manifest;
         let readers = Readers::of_folder(folder).unwrap_or_else(|| Readers::all_of(select));
         let machines = self.survey.model.machines(select).filter(|machine| readers.include(machine));
         let recipients: Vec<_> = machines.map(|machine| machine.node).collect();
         for files in folder.overlays.values_mut() {
-            for (_, file) in files.iter_mut().filter(|(path, _)| name_of(path).is_some()) {
+            for (path, file) in files.iter_mut().filter(|(path, _)| name_of(path).is_some()) {
                 let Some(Envelope { binding, content, .. }) = Envelope::parse(&file.bytes) else { continue };
-                let Some(kept) = &binding.header.kept else {
-                    let why = format!("only its machines can open {}", file.origin);
-                    return Err(Problem::refused(self.what, why, "publish it again first"));
+                let key = match (plain_keys.remove(path), &binding.header.kept) {
+                    (Some(key), _) => key,
+                    (None, Some(kept)) => source.as_ref().map_err(Problem::clone)?.unwrap(kept)?,
+                    (None, None) => {
+                        let why = format!("only its machines can open {}", file.origin);
+                        return Err(Problem::refused(self.what, why, "publish it again first"));
+                    }
                 };
-                let key = source.unwrap(kept)?;
                 if binding.header.is_taken_from_elsewhere(component, &key) {
                     let why = format!("{} was not sealed for {component}, but copied there", file.origin);
                     return Err(Problem::refused(self.what, why, "remove that secret first"));

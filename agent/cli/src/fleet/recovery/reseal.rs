@@ -26,12 +26,14 @@ use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
+use groundswell_settings::variables::plain;
 use groundswell_state::backup::{BackupError, BackupFolder};
 use groundswell_terminal::failure::CliError;
 
 use super::plan::{Plan, wait_for_challenge};
 use crate::backups::backup_error;
 use crate::catalog::Agent;
+use crate::catalog::plain_values::OwnKeys;
 use crate::catalog::released_files::{Holders, digest_of};
 use crate::context::Context;
 use crate::fleet::editor::Editor;
@@ -56,7 +58,14 @@ impl Sealed {
     }
 
     /// The error is a note for the operator.
-    fn open(&self, secrets_key: &SecretsKey) -> Result<DataKey, String> {
+    fn open(&self, secrets_key: &SecretsKey, own_keys: Option<&OwnKeys>) -> Result<DataKey, String> {
+        // Whoever has set a plain variable may not have known the key for secrets.
+        if plain::is_plain(&self.binding.header)
+            && let Some(key) = own_keys.and_then(|keys| keys.unwrap(&self.binding.header))
+        {
+            return Ok(key);
+        }
+
         let note = |rest: &str| {
             format!("the secrets of {} open only on the machines that had them: {rest}", self.release)
         };
@@ -85,6 +94,7 @@ pub(super) fn hand_over(
         Ok(envelopes) => envelopes,
         Err(error) => return vec![failed(error)],
     };
+    let own_keys = OwnKeys::find(secrets_key, context).ok();
     let secrets_key = LazyCell::new(|| secrets_key.needed(context));
     let is_present = |node: &NodeId| plan.kept.iter().all(|lost| lost.named.node != *node);
     let model = Fleet::new(census.enrolments(), envelopes.iter().map(|sealed| sealed.source.clone()));
@@ -112,7 +122,7 @@ pub(super) fn hand_over(
         if readers.is_empty() || readers.iter().any(|node| sealed.recipients.contains(node)) {
             continue;
         }
-        let key = match sealed.open(&secrets_key) {
+        let key = match sealed.open(&secrets_key, own_keys.as_ref()) {
             Ok(key) => key,
             Err(note) => {
                 notes.insert(note);
@@ -147,8 +157,12 @@ pub(super) fn check(
     secrets_key: &SecretsKeyArgs,
     context: &Context,
 ) -> Result<BTreeSet<String>, BackupError> {
+    let own_keys = OwnKeys::find(secrets_key, context).ok();
     let secrets_key = LazyCell::new(|| secrets_key.needed(context));
-    Ok(find_in_backup(backup, fleet)?.iter().filter_map(|sealed| sealed.open(&secrets_key).err()).collect())
+    Ok(find_in_backup(backup, fleet)?
+        .iter()
+        .filter_map(|sealed| sealed.open(&secrets_key, own_keys.as_ref()).err())
+        .collect())
 }
 
 fn deliver(editor: &Editor, node: NodeId, order: Order, keys: &[AnySigner]) -> Result<(), CliError> {

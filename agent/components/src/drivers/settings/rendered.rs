@@ -190,8 +190,14 @@ impl Renderer {
         for (name, value) in variables::from_released(&self.folder)? {
             if let Value::Plain(text) = value {
                 offered.plain.insert(name, text);
+            } else if let Value::SealedPlain(about) = value
+                // A database finds its certificate beside the file of its URL.
+                && about.database_url.is_none()
+                && let Some(opened) = self.secrets.values.get(&name)
+            {
+                offered.plain.insert(name, String::from_utf8_lossy(opened).into_owned());
             } else {
-                // A withheld secret gets a path that leads nowhere, so that no program starts without it.
+                // A withheld value gets a path that leads nowhere, so that no program starts without it.
                 let folder = paths.secrets.clone().unwrap_or_else(|| paths.files.join(WITHHELD));
                 offered.secrets.insert(name.clone(), folder.join(name));
             }
