@@ -37,7 +37,9 @@ write_proxied() {
     # shellcheck disable=SC2016
     printf '%s\n' '#!/bin/sh' 'cd "$STATE_DIRECTORY" && echo started >>index.html' \
         'exec python3 -m http.server --bind 127.0.0.1 "$PORT"' | install /dev/stdin "$1/serve"
-    printf '%s\n' "name = '$1'" "run = ['./serve']" "ports.http = { address = $2, opened_by = 'proxy', from = 'everyone' }" \
+    local unsaved='disposable_state = true'
+    if [[ $* == *'[state]'* ]]; then unsaved=; fi
+    printf '%s\n' "name = '$1'" "$unsaved" "run = ['./serve']" "ports.http = { address = $2, opened_by = 'proxy', from = 'everyone' }" \
         "${@:3}" >"$1/component.toml"
 }
 

@@ -1,13 +1,17 @@
 //! Snapshots of a component's state, as the control API shows them.
 
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::{DatasetId, Position};
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
+use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
 /// Why a snapshot was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
+    /// It precedes a switch, or a migration.
     Switch,
     BeforeRestore,
     #[default]
@@ -27,6 +31,30 @@ pub enum SetAside {
     RolledBack,
     /// It has writes that the machine which took the dataset over lacks.
     Superseded,
+}
+
+/// The migration that a snapshot precedes. It may be that of another component.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migration {
+    pub component: ComponentName,
+    /// The version and the order of the release that has it.
+    pub version: String,
+    pub order: ReleaseOrder,
+    /// The tree that the component ran until then.
+    pub from: Option<Digest>,
+    pub to: Digest,
+}
+
+impl Migration {
+    pub fn of(manifest: &Manifest, from: Option<Digest>) -> Self {
+        Self {
+            component: manifest.component.clone(),
+            version: manifest.version.clone(),
+            order: manifest.order,
+            from,
+            to: manifest.tree,
+        }
+    }
 }
 
 /// The summary of a snapshot.
@@ -62,6 +90,8 @@ pub struct Snapshot {
     /// This machine keeps it as a standby, until its owner has a newer one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_standby_copy: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before_migration: Option<Box<Migration>>,
 }
 
 impl Snapshot {
@@ -75,7 +105,7 @@ impl Snapshot {
 pub struct SnapshotView {
     #[serde(flatten)]
     pub snapshot: Snapshot,
-    /// A rollback to its version may need it.
+    /// A rollback to its version may need it, or it has the data from before a migration.
     pub pinned: bool,
 }
 

@@ -11,6 +11,7 @@
 //! | Which releases does a command sign? | [`plan`], [`variables`], [`volumes`], [`certificates`], [`compose`], [`promotion`] |
 //! | Which environments are they for? | `audience`; [`replicas`] says what several would share |
 //! | Which machine keeps the state? | [`homes`] |
+//! | Whose data can a migration change? | [`migration`] |
 //! | May a release claim its hosts? | [`hosts`] |
 //! | What may a limited key release? | [`keys`] |
 //! | Which machines get the key of a secret? | [`secret_keys`] |
@@ -34,6 +35,7 @@ pub mod homes;
 pub mod hosts;
 pub mod keys;
 pub mod lookup;
+pub mod migration;
 pub mod moving;
 pub mod origins;
 pub mod plan;

@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
-use crate::jobs::{BackupOutcome, BackupRequest, Job};
+use crate::jobs::{BackupOutcome, BackupRequest, Job, OneOff};
 use crate::lifecycle::Lifecycle;
 use crate::live_snapshot::{LiveSnapshot, Wanted};
 use crate::version::{Copies, Version, snapshot_interval};
@@ -138,6 +138,8 @@ impl Schedule {
             }
             Job::Act(..)
             | Job::BackUp(..)
+            | Job::SaveForMigration(..)
+            | Job::Run(OneOff::Migration { .. }, _)
             | Job::Settings(..)
             | Job::TakeFiles(..)
             | Job::Drain { .. }

@@ -719,6 +719,7 @@ impl Installation {
             status.reads.extend(variables_source);
             status.snapshot_interval = definition.snapshot_interval();
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
+            status.leaves_state_undeclared = current.is_some() && definition.leaves_state_undeclared();
             status.excluded_state = definition.state.iter().flat_map(|state| state.exclude.clone()).collect();
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
             let reserves = current.is_some() && !definition.has_replicas();

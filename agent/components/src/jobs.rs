@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::access::Failure;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::snapshots::Migration;
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -69,6 +70,8 @@ pub enum Job {
     Run(OneOff, oneshot::Sender<Result<(), OneOffError>>),
     /// Saves the state for a maintenance job.
     BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
+    /// Saves the state before another component's migration. The answer says why not, without any program's output.
+    SaveForMigration(Box<Migration>, oneshot::Sender<Option<String>>),
     /// Checks or takes new settings. It comes from the task of those settings.
     Settings(Handover, oneshot::Sender<Result<(), String>>),
     /// Restarts the service with the changed files of this component, from whose task it comes.

@@ -68,6 +68,7 @@
 //! | | `healer` | what follows when restarts do not help |
 //! | | `autoscaler`, `scaler` | the number of instances, by load |
 //! | | `backup`, `state_watch` | routine snapshots; looks after the state between jobs |
+//! | | `before_migration` | saves the state before its own migration, or a client's |
 //! | | `former_environment` | puts away what is left after the machine has moved |
 //! | | `reload` | takes new settings |
 //! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
@@ -108,6 +109,7 @@
 //! - **Switching, healing and snapshots reach a kind only through `Driver`.** Whatever follows from the kind alone, on any
 //!   machine, is a method in `definition/kinds.rs` of `agent/release`.
 //! - **A switch is recorded before its hooks run**, so that no crash can replace the snapshot from before the switch.
+//! - **No migration begins without a snapshot** of its component's state. That one is pinned to the old version.
 //! - **No service, hook or task touches state before `state_gate` has admitted it**, and no restore replaces data that
 //!   is in no snapshot.
 //! - **A release alone neither reads a Compose project's data nor starts empty beside it** (`takeover/`). Either needs an
@@ -155,6 +157,7 @@ pub mod admission;
 mod autoscaler;
 mod backup;
 mod bare_system;
+mod before_migration;
 pub mod bounds;
 pub mod completion;
 pub mod custody;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use groundswell_api::snapshots::Migration;
 use groundswell_protocol::state::Claim;
 use groundswell_release::definition::{Definition, Hook, Source};
 use groundswell_running::service::freeze::{Freeze, Writers};
@@ -32,6 +33,7 @@ pub(crate) struct Wanted {
     pub(crate) version: String,
     pub(crate) reason: Reason,
     pub(crate) job: Option<String>,
+    pub(crate) before_migration: Option<Migration>,
     /// Why it must stay, if it is from before a restore.
     pub(crate) set_aside: Option<SetAside>,
     claim: Option<Claim>,
@@ -50,6 +52,7 @@ impl Wanted {
             version,
             reason,
             job: None,
+            before_migration: None,
             set_aside: Some(SetAside::Replaced),
             claim: None,
         }
@@ -79,6 +82,7 @@ impl Wanted {
     pub(crate) fn draft(self) -> Result<Draft, SnapshotError> {
         let mut draft = self.snapshots.draft(&self.folders, &self.version, self.reason)?;
         draft.set_job(self.job);
+        draft.set_migration(self.before_migration);
         draft.set_aside(self.set_aside.filter(|_| self.reason == Reason::BeforeRestore));
         if let Some(claim) = self.claim {
             draft.set_position(claim.dataset, claim.position);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use groundswell_api::snapshots::Migration;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
 use groundswell_release::schedule::TASK_TIMEOUT;
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::before_migration;
 use crate::error::WorkError;
 use crate::fence::lease_of;
 use crate::installation::Installation;
@@ -135,8 +137,10 @@ impl OneOffs {
         component: &mut Lifecycle,
         wanted: OneOff,
     ) -> Result<(Command, Watch), WorkError> {
+        let mut migration = None;
         let mut command = match wanted {
             OneOff::Migration { release, deadline } => {
+                migration = Some(describe_migration(component.installed(), &release)?);
                 migration_command(component, &release, deadline).await?
             }
             OneOff::Task { name, output } => {
@@ -153,6 +157,13 @@ impl OneOffs {
         // This fails unless its secrets are there.
         command.version.service_program()?;
         component.check_state(&command.version).await?;
+        if let Some(migration) = migration {
+            Box::pin(before_migration::save_own(component, &command.version, migration)).await?;
+            // The snapshot may have taken long.
+            if command.unwanted.is_cancelled() {
+                return Err(WorkError::rollout_stopped());
+            }
+        }
         prepare_admitted(component.installed_mut(), &command.version).await?;
 
         // The command runs under a watcher, which ends it at its deadline even if the agent is gone.
@@ -224,6 +235,11 @@ fn show_last_lines(installed: &Installation, task: Option<String>, lines: Vec<St
             status.last_lines = lines;
         }
     });
+}
+
+fn describe_migration(installed: &Installation, release: &Release) -> Result<Migration, WorkError> {
+    let manifest = release.manifest.as_deref().ok_or_else(WorkError::rollout_stopped)?;
+    Ok(Migration::of(manifest, installed.current()))
 }
 
 async fn migration_command(

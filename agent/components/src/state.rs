@@ -1,6 +1,7 @@
 //! Saves a component's state folders in a snapshot, and brings one back: for a switch, or for an operator.
 //! `groundswell_state::snapshots` does the work on the disk.
 
+mod migration;
 mod replay;
 
 use std::collections::BTreeMap;
@@ -336,7 +337,10 @@ impl<'a> State<'a> {
 
     /// Adds a snapshot to the history, and returns its id.
     async fn note_saved(&mut self, snapshot: Snapshot) -> u64 {
-        let what = format!("saved the state of {} as snapshot {}", snapshot.version, snapshot.id);
+        let mut what = format!("saved the state of {} as snapshot {}", snapshot.version, snapshot.id);
+        if let Some(migration) = &snapshot.before_migration {
+            what += &format!(", before the migration of {} {}", migration.component, migration.version);
+        }
         self.installed.note(ServiceStep::Snapshot, what).await;
         if let Some(what) = snapshot.left_out {
             self.installed.warn(format!("snapshot {} is incomplete: it lacks {what}", snapshot.id)).await;

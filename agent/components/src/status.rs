@@ -113,6 +113,8 @@ pub struct ComponentStatus {
     pub(crate) front_page: FrontPage,
     /// How many other members should have its state.
     pub copies: u8,
+    /// It has a version, whose definition does not say what `$STATE_DIRECTORY` holds.
+    pub leaves_state_undeclared: bool,
     /// Its state folders, as its definition names them.
     pub state_folders: Vec<PathBuf>,
     /// What its snapshots leave out, as its definition names it.

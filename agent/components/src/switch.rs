@@ -261,6 +261,10 @@ impl<'a> Switch<'a> {
 
         let restore = self.state().snapshot_to_restore(version, direction, purpose).await;
         let mut restore = self.tolerate_without_snapshot(purpose, restore).await?;
+        let mut before_migration = None;
+        if !is_revert && restore.is_none() {
+            before_migration = self.state().snapshot_before_migration_to(version).await?;
+        }
         let mut ahead = None;
         if restore.is_some() || !self.processes.can_overlap(self.drivers, version).await {
             // A version that has failed must not serve any longer.
@@ -282,6 +286,11 @@ impl<'a> Switch<'a> {
                 saved = Err(WorkError::Failed(format!("its state was not restored, since {error}")));
             }
             snapshot = self.tolerate_without_snapshot(purpose, saved).await?;
+        }
+
+        if direction == Direction::Forward {
+            // The old version has left its data as it was before the migration.
+            snapshot = before_migration.or(snapshot);
         }
 
         self.processes.exits().start_afresh();

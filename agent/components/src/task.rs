@@ -45,7 +45,7 @@ use crate::state_watch::{StateWatch, look_for_data};
 use crate::upgrades::MachineView;
 use crate::version::Copies;
 use crate::visitors::copy_to_memory;
-use crate::{actions, former_environment, reload};
+use crate::{actions, before_migration, former_environment, reload};
 
 /// How long to wait between attempts at whatever is blocked, and between looks at what runs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -113,6 +113,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         Job::Act(_, answer) => reply(answer, Err(ActionError::Failed(error.to_string()))),
         Job::Enter(answer) => reply(answer, Err(Failure::local(error.to_string()))),
         Job::BackUp(_, answer) => reply(answer, BackupOutcome::Failed(error.to_string())),
+        Job::SaveForMigration(_, answer) => reply(answer, Some(error.redacted_message())),
         Job::Settings(_, answer) | Job::TakeFiles(.., answer) => reply(answer, Err(error.to_string())),
         Job::Confirm { .. }
         | Job::Probe { .. }
@@ -281,6 +282,12 @@ impl Task {
             Job::Act(action, answer) => reply(answer, self.act(action).await),
             Job::Enter(answer) => reply(answer, enter(&mut self.component).await),
             Job::BackUp(request, answer) => reply(answer, self.back_up(request).await),
+            Job::SaveForMigration(migration, answer) => {
+                let saved =
+                    Box::pin(before_migration::save_for_client(&mut self.component, *migration)).await;
+                self.end_job();
+                reply(answer, saved.err().map(|error| error.redacted_message()));
+            }
             Job::Settings(handover, answer) => {
                 let outcome = reload::answer(&mut self.component, handover).await;
                 self.end_job();
@@ -465,6 +472,7 @@ impl Task {
                 | Job::EndReplica
                 | Job::Act(..)
                 | Job::BackUp(..)
+                | Job::SaveForMigration(..)
                 | Job::Settings(..)
                 | Job::TakeFiles(..)
                 | Job::StandAside { .. }

@@ -41,6 +41,7 @@ use crate::health::Exchange;
 use crate::inspection::inspect;
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
+use crate::migration_snapshots;
 use crate::migrations::Migrations;
 use crate::orders::Orders;
 use crate::peers::{MESSAGE_TIMEOUT, Peers, is_irreplaceable, write_message};
@@ -276,6 +277,7 @@ impl CallServer {
                 message::answer((), &self.copies.transfers.serve(TarFrame { transfer, number, bytes }).await?)
             }
             Call::State => {
+                self.copies.look_for_undeclared().await?;
                 let mut views = self.copies.views();
                 if !is_local {
                     for view in &mut views {
@@ -290,6 +292,15 @@ impl CallServer {
             }
             Call::HasState { component } => {
                 request::HasState::answer(&self.copies.has_state(&component).await?)
+            }
+            Call::HasFiles { component } => {
+                request::HasFiles::answer(&self.copies.has_files(&component).await?)
+            }
+            Call::SaveForMigration { migration, component } => {
+                let request = request::SaveForMigration { migration, component };
+                let why_not =
+                    migration_snapshots::answer(caller, request, &self.peers, &self.mailbox).await?;
+                request::SaveForMigration::answer(&why_not)
             }
             Call::Datasets { component, claims } => request::Datasets::answer(
                 &self.datasets.answer(caller, request::Datasets { component, claims }).await,

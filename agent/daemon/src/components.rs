@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView, RunnerKind};
 use groundswell_api::messages::ServiceView;
+use groundswell_api::snapshots::Migration;
 use groundswell_application::Role;
 use groundswell_components::admission::admit;
 use groundswell_components::custody::Fleet;
@@ -362,6 +363,20 @@ impl Components {
         });
         self.update_limits(node);
         self.enqueue(component, Job::Run(OneOff::Migration { release, deadline: lease.deadline }, answer));
+    }
+
+    pub(crate) fn save_for_migration(
+        &self,
+        component: &ComponentName,
+        migration: Box<Migration>,
+        answer: oneshot::Sender<Option<String>>,
+    ) {
+        match self.check_room(component) {
+            Ok(()) => self.enqueue(component, Job::SaveForMigration(migration, answer)),
+            // This machine does not run it, so the migration cannot reach it here.
+            Err(ActionError::NotFound(_)) => respond(answer, None),
+            Err(error) => respond(answer, Some(error.to_string())),
+        }
     }
 
     /// Checks that the task can take a command. Half of its queue is kept for the core.

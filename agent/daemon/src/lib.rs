@@ -86,6 +86,7 @@
 //! | `health` | this machine's troubles, and those of the fleet |
 //! | `claims` | which machine sends a notification |
 //! | `duties`, `migrations` | a job that one machine of the fleet does; a migration as such a job |
+//! | `migration_snapshots` | has the databases saved that a migration can reach |
 //! | `schedules` | tasks that run at set times, at most once |
 //! | `certificates` | orders a name's certificate, and shares it among its fronts |
 //! | `backups` | the fleet's backup to S3-compatible storage |
@@ -192,6 +193,7 @@ mod links;
 mod mailbox;
 pub mod maintenance;
 mod membership;
+mod migration_snapshots;
 mod migrations;
 mod node;
 mod orders;

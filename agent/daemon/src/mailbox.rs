@@ -8,6 +8,7 @@ use groundswell_api::maintenance::RunRequest;
 use groundswell_api::messages::{AgentStatus, BusyRequest, ReloadOutcome};
 use groundswell_api::reports::{ComponentPast, MachineReport, Period, Troubles};
 use groundswell_api::rollouts::RolloutRecord;
+use groundswell_api::snapshots;
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_application::Clients;
 use groundswell_components::jobs::{OneOff, OneOffError};
@@ -16,6 +17,7 @@ use groundswell_history::audit::Entry;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::lease::duty;
 use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
 use groundswell_protocol::placement::fit::Offer;
 use groundswell_protocol::placement::status::PlacementStatus;
@@ -26,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::duties::Lease;
 use crate::maintenance::RunResult;
+use crate::migration_snapshots::Databases;
 
 /// How many requests may wait for the loop.
 const REQUESTS_MAX: usize = 64;
@@ -75,6 +78,8 @@ pub(crate) enum Request {
     CarriesState(ComponentName, String, Responder<bool>),
     /// Asks whether a rollout of a component is for this machine and others.
     IsOneOfSeveral(ComponentName, NodeId, Responder<bool>),
+    /// Asks what must be saved before this machine may run a migration.
+    Databases(duty::Migration, NodeId, Responder<Option<Databases>>),
     Component(ComponentName, Responder<Option<(ComponentConfig, ComponentView)>>),
 
     /// Gives the core a fact. One that it accepts is answered once it is on disk.
@@ -87,6 +92,8 @@ pub(crate) enum Request {
     Vacate(ComponentName, Responder<bool>),
     Act(ComponentName, Action, Responder<Result<ActionOutcome, ActionError>>),
     Run(ComponentName, OneOff, Responder<Result<(), OneOffError>>),
+    /// Saves a component's state before another's migration, and answers why not.
+    SaveForMigration(ComponentName, Box<snapshots::Migration>, Responder<Option<String>>),
     /// Runs a migration for which this machine has the lease.
     Migrate {
         rollout: RolloutId,

@@ -6,7 +6,8 @@
 //! 1. The event loop calls [`Migrations::begin`], which queues a command.
 //! 2. [`MigrationRunner`] takes it, and spawns `MigrationJob::attempt`, which calls `duties::attempt`.
 //! 3. That asks the grantors through `MigrationJob::ask`. They reply in [`Migrations::answer`].
-//! 4. If it gets the lease, it calls `MigrationJob::run`, whose `Request::Migrate` has the component's task run the hook.
+//! 4. If it gets the lease, it calls `MigrationJob::run`. That has the databases saved, and then its `Request::Migrate`
+//!    has the component's task save its own state and run the hook.
 //! 5. The outcome, from the hook or from the grantors, reaches the loop's mailbox as `Request::Migrated`.
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::duties::{self, Grantor, Job, Lease};
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
+use crate::migration_snapshots;
 use crate::peers::Peers;
 
 /// How many grantors one look tries, and the pause before each next one.
@@ -224,6 +226,13 @@ impl Job for MigrationJob {
     }
 
     async fn run(&self, lease: Lease) -> JobEnd {
+        let saving = migration_snapshots::save_all(&self.migration, &self.peers, &self.mailbox);
+        match lease.stop.run_until_cancelled(saving).await {
+            Some(Ok(())) => {}
+            Some(Err(unsaved)) => return JobEnd::NotStarted(unsaved.to_string()),
+            None => return JobEnd::NotStarted("it was stopped during its snapshots".to_owned()),
+        }
+
         let Migration { rollout, component, .. } = self.migration.clone();
         match self.mailbox.ask(|answer| Request::Migrate { rollout, component, lease, answer }).await {
             Ok(Ok(())) => JobEnd::Ran(Ok(())),
@@ -243,11 +252,24 @@ mod tests {
 
     use super::*;
     use crate::mailbox::respond;
+    use crate::migration_snapshots::Databases;
     use crate::testing::{TestMembers, web};
+
+    /// Answers for a fleet without databases, and passes all other requests on.
+    async fn reach_no_database(mut requests: mpsc::Receiver<Request>, others: mpsc::Sender<Request>) {
+        while let Some(request) = requests.recv().await {
+            match request {
+                Request::Databases(_, _, answer) => respond(answer, Some(Databases::none())),
+                other => drop(others.send(other).await),
+            }
+        }
+    }
 
     fn start(members: &TestMembers, number: u8) -> (Migrations, mpsc::Receiver<Request>) {
         let config = members.config(number, "");
-        let (mailbox, requests) = Mailbox::new();
+        let (mailbox, all_requests) = Mailbox::new();
+        let (others, requests) = mpsc::channel(8);
+        tokio::spawn(reach_no_database(all_requests, others));
         let (migrations, runner) = Migrations::open(
             &config.data,
             members.membership(number, &config),

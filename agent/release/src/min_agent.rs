@@ -18,6 +18,10 @@ pub fn for_definition(definition: &Definition) -> AgentVersion {
     if definition.container().is_some_and(|container| container.keeps_files) {
         return AgentVersion::UNRELEASED;
     }
+    // The previous agent would leave `$STATE_DIRECTORY` writable, and migrate without a snapshot.
+    if definition.closes_state_directory || definition.has_disposable_state || definition.migrates() {
+        return AgentVersion::UNRELEASED;
+    }
     AgentVersion::PREVIOUS
 }
 

@@ -15,6 +15,14 @@ pub fn paths_in(folder: &Path) -> Vec<PathBuf> {
     entries_in(folder).map(|entry| entry.path()).collect()
 }
 
+/// Whether a directory has anything that a program may have put there. One that cannot be read may.
+pub fn has_files(folder: &Path) -> bool {
+    match fs::read_dir(folder) {
+        Ok(mut entries) => entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
 /// Lists all names in a directory, sorted, and each once even if the directory is changing.
 pub fn sorted_names(folder: &Path) -> io::Result<Vec<OsString>> {
     let mut names =

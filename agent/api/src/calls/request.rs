@@ -388,6 +388,36 @@ impl Request for HasState {
     }
 }
 
+/// Asks whether the component's `$STATE_DIRECTORY` has anything in it there.
+pub struct HasFiles {
+    pub component: ComponentName,
+}
+
+impl Request for HasFiles {
+    type Answer = bool;
+    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::HasFiles { component: self.component.clone() }
+    }
+}
+
+/// Asks for a snapshot of a component that the caller's migration can reach. The answer says why none was made, or is
+/// `None` if all that the member has of its state is saved.
+pub struct SaveForMigration {
+    pub migration: duty::Migration,
+    pub component: ComponentName,
+}
+
+impl Request for SaveForMigration {
+    type Answer = Option<String>;
+    const TIME_LIMIT: Duration = ORDER_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::SaveForMigration { migration: self.migration.clone(), component: self.component.clone() }
+    }
+}
+
 /// Gives a member claims to datasets, and asks for the newest that it knows of a component.
 ///
 /// Of state that is bound to no machine, the answer has only the caller's own datasets, those in `claims`, and those

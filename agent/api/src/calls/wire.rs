@@ -110,6 +110,13 @@ pub enum Call {
     HasState {
         component: ComponentName,
     },
+    HasFiles {
+        component: ComponentName,
+    },
+    SaveForMigration {
+        migration: duty::Migration,
+        component: ComponentName,
+    },
     Datasets {
         component: Option<ComponentName>,
         claims: Vec<Signed>,
@@ -199,6 +206,9 @@ pub struct CopyView {
     /// When the oldest snapshot on the machine was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_since_unix_ms: Option<u64>,
+    /// It has files in `$STATE_DIRECTORY`, but its definition has no `[state]`, so no copy is ever made.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_undeclared: bool,
 }
 
 impl CopyView {
@@ -213,6 +223,7 @@ impl CopyView {
             is_stale: false,
             lacks: None,
             history_since_unix_ms: None,
+            is_undeclared: false,
         }
     }
 }

@@ -9,6 +9,7 @@ mod keys;
 mod neighbours;
 mod ports;
 mod setup;
+mod state;
 mod variables;
 mod voters;
 
@@ -115,6 +116,7 @@ pub(crate) fn run(args: &DoctorArgs, context: &Context) -> Result<CommandOutput,
                 findings.add("signatures", Level::Problem, loss.what, loss.remedy);
             }
             fleet::check(&mut findings, agent, context);
+            state::check(&mut findings, &agent.node, &context.wording(&agent.node), context);
         }
         Err(error) => findings.add(
             "fleet",

@@ -7,7 +7,7 @@ use groundswell_release::definition::schedule_warnings;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, environments, homes, hosts, ports, space};
+use super::{Publication, acceptance, admission, environments, homes, hosts, ports, space, state};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -37,9 +37,15 @@ impl Publication<'_> {
         if checks.admission {
             for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
                 warnings.extend(admission::check(release, status, self.publisher)?);
+                state::check_migration(release, self.what)?;
                 if !self.publisher.context.accepts(Risk::LostData) {
                     homes::check(release, agent, self.what)?;
                 }
+            }
+        }
+        if checks.contents_and_losses {
+            for manifest in self.set.manifests() {
+                state::check_built_release(manifest, agent, self.what)?;
             }
         }
         if checks.boundaries

@@ -19,6 +19,7 @@ mod ports;
 pub(crate) mod procedure;
 pub(crate) mod signers;
 mod space;
+pub(crate) mod state;
 
 use std::time::{Duration, Instant};
 

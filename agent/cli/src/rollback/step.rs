@@ -1,10 +1,12 @@
 //! One component's way back: whether it is possible, its unsigned release, and what its signers must know.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_api::reports::Downtime;
+use groundswell_application::migration;
 use groundswell_application::plan::rollback;
 use groundswell_explain::health::effects::{Effects, of_switch};
 use groundswell_protocol::identity::NodeId;
@@ -282,9 +284,34 @@ impl<'a> Step<'a> {
             return;
         }
         add_downtime(&self.target.manifest, effects);
-        if self.component.history.present(&self.audience).iter().any(|release| release.manifest.migrates) {
-            effects.lines.push("no migration is undone".to_owned());
+        effects.lines.extend(self.describe_migration());
+    }
+
+    /// Says where the data from before the present release's migration is, if that has one.
+    fn describe_migration(&self) -> Option<String> {
+        let model = &self.component.fleet.model;
+        let present = model.present(&self.component.name, &self.audience);
+        let release = present.into_iter().find(|release| release.manifest.migrates)?;
+
+        let mut saved = BTreeSet::new();
+        if release.definition.state.is_some() && self.restoring().is_none() {
+            saved.insert(release.component());
         }
+        for environment in model.environments(&self.audience) {
+            let databases = migration::reached(model, release, environment);
+            saved.extend(databases.into_iter().map(|(database, _)| database.component()));
+        }
+        let lists: Vec<String> = saved.iter().map(|name| format!("`swell snapshot list {name}`")).collect();
+        if !lists.is_empty() {
+            return Some(format!(
+                "no migration is undone; for the data from before it, see {}",
+                lists.join(", ")
+            ));
+        }
+        if self.restoring().is_some() {
+            return Some("its state is restored as it was before the migration".to_owned());
+        }
+        Some("no migration is undone".to_owned())
     }
 
     /// Adds what the clients of a further process notice, if it has any.

@@ -198,6 +198,7 @@ fn list_on_machine(
 fn row(listed: &ListedSnapshot, names: &Admitted) -> [String; 7] {
     let SnapshotView { snapshot, pinned } = &listed.view;
     let reason = match snapshot.reason {
+        Reason::Switch if snapshot.before_migration.is_some() => "before a migration",
         Reason::Switch => "switch",
         Reason::BeforeRestore => "before a restore",
         Reason::Manual => "manual",

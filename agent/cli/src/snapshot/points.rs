@@ -54,6 +54,7 @@ pub(super) struct ListedPoint<'a> {
     is_in_backup: bool,
     set_aside: Option<SetAside>,
     is_before_restore: bool,
+    is_before_migration: bool,
     is_superseded: bool,
     is_incomplete: bool,
 }
@@ -186,6 +187,9 @@ impl Points {
         } else if point.is_before_restore {
             remarks.push("before a restore");
         }
+        if point.is_before_migration {
+            remarks.push("before a migration");
+        }
         if self.history.is_superseded(point) {
             remarks.push("superseded");
         }
@@ -208,6 +212,7 @@ impl Points {
             is_in_backup: false,
             set_aside: point.set_aside,
             is_before_restore: point.is_before_restore,
+            is_before_migration: point.is_before_migration,
             is_superseded: self.history.is_superseded(point),
             is_incomplete: point.is_incomplete,
         };

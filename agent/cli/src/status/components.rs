@@ -150,8 +150,8 @@ pub(crate) fn describe_written_files(written: &WrittenView, node: &Status) -> St
     };
     format!(
         "{} {version} writes into its version's directory: {}{more}. The next version begins without that: the \
-         program must keep it in the directory that STATE_DIRECTORY names, or [state] must list it in \
-         `project_folders` or `project_files`. If something else has changed them, `swell deploy --force` repairs them",
+         definition needs [state], and the program must keep it in $STATE_DIRECTORY, or in `project_folders` or \
+         `project_files`. If something else has changed them, `swell deploy --force` repairs them",
         written.component,
         written.paths.join(", ")
     )

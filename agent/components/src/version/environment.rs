@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::variable_name;
+use groundswell_release::definition::{STATE_VARIABLE, variable_name};
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::image::ROOTS_VARIABLE;
 use groundswell_running::service::tool::SYSTEM_PATH;
@@ -97,6 +97,9 @@ impl Version {
         if self.definition.container().is_none() {
             for (name, folder) in self.folders.variables() {
                 variables.insert(name.to_owned(), folder.display().to_string());
+            }
+            if let Some(stand_in) = &self.closed_state {
+                variables.insert(STATE_VARIABLE.to_owned(), stand_in.display().to_string());
             }
             variables.insert("SWELL_SLOT".to_owned(), self.base.slot.display().to_string());
         }

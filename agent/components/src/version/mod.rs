@@ -6,6 +6,7 @@
 mod environment;
 mod project_state;
 mod runner;
+mod state_directory;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -57,6 +58,8 @@ pub(crate) struct Version {
     /// What `${NAME}` may stand for.
     variables: BTreeMap<String, String>,
     folders: Folders,
+    /// What its programs get as `$STATE_DIRECTORY`, if they must not write there.
+    closed_state: Option<PathBuf>,
     /// Decides which links are followed on the way to its writable and mounted paths.
     pub(crate) bounds: Bounds,
 }
@@ -119,6 +122,7 @@ impl Version {
             tree: slot.tree,
             name,
             bounds: bounds_of(config, Some(&definition), data),
+            closed_state: state_directory::stand_in(&definition, &config.name, &folders.state),
             definition,
             is_released: released.is_some(),
             runner,
@@ -144,9 +148,11 @@ impl Version {
             }
         }
         if self.definition.container().is_none() {
-            for (_, folder) in self.folders.variables() {
-                self.base.sandbox.writable.push(folder.to_owned());
+            let Folders { state, cache, logs } = self.folders.clone();
+            if self.closed_state.is_none() {
+                self.base.sandbox.writable.push(state);
             }
+            self.base.sandbox.writable.extend([cache, logs]);
         }
     }
 

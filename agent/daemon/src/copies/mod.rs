@@ -13,6 +13,7 @@ mod tar_orders;
 #[cfg(test)]
 mod tests;
 mod transfers;
+mod undeclared;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -50,6 +51,8 @@ pub(crate) struct Copies {
     store: CopyStore,
     /// How the copies of this machine's own components fare.
     views: Mutex<BTreeMap<ComponentName, CopyView>>,
+    /// The views of those that have files, but no `[state]`.
+    undeclared: Mutex<Vec<CopyView>>,
     /// Fetches take turns, since they share one folder.
     fetch_lock: tokio::sync::Mutex<()>,
     /// The copy from a backup that an operator is about to send.
@@ -81,6 +84,7 @@ impl Copies {
             data: config.data.clone(),
             store: CopyStore::new(config.data.join("copies"), Some(budget)),
             views: Mutex::default(),
+            undeclared: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
             expected: Mutex::default(),
             offers: Offers::default(),
@@ -100,6 +104,7 @@ impl Copies {
         let mut components = self.statuses.subscribe();
         let mut started = BTreeSet::new();
         let mut senders = JoinSet::new();
+        senders.spawn(Arc::clone(&self).watch_undeclared());
         loop {
             for (name, status) in components.borrow_and_update().iter() {
                 if started.insert(name.clone()) {
@@ -114,7 +119,9 @@ impl Copies {
 
     /// Returns how the copies of this machine's components fare.
     pub(crate) fn views(&self) -> Vec<CopyView> {
-        self.lock_views().values().cloned().collect()
+        let mut views = self.undeclared_views();
+        views.extend(self.lock_views().values().cloned());
+        views
     }
 
     fn lock_views(&self) -> MutexGuard<'_, BTreeMap<ComponentName, CopyView>> {

@@ -22,6 +22,7 @@ use crate::firewall::{clients_of, servers_of};
 use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
+use crate::migration_snapshots::databases_of;
 use crate::node::find_manifest;
 use crate::process::VERSION;
 use crate::secret_keys::may_read;
@@ -62,6 +63,9 @@ impl Agent {
                 respond(answer, clients_of(names, &ring, &self.node, &self.links.peers));
             }
             Request::Servers(answer) => respond(answer, servers_of(&self.node, &self.links.peers)),
+            Request::Databases(migration, runner, answer) => {
+                respond(answer, databases_of(&migration, runner, &self.node, &self.links.peers));
+            }
             Request::Component(name, answer) => respond(answer, self.components.describe(&name)),
 
             Request::Submit(fact, answer) => self.submit(fact, answer),
@@ -85,6 +89,9 @@ impl Agent {
             Request::Act(component, action, answer) => self.act(component, action, answer),
             Request::Run(component, wanted, answer) => {
                 self.shared.schedules.run(&self.components, &component, wanted, answer);
+            }
+            Request::SaveForMigration(component, migration, answer) => {
+                self.components.save_for_migration(&component, migration, answer);
             }
             Request::Migrate { rollout, component, lease, answer } => {
                 self.components.migrate(&self.node, rollout, &component, lease, answer);

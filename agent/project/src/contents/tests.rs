@@ -181,7 +181,7 @@ fn a_link_into_the_rest_of_the_repository_becomes_a_copy() {
 #[test]
 fn the_command_gets_plain_variables_and_its_changes_are_named() {
     let fixture = Fixture::new("put plain; commit");
-    let definition = "environment = { A = 'plain', B = '${STATE_DIRECTORY}', PATH = '/nowhere' }\nbuild.command = 'cat /dev/null > $A$B'";
+    let definition = "environment = { A = 'plain', B = '${CACHE_DIRECTORY}', PATH = '/nowhere' }\nbuild.command = 'cat /dev/null > $A$B'";
     let (files, output) = fixture.make(definition).unwrap();
     assert_eq!(files, "plain");
     assert_eq!(output.warnings, ["the build has changed committed files: plain"]);

@@ -5,6 +5,7 @@ mod executable;
 mod own_keys;
 mod package_logins;
 pub mod programs;
+mod state_directory;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use crate::lent;
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 pub use own_keys::holds_key;
+pub use state_directory::file_with_state_variable;
 pub use survey::Survey;
 
 /// The file that marks a folder as a backup of a fleet, and names its format.

@@ -138,8 +138,11 @@ pub(super) struct DefinitionFile {
     /// With `kind = "config"`: the service whose ports, process and metrics the plan's probes and rules judge.
     /// Default: the first by name of those that read these settings.
     judged_by: Option<ComponentName>,
-    /// The data that the agent snapshots.
+    /// The data that the agent snapshots. Without it or `disposable_state`, `$STATE_DIRECTORY` cannot be written.
     state: Option<StateFile>,
+    /// Instead of `[state]`: each machine has a `$STATE_DIRECTORY` that lasts across versions, but is in no snapshot or
+    /// backup. Default: `false`.
+    disposable_state: bool,
     /// Commands that run around a switch of versions.
     hooks: HooksFile,
     /// Commands that an operator can run with `swell component task`, as in `reindex = ["./server", "reindex"]`. A task
@@ -202,8 +205,8 @@ struct StateFile {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HooksFile {
-    /// Runs once for each release and environment, on one machine, before any machine switches. If it fails, the
-    /// rollout stops.
+    /// Runs once for each release and environment, on one machine, before any machine switches, and after a
+    /// snapshot of the state that it can reach. If either fails, the rollout stops.
     migrate: Option<Vec<String>>,
     /// Runs before each snapshot of the running service, for example to write a dump into its state.
     backup: Option<Vec<String>>,
@@ -343,6 +346,8 @@ impl DefinitionFile {
             secrets: self.secrets,
             reload: self.reload,
             state: state.map(StateFile::into_state),
+            has_disposable_state: self.disposable_state,
+            closes_state_directory: false,
             hooks: self.hooks.into_hooks(),
             heal: Some(self.heal.into_heal()),
         }

@@ -44,7 +44,7 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         | "livenessprobe" => "use [ready] and [live]",
         "dependson" | "requires" | "after" | "wants" | "dependencies" => "use [needs], as in db = \"1.4\"",
         "volumes" | "statedirectory" | "data" => {
-            "use $STATE_DIRECTORY, and [state] for snapshots and `project_folders`; an image has `volumes` in [container]"
+            "add [state], and use $STATE_DIRECTORY or `project_folders`; an image has `volumes` in [container]"
         }
         "dockerfile" | "containerfile" => "write image = \"Dockerfile\"",
         "restart" | "restartpolicy" => "use [heal]",

@@ -32,6 +32,7 @@ mod reload;
 mod replicas;
 mod rules;
 mod state;
+mod state_directory;
 mod tasks;
 pub mod template;
 #[cfg(test)]
@@ -65,6 +66,7 @@ pub use reload::{Reload, ReloadBy};
 pub use replicas::{PlacementRules, ReplicaCount};
 pub use rules::{is_secret_name, variable_name};
 pub use state::text_for_new_release;
+pub use state_directory::{STATE_VARIABLE, StateTable};
 pub use tasks::schedule_warnings;
 pub use types::*;
 pub use upgrade::{Upgrade, check_upgrade_name};
@@ -117,11 +119,13 @@ impl Definition {
         let tables = std::mem::take(&mut file.processes);
         let mut definition = file.into_definition(folder, &mut mistakes);
         if let Some(written) = &mut definition.state {
-            written.is_live = state::has_live_mark(text);
+            written.is_live = state::has_mark(text, state::LIVE_MARK);
         }
         if closing::has_closed_mark(text) {
             definition.close_ports();
         }
+        definition.closes_state_directory =
+            definition.leaves_state_undeclared() && state::has_mark(text, state_directory::CLOSED_MARK);
         mistakes.extend(definition.contradictions());
         if diagnostics.has_errors() {
             // These may only follow from the entries that were left out.
@@ -149,6 +153,11 @@ impl Definition {
         // Each process would repeat the mistakes that it inherits.
         if !tables.is_empty() && !diagnostics.has_errors() {
             definition.processes = processes::read(tables, &definition, folder, tree, &mut diagnostics);
+        }
+        if origin == Origin::New && !diagnostics.has_errors() {
+            for (key, why) in definition.uses_of_undeclared_state() {
+                diagnostics.add_error(diagnostics.span_of(&key), why);
+            }
         }
         if diagnostics.has_errors() { Err(diagnostics.into_errors()) } else { Ok(definition) }
     }

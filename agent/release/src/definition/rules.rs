@@ -121,6 +121,7 @@ impl Definition {
         found.extend(self.host_contradictions());
         found.extend(self.replica_contradictions());
         found.extend(self.failover_mistakes());
+        found.extend(self.disposable_state_contradictions());
         found.extend(self.runs.contradictions(self));
         found.extend(self.installs.contradictions(self));
         found

@@ -8,24 +8,28 @@ use std::time::Duration;
 
 use super::closing::close_text;
 use super::mistakes::{Mistake, bad_times, goes_up, mistakes_if};
+use super::state_directory::CLOSED_MARK;
 use super::types::{Definition, Hook, State, SwitchMode};
 
 /// This line is signed with releases, so it must not change.
-const LIVE_MARK: &str = "#swell: live-snapshots";
+pub(super) const LIVE_MARK: &str = "#swell: live-snapshots";
 /// It leaves two thirds of a quarter of an hour for making the snapshot, a retry, and sending the copy.
 const LIVE_INTERVAL: Duration = Duration::from_secs(300);
 /// That of earlier releases with a `backup` hook.
 const HOOK_INTERVAL: Duration = Duration::from_secs(600);
 const FREEZE_MAX: Duration = Duration::from_secs(10);
 
-pub(super) fn has_live_mark(text: &str) -> bool {
-    text.lines().any(|line| line == LIVE_MARK)
+pub(super) fn has_mark(text: &str, mark: &str) -> bool {
+    text.lines().any(|line| line == mark)
 }
 
 /// Returns a definition's text as the manifest of a new release has it.
 pub fn text_for_new_release(text: &str) -> String {
     let Ok(written) = Definition::parse(text) else { return text.to_owned() };
     let text = &close_text(text, &written);
+    if written.leaves_state_undeclared() && !written.closes_state_directory {
+        return format!("{text}\n{CLOSED_MARK}\n");
+    }
     if written.state.is_none() || written.has_live_snapshots() {
         return text.to_owned();
     }
@@ -50,6 +54,7 @@ impl Definition {
         if let Some(state) = &mut self.state {
             state.is_live = true;
         }
+        self.closes_state_directory = self.leaves_state_undeclared();
         self
     }
 
@@ -157,7 +162,7 @@ mod tests {
         assert_eq!(Definition::parse(text).unwrap().snapshot_interval(), None);
         assert_eq!(released(text).snapshot_interval(), Some(LIVE_INTERVAL));
         assert_eq!(released("run = 's'\nstate.every = '0s'").snapshot_interval(), None);
-        assert_eq!(text_for_new_release("run = 's'"), "run = 's'");
+        assert_eq!(released("run = 's'").snapshot_interval(), None);
     }
 
     #[test]

@@ -76,6 +76,10 @@ pub struct Definition {
     pub reload: Reload,
     /// Without it no snapshot is made at a switch.
     pub state: Option<State>,
+    /// What it keeps in `$STATE_DIRECTORY` may be lost.
+    pub has_disposable_state: bool,
+    /// It declares no state, and so cannot write to `$STATE_DIRECTORY`. Releases up to 0.5.0 can.
+    pub closes_state_directory: bool,
     pub hooks: Hooks,
     /// Commands that run on an operator's request, by name.
     pub tasks: BTreeMap<String, Vec<String>>,

@@ -22,6 +22,7 @@ pub struct Point {
     pub set_aside: Option<SetAside>,
     /// It is what a restore has replaced.
     pub is_before_restore: bool,
+    pub is_before_migration: bool,
     pub kept: Vec<Kept>,
 }
 
@@ -43,6 +44,7 @@ impl Point {
             is_incomplete: snapshot.left_out.is_some(),
             set_aside: snapshot.set_aside,
             is_before_restore: snapshot.reason == Reason::BeforeRestore,
+            is_before_migration: snapshot.before_migration.is_some(),
             kept: vec![Kept::Snapshot { machine, id: snapshot.id }],
         }
     }
@@ -56,6 +58,7 @@ impl Point {
             is_incomplete: head.is_incomplete,
             set_aside: None,
             is_before_restore: false,
+            is_before_migration: false,
             kept: vec![kept],
         }
     }
@@ -66,6 +69,7 @@ impl Point {
         self.is_incomplete |= other.is_incomplete;
         self.set_aside = self.set_aside.or(other.set_aside);
         self.is_before_restore |= other.is_before_restore;
+        self.is_before_migration |= other.is_before_migration;
         self.kept.extend(other.kept);
     }
 

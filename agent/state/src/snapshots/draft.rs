@@ -9,6 +9,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
+use groundswell_api::snapshots::Migration;
 use groundswell_protocol::state::{DatasetId, Position};
 use groundswell_units::clock::unix_ms;
 
@@ -68,6 +69,11 @@ impl Draft {
     /// Names the maintenance job that will remove it.
     pub fn set_job(&mut self, job: Option<String>) {
         self.snapshot.job = job;
+    }
+
+    /// Names the migration that it precedes.
+    pub fn set_migration(&mut self, migration: Option<Migration>) {
+        self.snapshot.before_migration = migration.map(Box::new);
     }
 
     /// Gives it its place in a dataset's history.

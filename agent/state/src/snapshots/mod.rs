@@ -29,6 +29,7 @@ mod folder;
 mod import;
 mod index;
 mod limits;
+mod migrations;
 pub mod mirror;
 mod packer;
 mod packing;
@@ -65,6 +66,7 @@ pub use groundswell_api::snapshots::{Reason, SetAside, Snapshot};
 pub(crate) use import::Foreign;
 use index::{Part, Record};
 pub use limits::Limits;
+pub use migrations::pinned_by_migrations;
 pub use tar_files::Place;
 
 use groundswell_storage::beneath::Bounds;

@@ -6,19 +6,22 @@ use std::os::unix::fs::MetadataExt;
 use groundswell_protocol::state::history::{Point, expired, next_to_thin};
 
 use super::error::{At, SnapshotError};
-use super::{KEPT, Reason, Snapshot, Snapshots, write_durably};
+use super::{KEPT, Reason, Snapshot, Snapshots, pinned_by_migrations, write_durably};
 use crate::room::Disk;
 
 /// Has the id of the newest snapshot that was read and found intact.
 const VERIFIED: &str = "verified";
 
 impl Snapshots {
-    /// Of the snapshots made for switches, keeps the newest `keep` and pinned ones. Returns the ids of those removed.
+    /// Of the snapshots made for switches and migrations, keeps the newest `keep` and pinned ones. Returns
+    /// the ids of those removed.
     pub fn prune(&self, keep: usize, pinned: &[u64]) -> Result<Vec<u64>, SnapshotError> {
         let Some(_lock) = self.lock()? else { return Ok(Vec::new()) };
-        let automatic = self.list()?.into_iter().rev().filter(|snapshot| self.is_of_switch(snapshot));
+        let all = self.list()?;
+        let before_migrations = pinned_by_migrations(&all);
+        let automatic = all.into_iter().rev().filter(|snapshot| self.is_of_switch(snapshot));
         let mut ids: Vec<u64> = automatic.skip(keep).map(|old| old.id).collect();
-        ids.retain(|id| !pinned.contains(id) && !self.is_needed(*id));
+        ids.retain(|id| !pinned.contains(id) && !before_migrations.contains(id) && !self.is_needed(*id));
         self.discard(&ids)?;
         Ok(ids)
     }
@@ -70,10 +73,15 @@ impl Snapshots {
         }
         let needed = self.room_needed(&measure);
 
+        let before_migrations = pinned_by_migrations(&history);
         history.retain(|snapshot| is_scheduled(snapshot) || self.is_of_switch(snapshot));
         while Disk::of(&self.root).at(&self.root)?.is_short(needed) {
             let verified = self.newest_verified();
-            let is_spared = |id: u64| self.is_needed(id) || [verified, to_restore].contains(&Some(id));
+            let is_spared = |id: u64| {
+                self.is_needed(id)
+                    || before_migrations.contains(&id)
+                    || [verified, to_restore].contains(&Some(id))
+            };
             let spared: Vec<usize> =
                 (0..history.len()).filter(|index| is_spared(history[*index].id)).collect();
             let Some(index) = next_to_thin(&points(&history), &spared) else { break };

@@ -171,7 +171,7 @@ fn settings_are_not_published_while_their_reader_waits_for_its_part_of_a_bundle(
 fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signed_commands() {
     let mut fleet = begin(2);
     let definition = "name = 'jobs'\nrun = ['sh', '-c', 'echo kept > $STATE_DIRECTORY/file; exec sleep 600']\n\
-                      tasks = { count = ['sh', '-c', 'seq 3; echo $SWELL_VERSION >&2'], fail = ['false'], none = ['none'] }";
+                      disposable_state = true\ntasks = { count = ['sh', '-c', 'seq 3; echo $SWELL_VERSION >&2'], fail = ['false'], none = ['none'] }";
     fleet.write("jobs/component.toml", definition);
     fleet.exits("deploy jobs --yes --plan quick.toml --release-version 7", 0);
     fleet.kill(1);

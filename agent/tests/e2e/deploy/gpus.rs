@@ -17,7 +17,7 @@ fn versions_that_do_not_fit_together_are_switched_in_turn_and_the_deployment_say
     let deploy = |version: &str, resources: &str, parts: &[&str]| {
         // A version that starts beside another does not get the lock.
         let script =
-            "cd $STATE_DIRECTORY; exec 9>gpu; flock -n 9 && echo $SWELL_VERSION >>alone; exec sleep 600";
+            "cd $CACHE_DIRECTORY; exec 9>gpu; flock -n 9 && echo $SWELL_VERSION >>alone; exec sleep 600";
         let definition = format!(
             "name = 'jobs'\nrun = ['sh', '-c', '{script}']\nports.http = '{address}'\n[resources]\n{resources}"
         );
@@ -28,5 +28,5 @@ fn versions_that_do_not_fit_together_are_switched_in_turn_and_the_deployment_say
     deploy("2", "gpus = 1", &["has drained jobs and switched in turn, since it wants 1 GPU, and 0 are free"]);
     let text = deploy("3", "gpus = 1\ngpu_memory = '4 GiB'", &[]);
     assert!(!text.contains("has drained"), "{text}");
-    assert_eq!(read(fleet.machine(0).data("state/jobs/alone")), "1\n2\n");
+    assert_eq!(read(fleet.machine(0).data("cache/jobs/alone")), "1\n2\n");
 }

@@ -8,7 +8,7 @@ use crate::support::{Fleet, read, until};
 const DEPLOY: &str = "deploy jobs --yes --plan quick.toml";
 
 fn runs(fleet: &Fleet, machine: usize) -> String {
-    read(fleet.machine(machine).data("state/jobs/runs"))
+    read(fleet.machine(machine).data("cache/jobs/runs"))
 }
 
 fn until_it_runs(fleet: &Fleet, machine: usize, expected: &str) {
@@ -24,7 +24,7 @@ fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_is_off(
         (
             "jobs/component.toml",
             "name = 'jobs'\nconfig = ['secrets']\nenvironment.WORD = '${secret:word}'\n\
-             run = ['sh', '-c', 'echo -n $SWELL_VERSION $WORD > $STATE_DIRECTORY/runs; exec sleep 600']",
+             run = ['sh', '-c', 'echo -n $SWELL_VERSION $WORD > $CACHE_DIRECTORY/runs; exec sleep 600']",
         ),
         ("jobs/secrets/component.toml", "kind = 'config'"),
         ("word", "hushed"),

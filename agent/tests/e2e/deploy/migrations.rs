@@ -35,7 +35,7 @@ fn it_is_killed_without_its_agent_before_another_machine_repeats_it() {
     // The first hangs, in a process that has left its group. The second says whether that still lives.
     write_version(
         &fleet,
-        r#"if [ -e $LOG.first ]; then test -e /proc/$(cat $LOG.first) && echo together >> $LOG; echo again >> $LOG; else setsid sleep 600 & echo $STATE_DIRECTORY > $LOG.where; echo $! > $LOG.first; wait; fi"#,
+        r#"if [ -e $LOG.first ]; then test -e /proc/$(cat $LOG.first) && echo together >> $LOG; echo again >> $LOG; else setsid sleep 600 & echo $CACHE_DIRECTORY > $LOG.where; echo $! > $LOG.first; wait; fi"#,
     );
     fleet.exits("deploy jobs --yes --plan quick.toml --release-version 1 --detach", 0);
     let pid: u32 = until("the first attempt", || fleet.read("log.first").trim().parse().ok());

@@ -12,7 +12,7 @@ use crate::support::{Fleet, SWELL, component, free_address, set_mode, until};
 const DB: u32 = 1;
 const WEB: u32 = 2;
 const OTHER: u32 = 3;
-const SERVER: &str = "echo $PORT >$STATE_DIRECTORY/port; exec /usr/bin/python3 -m http.server $PORT";
+const SERVER: &str = "echo $PORT >$CACHE_DIRECTORY/port; exec /usr/bin/python3 -m http.server $PORT";
 /// It listens on all addresses, and answers with the interface that it is tied to and the client that it is told of.
 const REPORTER: &str = r#"
 import http.server, os, socket
@@ -86,7 +86,7 @@ fn a_port_admits_only_its_clients_until_it_is_given_up() {
     assert!(connects(WEB, address) && !connects(OTHER, address));
     fleet.until_prints("status", "connections to db were rejected");
 
-    let inner = std::fs::read_to_string(fleet.machine(0).data("state/db/port")).unwrap();
+    let inner = std::fs::read_to_string(fleet.machine(0).data("cache/db/port")).unwrap();
     let inner = SocketAddr::new(address.ip(), inner.trim().parse().unwrap());
     assert!(connects(DB, inner) && !connects(WEB, inner));
     assert!(TcpStream::connect(("127.0.0.2", inner.port())).is_err());

@@ -8,8 +8,8 @@ const DEPLOY: &str = "deploy shop --yes --plan quick.toml";
 const WORK: &str = r#"
 echo hello from $SWELL_COMPONENT
 echo start $SWELL_COMPONENT $SWELL_VERSION >> $LOG
-echo -n $SWELL_VERSION > $STATE_DIRECTORY/runs
-trap 'sleep 0.2; echo -n ended > $STATE_DIRECTORY/runs; exit' TERM
+echo -n $SWELL_VERSION > $CACHE_DIRECTORY/runs
+trap 'sleep 0.2; echo -n ended > $CACHE_DIRECTORY/runs; exit' TERM
 while true; do sleep 600 & wait; done
 "#;
 const RUN: &str = "run = ['sh', 'work.sh']";
@@ -25,7 +25,7 @@ fn write_shop(fleet: &Fleet, more: &str) {
 }
 
 fn runs(fleet: &Fleet, machine: usize, component: &str) -> String {
-    read(fleet.machine(machine).data(&format!("state/{component}/runs")))
+    read(fleet.machine(machine).data(&format!("cache/{component}/runs")))
 }
 
 #[test]

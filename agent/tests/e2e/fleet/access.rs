@@ -113,13 +113,13 @@ fn a_command_needs_permission_and_ends_with_its_key_or_its_line() {
     assert_eq!(exit_code(child), Some(REFUSED));
     until_gone(pid.parse().unwrap());
 
-    let import = "trap '' HUP; echo $$; cat && touch $STATE_DIRECTORY/committed";
+    let import = "trap '' HUP; echo $$; cat && touch $CACHE_DIRECTORY/committed";
     let (child, pid) = begin(&fleet, shell(&fleet, "@b", import));
     fleet.kill("b");
     assert_eq!(exit_code(child), Some(UNREACHABLE));
     until_gone(pid.parse().unwrap());
     assert!(
-        !fleet.machine("b").data("state/web/committed").exists(),
+        !fleet.machine("b").data("cache/web/committed").exists(),
         "it took the cut for the end of its input"
     );
 }
@@ -167,6 +167,6 @@ fn a_device_is_reached_from_its_hub_and_from_another_member() {
     fleet.ok("reload @k");
     release_web(&fleet, "1", "", "");
     for agent in ["a", "b"] {
-        fleet.until_prints(&format!("run web --machine k @{agent} -- printenv STATE_DIRECTORY"), "/k/data/");
+        fleet.until_prints(&format!("run web --machine k @{agent} -- printenv CACHE_DIRECTORY"), "/k/data/");
     }
 }

@@ -11,18 +11,18 @@ fn one_screen_has_the_cause_first_and_its_last_lines_for_those_who_may_read_them
         fleet.start(name);
     }
     fleet.admit(&["a", "b"]);
-    let database = r#"while [ ! -e "$STATE_DIRECTORY/gone" ]; do sleep 0.2; done; exec no-such-database"#;
+    let database = r#"while [ ! -e "$CACHE_DIRECTORY/gone" ]; do sleep 0.2; done; exec no-such-database"#;
     fleet.release("db", "1", database, "");
     let application = r#"
 environment.DATABASE_URL = "redis://db.swell.internal:6379"
-ready = { exec = ["sh", "-c", "! test -e \"$STATE_DIRECTORY/ill\""], period = "500ms", failures = 1, timeout = "30 s" }
+ready = { exec = ["sh", "-c", "! test -e \"$CACHE_DIRECTORY/ill\""], period = "500ms", failures = 1, timeout = "30 s" }
 "#;
     fleet.release("web", "1", SLEEPS, application);
 
     // The application's trouble is the older one, so only its use of the database puts it second.
-    fleet.write("b/data/state/web/ill", "");
+    fleet.write("b/data/cache/web/ill", "");
     fleet.until_prints("status @a", "try   swell component restart web");
-    fleet.write("b/data/state/db/gone", "");
+    fleet.write("b/data/cache/db/gone", "");
     let status = fleet.until_output("status @a", |status| {
         ["no-such-database", "first fix db", "keeps starting it"].iter().all(|words| status.contains(words))
     });

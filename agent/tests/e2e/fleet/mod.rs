@@ -15,6 +15,7 @@ mod limited_keys;
 mod lost_state;
 mod machine_faults;
 mod many_devices;
+mod migration_snapshots;
 mod moving_state;
 mod on_call;
 mod on_call_at_scale;
@@ -30,6 +31,7 @@ mod retirement;
 mod s3;
 mod self_update;
 mod standing_orders;
+mod undeclared_state;
 mod unknown_versions;
 
 use crate::support::{Fleet, SLEEPS};

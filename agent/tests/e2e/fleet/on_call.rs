@@ -9,11 +9,11 @@ use rustix::process::Signal;
 use super::release_web;
 use crate::support::{Fleet, set_mode, until};
 
-/// It is ready unless its state has the file `ill`, which a start and the task remove.
-pub(crate) const SERVER: &str = r#"rm -f "$STATE_DIRECTORY/ill"; echo "Started with a timeout"; echo other"#;
+/// It is ready unless its cache has the file `ill`, which a start and the task remove.
+pub(crate) const SERVER: &str = r#"rm -f "$CACHE_DIRECTORY/ill"; echo "Started with a timeout"; echo other"#;
 pub(crate) const DEFINITION: &str = r#"
-ready = { exec = ["sh", "-c", "! test -e \"$STATE_DIRECTORY/ill\""], failures = 1, timeout = "30 s" }
-tasks.cure = ["sh", "-c", "rm \"$STATE_DIRECTORY/ill\""]
+ready = { exec = ["sh", "-c", "! test -e \"$CACHE_DIRECTORY/ill\""], failures = 1, timeout = "30 s" }
+tasks.cure = ["sh", "-c", "rm \"$CACHE_DIRECTORY/ill\""]
 "#;
 
 fn fleet_of_three() -> Fleet {
@@ -28,7 +28,7 @@ fn trouble_is_seen_from_any_member_and_mended_by_the_command_that_it_names() {
     let mut fleet = fleet_of_three();
     let well = fleet.ok("status");
     assert!(well.contains("nothing needs attention\n") && well.lines().count() < 24, "{well}");
-    fleet.write("c/data/state/web/ill", "");
+    fleet.write("c/data/cache/web/ill", "");
     fleet.until_prints("status @b", "! web is unhealthy on c\n");
     let item = &fleet.json("status @b")["attention"][0];
     assert!(
@@ -112,7 +112,7 @@ fn one_message_tells_of_a_trouble_after_its_silence_and_one_of_its_end() {
     }
     fleet.says("notifications silence wbe", 4, &["did you mean web?"]);
     fleet.ok("notifications silence web --for 1h --reason known");
-    fleet.write("c/data/state/web/ill", "");
+    fleet.write("c/data/cache/web/ill", "");
     until("an open matter", || {
         ["a", "b"]
             .iter()

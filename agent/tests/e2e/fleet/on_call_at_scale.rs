@@ -35,7 +35,7 @@ fn measure(fleet: &Fleet, machines: usize) {
         let reader = name(round / 2 * machines / 4);
         let status = format!("status @{reader}");
         let began = Instant::now();
-        fleet.write(&format!("{ill}/data/state/web/ill"), "");
+        fleet.write(&format!("{ill}/data/cache/web/ill"), "");
         fleet.until_prints(&status, &format!("! web is unhealthy on {ill}\n"));
         let seen = began.elapsed();
         let began = Instant::now();

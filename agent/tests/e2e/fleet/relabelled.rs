@@ -7,6 +7,7 @@ use crate::support::{Fleet, read, until};
 const PLAN: &str =
     "ladder = [{ permille = 1000 }]\nwhole_waves = true\nbeacon_ms = 500\nbake_s = 0\ntrial_s = 1";
 const RUN: &str = "run = ['sh', '-c', 'echo printed in $MARK; echo \"[$MARK$(cat $STATE_DIRECTORY/mark)]\" >> $CACHE_DIRECTORY/starts; exec sleep 600']";
+const DISPOSABLE: &str = "disposable_state = true";
 
 fn move_to(fleet: &Fleet, machine: &str, environment: &str) {
     fleet.ok(&format!("fleet enrol {machine} --labels ring={environment} --applications leave @a"));
@@ -32,7 +33,7 @@ fn until_started_with(fleet: &Fleet, marks: &[&str]) {
 
 #[test]
 fn a_release_for_all_starts_again_only_with_the_new_environments_variables() {
-    let fleet = begin("");
+    let fleet = begin(DISPOSABLE);
     for ring in ["production", "staging"] {
         fleet.ok(&format!("env set web MARK={ring} --ring {ring} --plan plan.toml @a"));
     }
@@ -75,7 +76,7 @@ fn data_outlasts_the_other_environments_purge_and_is_used_again_after_moving_bac
 
 #[test]
 fn healing_does_not_return_to_the_former_environments_version() {
-    let fleet = begin("");
+    let fleet = begin(DISPOSABLE);
     fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
     let frail = "run = ['sh', '-c', 'until test -e $CACHE_DIRECTORY/broken; do sleep 0.1; done; exit 7']";
     let heal = "heal = { restarts = 1, then = ['previous', 'stop'] }";
@@ -113,7 +114,7 @@ fn a_renaming_is_refused_while_a_service_may_not_start_on_its_data() {
 #[test]
 #[ignore = "long"]
 fn a_version_without_state_does_not_start_on_the_former_environments_data() {
-    let fleet = begin("");
+    let fleet = begin(DISPOSABLE);
     fleet.ok("deploy web --yes --plan plan.toml --ring production @a");
     fleet.write("web/component.toml", format!("name = 'web'\n{RUN}\n[state]"));
     fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");

@@ -26,8 +26,8 @@ fn commands_work_over_one_login() {
 #[test]
 fn output_is_for_the_keys_that_its_machine_names() {
     let fleet = Fleet::joined(&["a", "b"]);
-    release_web(&fleet, "1", "echo $STATE_DIRECTORY", "");
-    fleet.until_prints("logs web --on B @a", "/b/data/state/web");
+    release_web(&fleet, "1", "echo $CACHE_DIRECTORY", "");
+    fleet.until_prints("logs web --on B @a", "/b/data/cache/web");
     fleet.says("logs db --on b @a", 4, &["does not have db"]);
     fleet.says("logs web --on b --key fleet/keys/release.key @a", 6, &["log_readers"]);
     fleet

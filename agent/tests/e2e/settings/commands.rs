@@ -82,7 +82,7 @@ fn relabelled_to_staging(label: &str) -> Fleet {
     fleet.write("web/component.toml", "run = ['sh', 'server']\nconfig = ['site']");
     for (version, audience) in [("1", String::new()), ("2", format!(" --{label} staging"))] {
         let notes =
-            format!("echo {version} $(cat $SWELL_CONFIG_SITE/db.txt) >> $STATE_DIRECTORY/starts\n{SLEEPS}");
+            format!("echo {version} $(cat $SWELL_CONFIG_SITE/db.txt) >> $CACHE_DIRECTORY/starts\n{SLEEPS}");
         fleet.write("web/server", &notes);
         fleet.ok(&format!(
             "release build --component web --release-version {version} --tree web --plan plan.toml{audience}"
@@ -112,7 +112,7 @@ fn a_machine_with_other_labels_takes_their_code_only_with_their_settings() {
 }
 
 fn until_staging_runs_with_its_settings(fleet: &Fleet) {
-    let starts = || read(fleet.machine(0).data("state/web/starts"));
+    let starts = || read(fleet.machine(0).data("cache/web/starts"));
     until("staging's code", || starts().ends_with("2 staging\n"));
     assert!(!starts().contains("2 production"), "{}", starts());
 }

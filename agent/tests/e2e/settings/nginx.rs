@@ -17,7 +17,7 @@ http {
     server { listen 127.0.0.1:${value:port}; return ${value:status} "${value:greeting}"; }
 }"#;
 const NGINX: &str =
-    "'nginx', '-e', 'stderr', '-p', '${STATE_DIRECTORY}', '-c', '${SWELL_CONFIG_SITE}/nginx.conf'";
+    "'nginx', '-e', 'stderr', '-p', '${CACHE_DIRECTORY}', '-c', '${SWELL_CONFIG_SITE}/nginx.conf'";
 
 fn begin(machines: usize) -> (Fleet, Vec<SocketAddr>) {
     let fleet = Fleet::running_with(machines, |one| {

@@ -29,7 +29,7 @@ impl Computer {
         write(root.path().join("proc/sys/kernel/random/boot_id"), "0");
         let config = format!("allow.boot = true\nboot.root = '{}'", root.path().display());
         let fleet = begin(1, &config);
-        let db = "test -e $STATE_DIRECTORY/broken && exit 1; echo start >> LOG; trap 'echo stop >> LOG; exit' TERM; while :; do sleep 0.1; done";
+        let db = "test -e $CACHE_DIRECTORY/broken && exit 1; echo start >> LOG; trap 'echo stop >> LOG; exit' TERM; while :; do sleep 0.1; done";
         let db = db.replace("LOG", &root.path().join("log").display().to_string());
         fleet.release("db", "1", &db, "heal.then = []");
         Self { fleet, root, boots: 0 }
@@ -106,7 +106,7 @@ fn a_kernel_is_confirmed_only_when_the_machine_is_back_at_work() {
     computer.fleet.plan = "trial_s = 12".to_owned();
     computer.publish("1", "kernel = 'server'\noptions = 'first'");
     // Its `undrain` must outlast the cleaning that follows the stop.
-    let broken = computer.fleet.data("state/db/broken");
+    let broken = computer.fleet.data("cache/db/broken");
     write(&broken, "");
     assert_eq!(computer.reboot(true), ("start drain stop reboot".to_owned(), "own".to_owned()));
     computer.fleet.until_history("it did not come up, and the boot loader has fallen back");
@@ -180,11 +180,11 @@ fn a_rebooting_machine_keeps_its_place_in_the_budget_and_one_that_stays_away_is_
     let mut fleet = begin(7, "allow.boot = true");
     fleet.plan = "trial_s = 8\nunavailable.zone = '1'".to_owned();
     let definition = "[boot]\ninstall = 'true'\nconfirm = 'true'\nrevert = 'true'\n\
-        verify = ['test', '-e', '${STATE_DIRECTORY}/booted']\nreboot = ['touch', '${STATE_DIRECTORY}/booted']";
+        verify = ['test', '-e', '${CACHE_DIRECTORY}/booted']\nreboot = ['touch', '${CACHE_DIRECTORY}/booted']";
     fleet.add_files("web", "1", &[("component.toml", definition)]);
     fleet.publish("web", "1", "", "");
     let rebooting = |fleet: &Fleet| -> Vec<usize> {
-        (0..7).filter(|index| fleet.machine(*index).data("state/web/booted").exists()).collect()
+        (0..7).filter(|index| fleet.machine(*index).data("cache/web/booted").exists()).collect()
     };
     let first = until("a reboot", || rebooting(&fleet).pop());
     fleet.kill(first);

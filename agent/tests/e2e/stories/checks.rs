@@ -17,12 +17,12 @@ fn with_check(script: &str, limit: &str) -> Fleet {
 
 impl Fleet {
     fn until_check_runs(&self) -> u32 {
-        until("the check's child", || read(self.data("state/web/child")).trim().parse().ok())
+        until("the check's child", || read(self.data("cache/web/child")).trim().parse().ok())
     }
 }
 
 const HANGS: &str =
-    r#"trap "" TERM; setsid sleep 600 & echo $! > $STATE_DIRECTORY/child; echo loading; wait"#;
+    r#"trap "" TERM; setsid sleep 600 & echo $! > $CACHE_DIRECTORY/child; echo loading; wait"#;
 
 #[test]
 fn a_check_has_the_folder_variables_and_port_of_its_version() {

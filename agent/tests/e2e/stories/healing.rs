@@ -7,8 +7,8 @@ use super::{begin, http_service};
 use crate::service::fixture::served_version;
 use crate::support::{SLEEPS, block_on, signal, until_gone, write};
 
-/// Fails while its state has a file that is named after its version.
-const FRAIL: &str = "test -e $STATE_DIRECTORY/$SWELL_VERSION && exit 7; exec sleep 600";
+/// Fails while its cache has a file that is named after its version.
+const FRAIL: &str = "test -e $CACHE_DIRECTORY/$SWELL_VERSION && exit 7; exec sleep 600";
 
 const GIVES_UP: &str = "heal = { restarts = 2, then = ['repair', 'previous', 'stop'] }";
 
@@ -35,8 +35,8 @@ fn healing_restarts_then_repairs_then_goes_back_then_stops() {
     }
     for (file, text, running, step) in [
         ("components/web/active/server", "#!/bin/sh\nexit 1", "2", "as released again"),
-        ("state/web/2", "", "2", "2 keeps failing (exit status: 7): rolling back to version 1"),
-        ("state/web/1", "", "1", "1 keeps failing (exit status: 7) and is left stopped"),
+        ("cache/web/2", "", "2", "2 keeps failing (exit status: 7): rolling back to version 1"),
+        ("cache/web/1", "", "1", "1 keeps failing (exit status: 7) and is left stopped"),
     ] {
         let pid = fleet.until_web_runs(running);
         write(fleet.data(file), text);
@@ -46,7 +46,7 @@ fn healing_restarts_then_repairs_then_goes_back_then_stops() {
     fleet.crash_and_restart(0);
     fleet.until_web("failed", |view| view.state == ComponentState::Failed);
     fleet.until_prints("status", "left stopped");
-    std::fs::remove_dir_all(fleet.data("state/web")).expect("removed");
+    std::fs::remove_dir_all(fleet.data("cache/web")).expect("removed");
     fleet.act("web", &Action::Start);
     fleet.until_web_runs("2");
 }
@@ -58,11 +58,11 @@ fn by_default_a_service_outlasts_its_restarts_and_is_back_with_what_it_needs() {
         fleet.release("web", version, FRAIL, "heal = { restarts = 1 }");
     }
     let pid = fleet.until_web_runs("2");
-    write(fleet.data("state/web/2"), "");
+    write(fleet.data("cache/web/2"), "");
     signal(pid, Signal::KILL);
     fleet.until_web("restarts", |view| view.instances.iter().any(|instance| instance.restarts > 3));
     fleet.until_prints("status", "swell rollback web");
-    std::fs::remove_file(fleet.data("state/web/2")).expect("removed");
+    std::fs::remove_file(fleet.data("cache/web/2")).expect("removed");
     fleet.until_prints("status", "nothing needs attention\n");
     fleet.until_web_runs("2");
 }
@@ -74,7 +74,7 @@ fn a_rollback_passes_after_healing_has_gone_back_to_the_same_version() {
         fleet.release("web", version, FRAIL, GIVES_UP);
     }
     let pid = fleet.until_web_runs("2");
-    write(fleet.data("state/web/2"), "");
+    write(fleet.data("cache/web/2"), "");
     signal(pid, Signal::KILL);
     fleet.until_prints("status", "so version 1 runs in its place");
     fleet.crash_and_restart(0);
@@ -90,9 +90,9 @@ fn a_rollback_passes_after_healing_has_gone_back_to_the_same_version() {
 fn an_old_version_is_started_until_it_runs_again() {
     let fleet = begin(1, "");
     fleet.release("web", "1", FRAIL, "ready = { settle = '2s' }");
-    fleet.publish("web", "2", "touch $STATE_DIRECTORY/1; exit 1", "");
+    fleet.publish("web", "2", "touch $CACHE_DIRECTORY/1; exit 1", "");
     fleet.until_prints("status", "exit status: 7");
-    std::fs::remove_file(fleet.data("state/web/1")).expect("removed");
+    std::fs::remove_file(fleet.data("cache/web/1")).expect("removed");
     fleet.until_web_runs("1");
 }
 

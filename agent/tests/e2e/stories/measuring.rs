@@ -62,10 +62,10 @@ fn the_whole_process_tree_is_measured_and_each_version_anew() {
     let definition = format!("{definition}resources.memory_max = '1 GB'");
     // Both leave their parent. The file fills only the page cache.
     let hogs = r#"(sh -c 'x=$(head -c 60000000 /dev/zero | tr "\0" a); sleep 600; :' &)
-        (sh -c 'head -c 200000000 /dev/zero > $CACHE_DIRECTORY/big; while [ ! -e $STATE_DIRECTORY/rest ]; do :; done' &)"#;
+        (sh -c 'head -c 200000000 /dev/zero > $CACHE_DIRECTORY/big; while [ ! -e $CACHE_DIRECTORY/rest ]; do :; done' &)"#;
     fleet.release("web", "1", &format!("{hogs}\n{server}"), &definition);
     fleet.until_value("cpu", ONE / 1_000..=ONE);
-    write(fleet.data("state/web/rest"), "");
+    write(fleet.data("cache/web/rest"), "");
     fleet.until_value("cpu", ..ONE / 1_000);
     fleet.until_value("memory_bytes", 60 * MEGABYTE..200 * MEGABYTE);
     fleet.until_value("memory", ONE * 6 / 100..ONE / 5);
@@ -97,15 +97,15 @@ fn commands_and_queries_give_numbers_or_reasons_and_one_that_hangs_delays_nothin
     let mut fleet = begin(1, OFTEN);
     fleet.plan = r#"trial_s = 1
         rules = [
-            { metric = 'jobs', command = ['sh', '-c', 'echo noise >&2; cat $STATE_DIRECTORY/jobs'], above = 9, then = 'warn' },
+            { metric = 'jobs', command = ['sh', '-c', 'echo noise >&2; cat $CACHE_DIRECTORY/jobs'], above = 9, then = 'warn' },
             { metric = 'stuck', command = ['sleep', '600'], above = 9, then = 'warn' },
             { metric = 'lag', query = 'lag{of="${SWELL_COMPONENT}_${SWELL_VERSION}"}', above = 9, then = 'warn' },
         ]"#.to_owned();
     fleet.release("web", "1", SLEEPS, "");
     fleet.until_missing("No such file");
-    write(fleet.data("state/web/jobs"), "2,5\n");
+    write(fleet.data("cache/web/jobs"), "2,5\n");
     fleet.until_missing("decimal point");
-    write(fleet.data("state/web/jobs"), " 2.5e0\r\n");
+    write(fleet.data("cache/web/jobs"), " 2.5e0\r\n");
     fleet.until_value("jobs", ONE * 5 / 2..=ONE * 5 / 2);
     fleet.until_missing("stuck cannot be measured: `sleep 600` did not finish within");
     fleet.until_missing("set prometheus");

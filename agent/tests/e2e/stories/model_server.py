@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 port, flaw = int(sys.argv[1]), sys.argv[2]
 loaded_at = time.monotonic() + 0.5
-shifted = os.environ["STATE_DIRECTORY"] + "/shifted"
+shifted = os.environ["CACHE_DIRECTORY"] + "/shifted"
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -57,7 +57,7 @@ class Handler(BaseHTTPRequestHandler):
 
 if flaw == "detaches":
     worker = subprocess.Popen(["sleep", "600"], start_new_session=True)
-    with open(os.environ["STATE_DIRECTORY"] + "/worker", "w") as file:
+    with open(os.environ["CACHE_DIRECTORY"] + "/worker", "w") as file:
         print(worker.pid, file=file)
 server = ThreadingHTTPServer(("127.0.0.1", port), Handler, bind_and_activate="LISTEN_FDS" not in os.environ)
 if "LISTEN_FDS" in os.environ:

@@ -199,7 +199,7 @@ fn drift_after_the_rollout_and_a_restart_of_the_agent_sends_a_model_back() {
     model.release("2", "drifts", "drift = { for = '2s', then = 'go_back' }");
     model.fleet.until_prints("status", "drift is 0.0");
     model.fleet.kill(0);
-    write(model.fleet.data("state/web/shifted"), "");
+    write(model.fleet.data("cache/web/shifted"), "");
     model.fleet.crash_and_restart(0);
     model.fleet.until_prints("status", "2 drifted, so version 1 runs");
     model.fleet.until_web_runs("1");
@@ -317,7 +317,7 @@ fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
         connection.read_exact(&mut [0; 12]).expect("an answer");
     }
     model.fleet.until_prints("status", "clients post only to other paths");
-    let worker = Path::new("/proc").join(read(model.fleet.data("state/web/worker")).trim());
+    let worker = Path::new("/proc").join(read(model.fleet.data("cache/web/worker")).trim());
     assert!(worker.join("cmdline").exists());
 
     let mut socket = BufReader::new(TcpStream::connect(model.address).expect("a connection"));

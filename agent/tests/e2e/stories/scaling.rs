@@ -8,13 +8,13 @@ use crate::support::{Fleet, SLEEPS, block_on, free_address, write};
 
 const BY_QUEUE: &str = "instances = { min = 1, max = 3 }
 [scaling]
-queue = { command = ['cat', '${STATE_DIRECTORY}/queue'], target = 10 }
+queue = { command = ['cat', '${CACHE_DIRECTORY}/queue'], target = 10 }
 up_after = '0s'
 down_after = '1s'";
 
 impl Fleet {
     fn set_queue(&self, length: i32) {
-        write(self.data("state/web/queue"), length.to_string());
+        write(self.data("cache/web/queue"), length.to_string());
     }
 
     fn until_instances(&self, count: usize) {
@@ -41,7 +41,7 @@ fn instances_follow_a_queue_without_losing_a_request() {
     fleet.until_recommended("5 instances instead of 3 would fit");
     fleet.until_recommended("`instances` allows at most 3");
 
-    std::fs::remove_file(fleet.data("state/web/queue")).expect("removed");
+    std::fs::remove_file(fleet.data("cache/web/queue")).expect("removed");
     fleet.crash_and_restart(0);
     let view = fleet.until_web("a reason", |view| !view.measuring.is_empty());
     assert_eq!((view.instances.len(), view.recommendation), (3, None));

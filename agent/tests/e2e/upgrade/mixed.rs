@@ -289,7 +289,8 @@ fn a_migration_runs_once_and_replicas_move_between_agents_of_both_versions() {
         "web/component.toml",
         format!("name = 'web'\nreplicas = 2\nrun = ['sleep', '600']\n{migrate}"),
     );
-    fleet.ok(&format!("{DEPLOY} --class default @a"));
+    // Today's release of it would wait for the previous agents' upgrade.
+    released_ok(&fleet, &format!("{DEPLOY} --class default @a"));
     assert_eq!(fleet.read("migrations"), "done\n");
     let runs = |name: &str| fleet.status(name).services.iter().any(|service| service.running);
     for drained in [["a", "c"], ["b", "d"]] {
@@ -322,7 +323,7 @@ fn an_application_that_uses_nothing_new_is_served_by_agents_of_both_versions() {
         https.authority = 'own'
         run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo $COLOUR > index.html; exec python3 -m http.server $PORT --bind 127.0.0.1']
         replicas = 'all'
-        processes.worker.run = ['sleep', '600']
+        processes.worker = { run = ['sleep', '600'], state = {} }
         tasks.tick = { run = ['echo', 'tick'], schedule = '0 3 * * *' }
         [state]",
     );

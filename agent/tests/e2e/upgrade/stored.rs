@@ -161,6 +161,8 @@ fn deploy_next_version(fleet: &Fleet) {
     // The stored policy expires one day.
     fleet.ok("fleet rotate @m1");
     fleet.write("web/version", "3");
+    // Each member has state of its own, so a migration would reach only one.
+    fleet.write("web/component.toml", fleet.read("web/component.toml").replace("migrate", "before_switch"));
     let deploy = "deploy web --yes --plan plan.toml --release-version 3 --class server @m1";
     fleet.says(deploy, 6, &["from = \"environment\"", "from = \"everyone\"", "trusted_proxies = []"]);
     let definition = fleet.read("web/component.toml").replace("8080,", "8080, from = 'everyone',");

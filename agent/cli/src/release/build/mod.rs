@@ -9,6 +9,7 @@ mod precautions;
 pub(crate) mod report;
 mod rollout_plan;
 mod sealed;
+mod state;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,6 +70,7 @@ pub(crate) fn build_release(
     let known_sequence = inputs.highest_sequence()?;
 
     check_trees(&args.trees)?;
+    warnings.extend(state::check(&inputs)?);
 
     // Decide who takes part, and at what pace.
     let Participants { needs_agent, left_out } = participants::choose(&inputs, &requires)?;

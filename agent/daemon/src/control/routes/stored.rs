@@ -7,7 +7,7 @@ use groundswell_api::snapshots::{SnapshotVerdict, SnapshotView};
 use groundswell_components::record::ComponentRecord;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::ArchivedRelease;
-use groundswell_state::snapshots::{SnapshotError, Snapshots};
+use groundswell_state::snapshots::{SnapshotError, Snapshots, pinned_by_migrations};
 use groundswell_storage::archive;
 
 use super::{ApiError, RouterState};
@@ -108,7 +108,9 @@ pub(super) async fn on_disk<T: Send + 'static>(
 fn pinned(storage: &Storage, component: &ComponentName) -> Result<Vec<u64>, ApiError> {
     let record =
         ComponentRecord::read(&storage.data, component.as_str()).map_err(|error| disk_error(&error))?;
-    Ok(record.versions.iter().filter_map(|version| version.snapshot).collect())
+    let mut pinned = pinned_by_migrations(&Snapshots::new(&storage.data, component.as_str()).list()?);
+    pinned.extend(record.versions.iter().filter_map(|version| version.snapshot));
+    Ok(pinned)
 }
 
 fn parse_id(text: &str) -> Result<u64, ApiError> {

@@ -234,7 +234,7 @@ fn translate(steps: &[Step], found: &mut Recognised) -> Vec<String> {
 fn move_beat_file(step: &mut Step) {
     let has_own_store = step.has("-s") || step.has("-S") || step.text().contains("--schedule");
     if runs_beat(step) && !has_own_store {
-        step.words.extend(words("--schedule \"$STATE_DIRECTORY/celerybeat\""));
+        step.words.extend(words("--schedule \"$CACHE_DIRECTORY/celerybeat\""));
     }
 }
 
