@@ -1,5 +1,6 @@
 //! Makes the files of a project whose definition has a container of its own: its image, and what it mounts.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::build::PlatformTree;
@@ -14,7 +15,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
 use super::image::{CachedImage, ImageBuild, Images, WantedPlatforms, defaults};
-use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, credentials, files};
+use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, credentials, django, files};
 
 /// Fetches or builds the image of the component `name`, and writes a tree for each platform.
 pub(super) fn make(
@@ -160,7 +161,7 @@ fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, C
 fn describe_left_out(project: &Path, mounted: &[PathBuf], tree: &Path) -> Vec<String> {
     let mut warnings = Vec::new();
     for folder in mounted {
-        for file in credentials::below(&project.join(folder)) {
+        for file in credentials::below(&project.join(folder), &credentials::stays_here) {
             let path = folder.join(file);
             if !tree.join(&path).exists() {
                 warnings.push(format!(
@@ -192,11 +193,21 @@ pub fn write_trees(
     new_tree: NewTree<'_>,
 ) -> Result<Vec<PlatformTree>, Problem> {
     let TreeContents { image, definition, project, copy_mounted } = contents;
+    let mut django_sites = BTreeSet::new();
+    // An image with a tag may be somebody else's product, which has its own way to its key.
+    if image.is_unpublished() && image.tag.is_none() {
+        django_sites = images.cache.folders_with(image.config(), Path::new(django::MARK));
+    }
+
     let mut trees = Vec::new();
     for ImageBuild { platform, config } in &image.builds {
         let path = new_tree(platform);
         std::fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
         copy_mounted(&path)?;
+        let mut definition = definition.to_owned();
+        if !django_sites.is_empty() {
+            definition = django::guard_container(&path, &definition, &django_sites)?;
+        }
         files::write(&path.join(DEFINITION_FILE), definition.as_bytes())?;
         images.cache.put_into(config, &path)?;
         files::normalise_modes(&path, project).map_err(|error| Problem::writing(&path, &error))?;

@@ -1,30 +1,84 @@
-//! Decides which of a project's files hold credentials, and so stay out of its release.
-//!
-//! A file that a program is likely to need, such as a lock file or a key for TLS, goes along. The release's build warns of it.
+//! Applies the rule on credentials, which is in [`groundswell_release::contents::credentials`], to a project's files.
 
+use std::fs;
 use std::path::Path;
 
-use groundswell_release::contents::credentials::{is_credentials_file, is_of_installed_package};
-use groundswell_release::disk::read_bounded;
+use groundswell_release::build::PlatformTree;
+use groundswell_release::contents::credentials::{
+    Credential, Found, Wishes, is_credentials_file, is_of_installed_package, read_searched, screen,
+    screen_image,
+};
+use groundswell_release::definition::{Definition, Dependencies, Source};
+use groundswell_release::disk::open_regular;
+use groundswell_release::image::{self, Image};
+use groundswell_release::problem::Problem;
 use groundswell_units::text;
 
 use crate::files::readable_entries;
+use crate::node;
 
-const BYTES_MAX: usize = 1 << 20;
+/// Returns what the project in `folder` asks for: by its `.swellignore`, by `files` in `[build]`, and by its mounts.
+pub fn wishes(folder: &Path, definition: &Definition) -> Wishes {
+    let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    let build = definition.build.clone().unwrap_or_default();
+    let mut named = build.files.unwrap_or_default();
+    for volume in definition.container().iter().flat_map(|container| &container.volumes) {
+        if let Source::Files(path) = &volume.source {
+            named.push(path.clone());
+        }
+    }
+    let top =
+        if build.dependencies == Some(Dependencies::Node) { node::root(&folder) } else { folder.clone() };
+    Wishes::within(&top, &folder, named)
+}
+
+/// Deletes from finished trees the credentials that no program needs, and refuses any other that was not asked for.
+/// Returns those of the deleted files that the project has not excluded itself.
+pub fn withhold(trees: &[PlatformTree], wishes: &Wishes) -> Result<Vec<Found>, Problem> {
+    let mut withheld = Vec::new();
+    for tree in trees {
+        for found in screen(&tree.path, wishes)? {
+            let file = tree.path.join(&found.path);
+            fs::remove_file(&file).map_err(|error| Problem::writing(&file, &error))?;
+            if !wishes.exclude(&found.path) && !withheld.contains(&found) {
+                withheld.push(found);
+            }
+        }
+    }
+    Ok(withheld)
+}
+
+/// Refuses trees whose images have a credential that was not asked for.
+pub fn screen_images(trees: &[PlatformTree], wishes: &Wishes) -> Result<(), Problem> {
+    for tree in trees {
+        let folder = tree.path.join(image::FOLDER);
+        let image =
+            Image::open(&folder, &tree.platform).map_err(|error| Problem::reading(&folder, &error))?;
+        screen_image(&image, wishes)?;
+    }
+    Ok(())
+}
 
 /// Returns whether the absolute `path` is a `.env` file or the like, an SSH key, or a tool's settings with a login.
 pub(crate) fn stays_here(path: &Path) -> bool {
-    !is_of_installed_package(path) && is_credentials_file(path, || read(path))
+    !is_of_installed_package(path)
+        && is_credentials_file(path, || text::decode_lossy(&read(path)).into_owned())
 }
 
-fn read(path: &Path) -> String {
-    let bytes = read_bounded(path, BYTES_MAX).unwrap_or_default();
-    // One letter in an old encoding must not hide a password.
-    text::decode_lossy(&bytes).into_owned()
+/// Returns the credential that the file at the absolute `path` has.
+pub(crate) fn in_file(path: &Path) -> Option<Credential> {
+    Credential::of(path, &read(path))
 }
 
-/// Returns the files below `folder` that stay here, sorted and relative to it.
-pub(crate) fn below(folder: &Path) -> Vec<String> {
+/// What cannot be read here is reported when it is copied.
+fn read(path: &Path) -> Vec<u8> {
+    let Ok(file) = open_regular(path) else { return Vec::new() };
+    let bytes = file.metadata().map_or(0, |metadata| metadata.len());
+    read_searched(file, bytes).unwrap_or_default()
+}
+
+/// Returns the files below `folder` for which `counts` holds, sorted and relative to it.
+pub(crate) fn below(folder: &Path, counts: &dyn Fn(&Path) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for entry in readable_entries(folder) {
         let path = entry.path();
@@ -33,8 +87,8 @@ pub(crate) fn below(folder: &Path) -> Vec<String> {
             continue;
         }
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            found.extend(below(&path).iter().map(|inner| format!("{name}/{inner}")));
-        } else if stays_here(&path) {
+            found.extend(below(&path, counts).iter().map(|inner| format!("{name}/{inner}")));
+        } else if counts(&path) {
             found.push(name);
         }
     }
@@ -47,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_stay_and_what_a_program_needs_goes() {
+    fn only_the_customary_files_stay_before_a_build() {
         let key = format!("-----BEGIN PRIVATE KEY-----\n{}", "A".repeat(64));
         let staying = [
             (".env-prod", ""),
@@ -70,9 +124,9 @@ mod tests {
         let project = tempfile::tempdir().unwrap();
         for (path, content) in staying.into_iter().chain(going) {
             let path = project.path().join(path);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, content).unwrap();
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
         }
-        assert_eq!(below(project.path()), staying.map(|(path, _)| path));
+        assert_eq!(below(project.path(), &stays_here), staying.map(|(path, _)| path));
     }
 }

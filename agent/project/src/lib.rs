@@ -13,7 +13,8 @@
 //! |---|---|
 //! | `contents`, `files` | which of a project's files travel; helpers for files and their modes |
 //! | `context`, `cache` | what the steps of a build share; what is kept between builds |
-//! | `credentials` | which files hold credentials, and stay here |
+//! | [`credentials`] | keeps credentials out of the trees |
+//! | [`django`] | keeps Django out of debug mode, and from using a committed key |
 //! | `python` | installs Python packages |
 //! | `node` | installs Node packages |
 //! | `runtime`, `processors` | ships a Python or Node in the release; the names of processors |
@@ -39,7 +40,8 @@ pub mod compose;
 pub mod container;
 mod contents;
 mod context;
-mod credentials;
+pub mod credentials;
+pub mod django;
 mod files;
 pub mod git;
 pub mod image;
@@ -282,7 +284,10 @@ impl Project {
         drop(progress);
         files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
         match for_machines {
-            Some(Dependencies::Python) => output.warnings.extend(python::install(&context, &sources, tree)?),
+            Some(Dependencies::Python) => {
+                output.warnings.extend(python::install(&context, &sources, tree)?);
+                django::guard_program(tree, &self.definition)?;
+            }
             Some(Dependencies::Node) => output.warnings.extend(node::install(&context, &sources, tree)?),
             None => {}
         }

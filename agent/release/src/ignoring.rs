@@ -80,6 +80,17 @@ impl Ignoring {
         pattern.is_whitelist() && last_part.contains(char::is_alphanumeric)
     }
 
+    /// Whether a pattern with `!` asks for this one file, and not for all of a kind as `!*.json` does.
+    pub(crate) fn asks_for(mut self, file: &Path) -> bool {
+        for folder in file.ancestors().skip(1) {
+            // Whoever lists the folder reports unreadable patterns.
+            let _ = self.enter(folder);
+        }
+        let Some(pattern) = self.deciding_pattern(file, false) else { return false };
+        let name = pattern.original().trim_start_matches('!').rsplit('/').next().unwrap_or_default();
+        self.is_wanted(file, false) && !name.starts_with(['*', '?', '['])
+    }
+
     /// Whether a pattern leaves it out.
     pub fn names(&self, path: &Path, is_folder: bool) -> bool {
         self.deciding_pattern(path, is_folder).is_some_and(|glob| !glob.is_whitelist())

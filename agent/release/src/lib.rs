@@ -23,8 +23,8 @@
 //! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
 //!
 //! # Invariants
-//! - **No release is built with a private key in it.** Every file of a tree is scanned before encryption, and no option
-//!   skips that.
+//! - **No release is built with a fleet's key in it.** Every file of a tree is scanned before encryption, and no option
+//!   skips that. Other programs' keys and credentials must be asked for by name ([`contents::credentials`]).
 //! - **An application's processes are releases of one tree, in one bundle, with the main process first.** Only the
 //!   definitions in their manifests differ (`definition/processes.rs`). A rollback finds a version's processes through
 //!   that bundle.

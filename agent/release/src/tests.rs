@@ -61,6 +61,7 @@ impl Fixture {
         BuildRequest {
             platform: "",
             other_trees: &[],
+            withheld: &[],
             from_by_platform: &[],
             scratch_trees: &[],
             same_files: None,

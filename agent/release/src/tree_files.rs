@@ -67,6 +67,8 @@ pub struct Directory {
     pub(crate) definition: Option<PathBuf>,
     /// A release is made of it, so [`Ignoring`] applies.
     is_source: bool,
+    /// These files are not listed.
+    withheld: Vec<String>,
 }
 
 /// The entries of a [`Directory`].
@@ -81,12 +83,16 @@ impl Directory {
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OPEN_DIRECTORY.difference(OFlags::NOFOLLOW);
         let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| with_path(path, error.into()))?;
-        Ok(Self { path: path.to_owned(), root, definition: None, is_source: false })
+        Ok(Self { path: path.to_owned(), root, definition: None, is_source: false, withheld: Vec::new() })
     }
 
     /// Opens a directory that a release is made of, without what stays out of that.
     pub(crate) fn open_source(path: &Path) -> io::Result<Self> {
         Ok(Self { is_source: true, ..Self::open(path)? })
+    }
+
+    pub(crate) fn without(self, withheld: &[String]) -> Self {
+        Self { withheld: withheld.to_vec(), ..self }
     }
 
     #[must_use]
@@ -202,6 +208,7 @@ impl ReadTree for Directory {
 
     fn list(&self) -> io::Result<Vec<Listed>> {
         let mut found = self.listing()?.found;
+        found.retain(|entry| !self.withheld.iter().any(|path| path == entry.path.as_str()));
         if self.definition.is_some() {
             found.retain(|entry| entry.path.as_str() != DEFINITION_FILE);
             found.push(Listed {

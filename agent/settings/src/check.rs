@@ -16,7 +16,6 @@ use crate::overlay::{self, Machine, Overlay};
 use crate::render::{RenderedFile, render_with_doubts};
 use crate::{Mistake, flags, schema, secrets, suggest};
 
-const PEM_KEY_MARK: &[u8] = b"PRIVATE KEY-----";
 /// How far after `${` the end of a placeholder is looked for.
 const PLACEHOLDER_BYTES_MAX: usize = 300;
 const PLACEHOLDERS: [&str; 3] = ["secret", "value", "machine"];
@@ -119,10 +118,6 @@ fn check_files<'a>(folder: &'a Folder, findings: &mut Findings) -> BTreeMap<&'a 
         // These are almost right, and would have no effect.
         let near_misses = [unmerged_twin(folder, name), misnamed_overlay(name), mistyped_placeholder(file)];
         for why in near_misses.into_iter().flatten() {
-            findings.doubts.push(Mistake::new(&file.origin, why));
-        }
-        if file.bytes.windows(PEM_KEY_MARK.len()).any(|part| part == PEM_KEY_MARK) || name == "secrets.key" {
-            let why = "it holds a private key, which every member could read: add it with `swell secret set`";
             findings.doubts.push(Mistake::new(&file.origin, why));
         }
     }

@@ -29,6 +29,7 @@ pub mod secrets;
 pub mod set;
 #[cfg(test)]
 mod tests;
+pub mod unsealed;
 pub mod variables;
 
 use serde::Serialize;

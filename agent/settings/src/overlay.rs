@@ -42,7 +42,7 @@ impl Machine {
 
 impl Overlay {
     /// Splits a path into its overlay and the path inside that.
-    pub(crate) fn split(path: &str) -> Result<(Self, &str), String> {
+    pub fn split(path: &str) -> Result<(Self, &str), String> {
         let parts: Vec<&str> = path.splitn(4, '/').collect();
         let overlay = match parts[..] {
             [FOLDER, "environment" | "ring", name, _] => Self::Environment(name.to_owned()),

@@ -6,9 +6,10 @@ use std::{fs, io};
 
 use groundswell_application::plan::{ProcessChanges, deploy, listed_processes};
 use groundswell_delta::Tree;
+use groundswell_project::django::WantedKey;
 use groundswell_project::image::CachedImage;
 use groundswell_project::image::cache::Cache;
-use groundswell_project::{BuildOutput, git};
+use groundswell_project::{BuildOutput, credentials, git};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::Select;
@@ -29,6 +30,7 @@ use super::processes::Processes;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
 use crate::release::build::report::report_progress;
+use crate::release::build::withheld;
 use crate::release::build_args::BuildArgs;
 use crate::risks::Risk;
 
@@ -78,10 +80,18 @@ impl<'a> Parts<'a> {
         folder: &Path,
         given_version: Option<&str>,
     ) -> Result<(), CliError> {
-        let BuildOutput { set_aside, borrowed, built, warnings, trees, image } = output;
+        let BuildOutput { set_aside, borrowed, built, mut warnings, trees, image } = output;
         let text = read_text(&trees[0].path.join(DEFINITION_FILE))?;
         // The build says what is wrong with one that cannot be read.
         let definition = Definition::parse(&text).unwrap_or_default();
+        let wishes = credentials::wishes(folder, &definition);
+        if image.as_ref().is_some_and(CachedImage::is_unpublished) {
+            credentials::screen_images(&trees, &wishes)?;
+        }
+        let found = credentials::withhold(&trees, &wishes)?;
+        let before = self.session.predecessors(component, &self.audience);
+        warnings.extend(withheld::review(&found, &wishes, &before)?);
+
         let Some(mut code) = self.scan_code(component, &definition, trees)? else {
             // A file that was left out may be the reason that nothing has changed.
             if image.is_none() {
@@ -204,6 +214,9 @@ impl<'a> Parts<'a> {
             return Ok(None);
         }
 
+        if let Some(wanted) = WantedKey::of(&trees[0].path) {
+            self.missing_keys.look_for(&wanted, component, &self.audience, session)?;
+        }
         let before = session.predecessors(component, &self.audience);
         let mut args = self.build_args(component, String::new(), &trees[0].path, &before);
         args.trees = trees;

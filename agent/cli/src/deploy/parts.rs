@@ -21,6 +21,7 @@ use serde::Serialize;
 use super::changes::Changes;
 use super::session::Session;
 use super::takeover::Takeover;
+use super::variables::django_key::MissingKeys;
 use super::{FleetArgs, UNDEPLOYED};
 use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::catalog::{is_removal, tracked_rollout};
@@ -75,6 +76,7 @@ pub(super) struct Parts<'a> {
     pub(super) under_way: Vec<RolloutId>,
     pub(super) warnings: Vec<String>,
     pub(super) takeover: Takeover,
+    pub(super) missing_keys: MissingKeys,
 }
 
 impl<'a> Parts<'a> {
@@ -95,6 +97,7 @@ impl<'a> Parts<'a> {
             under_way: Vec::new(),
             warnings: Vec::new(),
             takeover: Takeover::default(),
+            missing_keys: MissingKeys::default(),
         }
     }
 

@@ -49,6 +49,8 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
         return follow_and_report(parts, publisher, &parts.under_way, text, report);
     }
 
+    parts.refuse_strangers()?;
+    report.warnings.extend(parts.missing_keys.warnings(session));
     let set = bundle_parts(parts)?;
     let status = session.daemon.live_status()?;
     let mut publication = publisher.check(set, &session.daemon, &status, UNDEPLOYED)?;
@@ -72,7 +74,8 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
     // A key that may not sign this must be refused before anything is sent.
     let signatures = publication.sign(&publisher.keys()?)?;
     parts.takeover.give_orders(session)?;
-    send_ahead(publication.set(), &parts.secrets_key, session)?;
+    let model = parts.missing_keys.generate(&parts.secrets_key, session)?;
+    send_ahead(publication.set(), &model, &parts.secrets_key, session)?;
     if let Signatures::Lacking(signatures) = signatures {
         return save_for_signers(publication.set(), &signatures, report, screen);
     }

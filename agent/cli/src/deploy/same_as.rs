@@ -1,14 +1,19 @@
 //! `swell deploy --same-as`: releases the very bytes that are done in another environment, fetched from its machines.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_application::promotion::{NoOriginal, original_rollout};
+use groundswell_project::credentials;
+use groundswell_project::image::BUILT_PREFIX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::build::PlatformTree;
+use groundswell_release::contents::credentials::unasked;
+use groundswell_release::definition::{Definition, ImageSource};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
@@ -50,6 +55,7 @@ impl<'a> Parts<'a> {
         self.refuse_taken(component, &definition)?;
         let project = args.has_definition_file().then_some(args.folder.as_path());
         self.refuse_built_in(manifest, environment, &trees, project)?;
+        refuse_credentials(&trees, &definition, &args.folder, environment)?;
         self.add_project_settings(&definition, args)?;
 
         let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };
@@ -127,6 +133,26 @@ impl<'a> Original<'a> {
         }
         Ok(trees)
     }
+}
+
+/// Refuses files with a credential that the project in `folder` does not ask for. None can be left out of a promotion.
+fn refuse_credentials(
+    trees: &[PlatformTree],
+    definition: &Definition,
+    folder: &Path,
+    environment: &str,
+) -> Result<(), Problem> {
+    let wishes = credentials::wishes(folder, definition);
+    if matches!(definition.image(), Some(ImageSource::Named(name)) if name.starts_with(BUILT_PREFIX)) {
+        credentials::screen_images(trees, &wishes)?;
+    }
+    for tree in trees {
+        let found = unasked(&tree.path, &wishes)?;
+        if !found.is_empty() {
+            return Err(wishes.refusal(&found, &format!("deploy it to {environment} again, without them")));
+        }
+    }
+    Ok(())
 }
 
 fn no_original(reason: NoOriginal, component: &ComponentName, there: &Select, environment: &str) -> CliError {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::Definition;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::CliError;
 
-use super::DeployArgs;
 use super::parts::Parts;
+use super::{DeployArgs, UNDEPLOYED};
 use crate::catalog::rollouts_of;
 use crate::certificates::secret::holds_certificate;
 use crate::release::build_args::BuildArgs;
@@ -16,6 +17,7 @@ use crate::risks::Risk;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::{FolderArgs, Settings};
 use crate::settings::publish::{Published, check_base};
+use crate::settings::secret_readers::{Readership, is_directory};
 
 /// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
 /// whether they have changed: sealed secrets differ with each build.
@@ -53,6 +55,26 @@ impl Parts<'_> {
                     self.warnings.push(format!("{name} has changed since it was deployed to {environment}"));
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Refuses settings whose secrets would reach machines that run none of their readers.
+    pub(super) fn refuse_strangers(&self) -> Result<(), CliError> {
+        if self.args.everywhere {
+            return Ok(());
+        }
+        let Some(census) = self.session.fleet.census() else { return Ok(()) };
+        let coming: Vec<&Manifest> = self.built.iter().map(|part| &**part.release.manifest()).collect();
+        for part in self.built.iter().filter(|part| part.published_note.is_some()) {
+            let Manifest { component, select, definition, .. } = &**part.release.manifest();
+            if !is_directory(component, definition.as_deref().unwrap_or_default()) {
+                continue;
+            }
+            let tree = part.release.read_tree()?;
+            let paths = tree.entries().iter().map(|entry| entry.path.as_str());
+            let readership = Readership::new(component, select, census, &self.session.model, &coming);
+            readership.refuse_strangers(paths, UNDEPLOYED, "`swell deploy`")?;
         }
         Ok(())
     }

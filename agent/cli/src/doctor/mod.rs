@@ -1,6 +1,7 @@
 //! `swell doctor`: looks for what will hurt later, on the operator's side and in the fleet.
 
 mod compose;
+mod contents;
 mod databases;
 mod environments;
 mod fleet;
@@ -117,6 +118,7 @@ pub(crate) fn run(args: &DoctorArgs, context: &Context) -> Result<CommandOutput,
             }
             fleet::check(&mut findings, agent, context);
             state::check(&mut findings, &agent.node, &context.wording(&agent.node), context);
+            contents::check(&mut findings, &agent.node, context);
         }
         Err(error) => findings.add(
             "fleet",

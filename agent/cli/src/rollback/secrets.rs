@@ -208,7 +208,7 @@ fn encrypt_tree(
         about: serde_json::Value::Null,
     };
     let header = header.bound_to(&release.manifest().component, &key);
-    encrypt(tree, Encryption { key: &key, header, census, definition: None }, &out, &|_| {})?;
+    encrypt(tree, Encryption { key: &key, header, census, definition: None, withheld: &[] }, &out, &|_| {})?;
     Ok(out)
 }
 

@@ -16,6 +16,7 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::{self, Folder, PUBLISHED_FILE};
 use groundswell_settings::overlay::Overlay;
+use groundswell_settings::unsealed;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
 
@@ -253,7 +254,10 @@ impl Settings {
     pub(super) fn check(&self) -> Findings {
         let census = self.fleet.as_ref().and_then(FleetBundle::census);
         let everybody = Select::default();
-        check(&self.folder, &self.definition, census.map(|census| (census.as_ref(), &everybody)))
+        let mut findings =
+            check(&self.folder, &self.definition, census.map(|census| (census.as_ref(), &everybody)));
+        findings.mistakes.extend(unsealed::credentials(&self.folder, &self.path));
+        findings
     }
 
     pub(super) fn find_node(&self, text: &str) -> Result<NodeId, Problem> {

@@ -6,4 +6,5 @@ pub(crate) mod folder;
 mod kill;
 pub(crate) mod publish;
 pub(crate) mod secret;
+pub(crate) mod secret_readers;
 pub(crate) mod secret_value;

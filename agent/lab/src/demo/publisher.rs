@@ -66,6 +66,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
     let request = BuildRequest {
         platform: "",
         other_trees: &[],
+        withheld: &[],
         from_by_platform: &[],
         scratch_trees: &[],
         same_files: None,

@@ -3,19 +3,17 @@
 //!
 //! It only saves time: whatever is missing or damaged is fetched again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufWriter, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use groundswell_release::contents::credentials::{is_credentials_file, is_of_installed_package};
 use groundswell_release::disk::read_bounded;
 use groundswell_release::image::{self, CONFIG_FILE, DOCUMENT_BYTES_MAX, FOLDER, ImageConfig, layer_file};
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
-use groundswell_terminal::screen::literal;
 use tempfile::NamedTempFile;
 
 use crate::UNBUILT;
@@ -23,9 +21,6 @@ use crate::files::readable_entries;
 
 /// How long a file is kept after its last use.
 const KEPT_FOR: Duration = Duration::from_secs(14 * 86_400);
-/// How many layers are searched for a `.env` file. A project's own files are in the last few.
-const LAYERS_SEARCHED: usize = 6;
-const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub struct Cache(PathBuf);
@@ -169,22 +164,22 @@ impl Cache {
         Ok(())
     }
 
-    /// Returns the path of a `.env` file or the like in the image. `COPY . .` takes one along, unless it is told not to.
-    pub(super) fn find_env_file(&self, config: &ImageConfig) -> Option<String> {
-        let mut last_layers = config.layers.iter().rev().take(LAYERS_SEARCHED);
-        last_layers.find_map(|digits| env_file_in_layer(&self.0.join(digits)))
+    /// Returns the folders of an image in which a layer has the relative path `file`.
+    pub(crate) fn folders_with(&self, config: &ImageConfig, file: &Path) -> BTreeSet<PathBuf> {
+        let mut folders = BTreeSet::new();
+        for digits in &config.layers {
+            // A layer that is missing or damaged is reported when the image is put into its tree, and searched there.
+            let paths = paths_in_layer(&self.0.join(digits)).unwrap_or_default();
+            for path in paths.iter().filter(|path| path.ends_with(file)) {
+                let folder = path.trim_prefix(".").ancestors().nth(file.components().count());
+                folders.extend(folder.map(Path::to_owned));
+            }
+        }
+        folders
     }
 }
 
-fn env_file_in_layer(layer: &Path) -> Option<String> {
-    let mut archive = tar::Archive::new(File::open(layer).ok()?);
-    for entry in archive.entries_with_seek().ok()?.map_while(Result::ok) {
-        let Ok(path) = entry.path().map(PathBuf::from) else { continue };
-        let is_of_project = path.components().count() <= 4 && !is_of_installed_package(&path);
-        let is_searched = is_of_project && (1..=SEARCHED_BYTES_MAX).contains(&entry.size());
-        if is_searched && is_credentials_file(&path, || io::read_to_string(entry).unwrap_or_default()) {
-            return Some(literal(&path.to_string_lossy()));
-        }
-    }
-    None
+fn paths_in_layer(layer: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut archive = tar::Archive::new(File::open(layer)?);
+    archive.entries_with_seek()?.map(|entry| Ok(entry?.path()?.into_owned())).collect()
 }

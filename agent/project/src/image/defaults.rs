@@ -2,6 +2,8 @@
 //!
 //! So the signed definition is the whole truth: signers read it, and machines can refuse it before they fetch.
 
+use std::path::Path;
+
 use groundswell_release::definition::{Protocol, Volume};
 use groundswell_release::image::{Defaults, HealthCheck};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value};
@@ -108,10 +110,22 @@ pub(crate) fn add_volumes(definition: &mut DocumentMut, image: &Defaults) {
     let container = section(definition, "container");
     let taken = mount_targets(container);
     for path in image.volumes().iter().filter(|path| !taken.contains(path)) {
-        let volumes = container.entry("volumes").or_insert(Array::new().into());
-        if let Some(volumes) = volumes.as_array_mut() {
-            volumes.push(Volume::unnamed(path).to_string());
-        }
+        push_volume(container, &Volume::unnamed(path));
+    }
+}
+
+/// Adds a mount of a file, unless another mount hides the folder that it belongs in.
+pub(crate) fn add_unless_covered(definition: &mut DocumentMut, volume: &Volume) {
+    let container = section(definition, "container");
+    if !mount_targets(container).iter().any(|target| Path::new(&volume.target).starts_with(target)) {
+        push_volume(container, volume);
+    }
+}
+
+fn push_volume(container: &mut dyn TableLike, volume: &Volume) {
+    let volumes = container.entry("volumes").or_insert(Array::new().into());
+    if let Some(volumes) = volumes.as_array_mut() {
+        volumes.push(volume.to_string());
     }
 }
 

@@ -38,6 +38,13 @@ use self::registry::Failure;
 use super::UNBUILT;
 use super::tools::Tools;
 
+/// The origins of images that no registry has published.
+const BUILT_HERE: &str = "a build here";
+const LOCAL_ENGINE: &str = "the local engine";
+const ARCHIVE: &str = "its archive";
+/// The names of the images that are built from a project's Dockerfile begin so.
+pub const BUILT_PREFIX: &str = "localhost/swell/";
+
 /// The platforms to get an image for.
 #[derive(Clone, Debug, Default)]
 pub struct WantedPlatforms {
@@ -46,8 +53,6 @@ pub struct WantedPlatforms {
     /// Whether a machine has not said its platform. The common ones then go along, if a registry has them.
     pub has_unknown: bool,
 }
-
-const LOCAL_ENGINE: &str = "the local engine";
 
 /// An image whose layers are in the cache.
 #[derive(Clone)]
@@ -134,6 +139,11 @@ impl CachedImage {
     /// Returns whether it was built on this computer, now or earlier, so that no registry has chosen it.
     pub fn is_made_here(&self) -> bool {
         self.tag.is_none() || self.origin == LOCAL_ENGINE
+    }
+
+    /// Whether it is the operator's own work, and not what a registry has published.
+    pub fn is_unpublished(&self) -> bool {
+        [BUILT_HERE, LOCAL_ENGINE, ARCHIVE].contains(&self.origin)
     }
 
     /// Whether one of its builds consists of exactly these layers.
@@ -292,13 +302,13 @@ impl<'a> Images<'a> {
             builds.extend(self.export(&local, tag, &this_platform)?);
         }
 
-        let mut warnings = Vec::new();
-        if let Some(path) = builds.first().and_then(|build| self.cache.find_env_file(&build.config)) {
-            warnings.push(format!(
-                "its image holds /{path}, which every member can read: name that in .dockerignore"
-            ));
-        }
-        Ok(CachedImage { name: pinned(tag, &builds), tag: None, origin: "a build here", builds, warnings })
+        Ok(CachedImage {
+            name: pinned(tag, &builds),
+            tag: None,
+            origin: BUILT_HERE,
+            builds,
+            warnings: Vec::new(),
+        })
     }
 
     /// Builds the image of the component `name` from the Dockerfile `file`.
@@ -318,7 +328,7 @@ impl<'a> Images<'a> {
             ));
         }
         let engine = Engine::for_building();
-        let tag = format!("localhost/swell/{}", name.replace(['.', '_'], "-").trim_matches('-'));
+        let tag = format!("{BUILT_PREFIX}{}", name.replace(['.', '_'], "-").trim_matches('-'));
         self.build(Some(engine), &tag, wanted, |platform| {
             let mut command = Tools::command(engine.program(), project);
             command
@@ -344,7 +354,7 @@ impl<'a> Images<'a> {
         Ok(CachedImage {
             name: pinned(&name, &builds),
             tag: None,
-            origin: "its archive",
+            origin: ARCHIVE,
             builds,
             warnings: Vec::new(),
         })

@@ -72,6 +72,10 @@ def main() -> None:
         # Without a cache, the program only starts more slowly.
         pass
 
+    django_guard = os.path.join(os.path.dirname(here), ".swell-django")
+    if os.path.isdir(django_guard):
+        site.addsitedir(django_guard)
+
     kind = f"{sys.version_info[0]}.{sys.version_info[1]}-{os.uname().machine}-{c_library()}"
     if os.path.isdir(os.path.join(here, kind)):
         add_packages(os.path.join(here, kind))

@@ -5,7 +5,7 @@ use std::path::Path;
 use groundswell_release::definition::Protocol;
 
 use super::procfile::Procfile;
-use super::{Candidate, Evidence, Recognised, python};
+use super::{Candidate, Evidence, Recognised};
 use crate::files::read_or_empty;
 
 /// Databases, queues and model servers, by a word in the name of their image, and their ports.
@@ -60,7 +60,6 @@ pub(super) fn candidate(folder: &Path, procfile: &Procfile) -> Option<Candidate>
             "the {name} has no EXPOSE: see that `inside` in [ports] is where it listens, or empty [ports]"
         ));
     }
-    found.notes.extend(python::notes_for_image(folder, &written));
 
     let is_ignored = read_or_empty(folder, ".dockerignore")
         .lines()

@@ -35,6 +35,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::{CliError, Code};
 
 use self::procfile::Procfile;
+pub(crate) use self::python::{DjangoExposure, django_exposure};
 pub use self::template::{Clients, heading};
 
 const UNDESCRIBED: &str = "cannot describe the project";

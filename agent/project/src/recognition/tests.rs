@@ -146,8 +146,8 @@ fn django_gets_its_production_settings_and_static_files() {
 }
 
 #[test]
-fn django_never_gets_its_settings_for_development_without_a_note() {
-    let mut files = vec![
+fn django_never_gets_its_settings_for_development() {
+    let files = [
         LIST,
         MANAGE,
         ("shop/wsgi.py", ""),
@@ -158,16 +158,7 @@ fn django_never_gets_its_settings_for_development_without_a_note() {
         ("shop/settings/dev.py", "DEBUG = True"),
         ("shop/settings/prod.py", "DEBUG = False\nSECRET_KEY = os.getenv('KEY', 'sesame')"),
     ];
-    expect(&files, &["= \"shop.settings.prod\"", "prod.py contains a SECRET_KEY"]);
-    assert!(!describe(&files, None).contains("DEBUG"));
-
-    files.push(("Dockerfile", "FROM python\nEXPOSE 8000\nCMD serve"));
-    expect(&files, &["dev.py may turn DEBUG on"]);
-    files.push((
-        "Dockerfile",
-        "FROM python\nENV DJANGO_SETTINGS_MODULE=shop.settings.prod\nEXPOSE 8000\nCMD serve",
-    ));
-    assert!(!describe(&files, None).contains("DEBUG"));
+    expect(&files, &["= \"shop.settings.prod\""]);
 }
 
 #[test]

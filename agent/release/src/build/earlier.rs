@@ -82,7 +82,10 @@ pub(super) fn open_earlier(
         let Some(release) = release else {
             let tree = match request.known_index(path) {
                 Some(index) => index.clone(),
-                None => scan_with_progress(&open_directory(path)?, BuildStep::ScanFrom, number, report)?,
+                None => {
+                    let files = open_directory(path)?.without(request.withheld);
+                    scan_with_progress(&files, BuildStep::ScanFrom, number, report)?
+                }
             };
             earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
             continue;

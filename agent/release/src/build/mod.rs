@@ -67,6 +67,8 @@ pub struct BuildRequest<'a> {
     pub platform: &'a str,
     /// The files for further platforms.
     pub other_trees: &'a [PlatformTree],
+    /// These files stay out of all trees, earlier ones too.
+    pub withheld: &'a [String],
     /// Also becomes the tree's `component.toml`, so that another definition is another tree.
     pub definition: Option<&'a DefinitionSource>,
     /// Earlier versions, each a release directory or a plain tree.
@@ -321,7 +323,7 @@ fn write_build(
     report: ProgressFn<'_>,
 ) -> Result<Build, Problem> {
     let PlatformTree { platform, path } = source;
-    let mut files = open_directory(path)?;
+    let mut files = open_directory(path)?.without(request.withheld);
     let known = request.known_index(path);
     let definition = request.definition.map(|source| source.path.clone());
     let new = match known {

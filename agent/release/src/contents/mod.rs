@@ -3,12 +3,12 @@
 pub mod credentials;
 mod executable;
 mod own_keys;
-mod package_logins;
 pub mod programs;
 mod state_directory;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod unpacking;
 
 use std::path::Path;
 

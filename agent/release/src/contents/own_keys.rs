@@ -7,8 +7,9 @@ use std::io::{self, Read};
 use std::sync::LazyLock;
 
 use data_encoding::BASE64;
-use memchr::memmem::{Finder, find_iter};
+use memchr::memmem::Finder;
 
+use super::unpacking::search_unpacked;
 use crate::keys::HEADING;
 
 /// How much is examined from a key file's heading on. It covers the secret in every encoding.
@@ -16,11 +17,8 @@ const SPAN_BYTES: usize = 512;
 const BLOCK_BYTES: usize = 1 << 20;
 /// Larger compressed files are not unpacked. A copy of a fleet directory is far smaller.
 const PACKED_BYTES_MAX: usize = BLOCK_BYTES - 1;
-/// How much of a compressed file's content is searched.
-const UNPACKED_BYTES_MAX: u64 = 16 << 20;
 const SECRET_DIGITS: usize = 64;
 const SALT_DIGITS: usize = 32;
-const ZIP_ENTRY: &[u8] = b"PK\x03\x04";
 
 /// The heading in one encoding, and what turns that encoding into plain text.
 type Encoding = (Finder<'static>, fn(&[u8]) -> Vec<u8>);
@@ -71,7 +69,8 @@ pub fn holds_key(mut file: impl Read) -> io::Result<bool> {
     let mut first = Vec::new();
     file.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut first)?;
     if first.len() <= PACKED_BYTES_MAX {
-        return Ok(block_holds_key(&first) || compressed_holds_key(&first));
+        let search = |unpacked: &mut dyn Read| stream_holds_key(unpacked).unwrap_or(false);
+        return Ok(block_holds_key(&first) || search_unpacked(&first, &search));
     }
     stream_holds_key(first.as_slice().chain(file))
 }
@@ -90,38 +89,4 @@ fn stream_holds_key(mut file: impl Read) -> io::Result<bool> {
         // Blocks overlap, so that a key across their boundary is found.
         block.drain(..block.len() - SPAN_BYTES);
     }
-}
-
-/// Searches a gzip, bzip2, xz, zstd or zip file. What cannot be unpacked holds no key.
-fn compressed_holds_key(bytes: &[u8]) -> bool {
-    let search =
-        |unpacked: &mut dyn Read| stream_holds_key(unpacked.take(UNPACKED_BYTES_MAX)).unwrap_or(false);
-    match bytes {
-        [0x1f, 0x8b, ..] => search(&mut flate2::bufread::MultiGzDecoder::new(bytes)),
-        [b'B', b'Z', b'h', ..] => search(&mut bzip2::bufread::BzDecoder::new(bytes)),
-        [0xfd, b'7', b'z', b'X', b'Z', ..] => search(&mut liblzma::bufread::XzDecoder::new(bytes)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-            zstd::Decoder::with_buffer(bytes).is_ok_and(|mut decoder| search(&mut decoder))
-        }
-        _ if bytes.starts_with(ZIP_ENTRY) => find_iter(bytes, ZIP_ENTRY)
-            .filter_map(|at| deflated_entry(&bytes[at..]))
-            .any(|entry| search(&mut flate2::bufread::DeflateDecoder::new(entry).take(SPAN_BYTES as u64))),
-        _ => false,
-    }
-}
-
-/// What follows a zip entry's header, name and extra field, if it is deflated.
-fn deflated_entry(entry: &[u8]) -> Option<&[u8]> {
-    const METHOD_OFFSET: usize = 8;
-    const NAME_LENGTH_OFFSET: usize = 26;
-    const EXTRA_LENGTH_OFFSET: usize = 28;
-    const HEADER_BYTES: usize = 30;
-    const DEFLATE: usize = 8;
-
-    let field = |at: usize| Some(usize::from(u16::from_le_bytes(*entry.get(at..)?.first_chunk()?)));
-    if field(METHOD_OFFSET)? != DEFLATE {
-        return None;
-    }
-    let start = HEADER_BYTES + field(NAME_LENGTH_OFFSET)? + field(EXTRA_LENGTH_OFFSET)?;
-    entry.get(start..)
 }

@@ -1,11 +1,10 @@
 //! Looks through a folder before a build, for what its builder may not mean to release.
 
-use std::io::Read;
 use std::path::Path;
 
-use groundswell_delta::{ListedKind, ReadAt, ReadTree, Reading, TreePath, is_truncated};
+use groundswell_delta::{ListedKind, ReadTree, is_truncated};
 
-use super::{credentials, name_some, package_logins};
+use super::{credentials, name_some};
 use crate::ignoring::{IGNORE_FILE, Ignoring};
 use crate::tree_files::Directory;
 
@@ -14,8 +13,6 @@ use crate::tree_files::Directory;
 pub struct Survey {
     /// The files and whole folders that stay out of the release.
     pub left_out: Vec<String>,
-    /// Files that go into the release, and look like credentials.
-    pub credentials: Vec<String>,
     /// Entries that go into it, although a `.swellignore` above the folder names them.
     pub ignored_above: Vec<String>,
     /// Links in settings, which are followed, that lead out of the folder or to what is left out.
@@ -48,21 +45,15 @@ impl Survey {
             if patterns_above.names(&top.join(path), entry.kind == ListedKind::Directory) {
                 survey.ignored_above.push(path.to_owned());
             }
-            match entry.kind {
-                ListedKind::Symlink { .. } if is_settings && survey.leads_out(&top, path) => {
-                    survey.links_out.push(path.to_owned());
-                }
-                ListedKind::File { .. } if may_hold_credentials(&files, &entry.path, is_settings) => {
-                    survey.credentials.push(path.to_owned());
-                }
-                _ => {}
+            let is_link = matches!(entry.kind, ListedKind::Symlink { .. });
+            if is_link && is_settings && survey.leads_out(&top, path) {
+                survey.links_out.push(path.to_owned());
             }
         }
 
         let is_worth_naming = |path: &String| !Path::new(path).ends_with(IGNORE_FILE);
         survey.left_out.retain(is_worth_naming);
         survey.left_out.sort();
-        survey.credentials.sort();
         survey.ignored_above.sort();
         survey.links_out.sort();
         survey.truncated.sort();
@@ -76,27 +67,9 @@ impl Survey {
         self.left_out.iter().any(|left_out| inside.starts_with(left_out))
     }
 
-    /// Returns a warning for each kind of finding. An encrypted release may hold credentials.
-    pub fn warnings(&self, is_encrypted: bool) -> Vec<String> {
+    /// Returns a warning for each kind of finding.
+    pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        // A build needs its lists of packages, so leaving them out is no remedy.
-        let is_list = |path: &mut String| package_logins::is_list(Path::new(&path.to_lowercase()));
-        let mut others = self.credentials.clone();
-        let lists: Vec<String> = others.extract_if(.., is_list).collect();
-        if !is_encrypted && !lists.is_empty() {
-            warnings.push(format!(
-                "every member can read what looks like credentials: {}; take the password out, and give it to the package manager in a variable or in your own settings",
-                name_some(&lists)
-            ));
-        }
-        if !is_encrypted && !others.is_empty() {
-            let what = "every member can read what looks like credentials";
-            let todo = format!(
-                "hand them over with `swell secret set` or as `secrets` of a Compose file, and name them in {IGNORE_FILE}"
-            );
-            warnings.push(warning(what, &others, &todo));
-        }
-
         let todo = format!("name them in its own {IGNORE_FILE}");
         if !self.ignored_above.is_empty() {
             let what = "it holds what a .swellignore above the directory names, which does not count";
@@ -112,18 +85,4 @@ impl Survey {
 
 fn warning(what: &str, paths: &[String], todo: &str) -> String {
     format!("{what}: {}; {todo}, or with a ! in front if they are meant to go", name_some(paths))
-}
-
-fn may_hold_credentials(files: &Directory, path: &TreePath, is_settings: bool) -> bool {
-    if credentials::is_of_installed_package(Path::new(path.as_str())) {
-        return false;
-    }
-
-    let mut content = Vec::new();
-    if let Ok(file) = files.open(path)
-        && file.size() <= credentials::bytes_max(path.as_str())
-    {
-        let _ = Reading::new(file).read_to_end(&mut content);
-    }
-    credentials::looks_like_credentials(path.as_str(), &content, is_settings)
 }

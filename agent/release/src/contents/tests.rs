@@ -10,7 +10,7 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::plan::Plan;
 
 use super::programs::{self, Finding};
-use super::{BACKUP_MARK, Survey, check_built, holds_key};
+use super::{BACKUP_MARK, check_built, holds_key};
 use crate::build::build;
 use crate::definition::Definition;
 use crate::keys;
@@ -99,71 +99,6 @@ fn version_control_earlier_output_and_ignored_files_stay_out() {
     assert!(why.contains("left out"), "{why}");
     put(&tree, ".swellignore", "\n[z-a]");
     assert!(released(&fixture, "out").unwrap_err().why.contains("line 2"));
-}
-
-#[test]
-fn credentials_are_named_unless_they_are_asked_for() {
-    let tree = tempfile::tempdir().unwrap();
-    let heading = "-----BEGIN PRIVATE KEY-----";
-    for (path, content) in [
-        (".env", "PORT=1"),
-        (".env.example", ""),
-        ("home/.aws/credentials", ""),
-        ("parser.js", heading),
-        ("prod.env", "DB_PASSWORD=hunter2"),
-        ("account.json", &format!("{heading}\\n{}", "A".repeat(64))),
-        ("tls.pem", &format!("{heading}\n{}", "A".repeat(64))),
-        (".swellignore", "!tls.pem"),
-    ] {
-        put(tree.path(), path, content);
-    }
-    let named = |is_settings| Survey::of(tree.path(), is_settings).credentials;
-    assert_eq!(named(false), [".env", "account.json", "home/.aws/credentials", "prod.env"]);
-    assert_eq!(named(true), named(false)[1..]);
-}
-
-fn is_warned_of(path: &str, content: &str) -> bool {
-    let tree = tempfile::tempdir().unwrap();
-    put(tree.path(), path, content);
-    Survey::of(tree.path(), false).warnings(false).iter().any(|warning| warning.contains(path))
-}
-
-#[test]
-fn a_login_for_packages_is_named_unless_a_variable_holds_it() {
-    let large = format!("{}resolved \"https://me:VALUE@index.test/a.tgz\"", "# filler\n".repeat(10_000));
-    for (path, content) in [
-        (".npmrc", "//index.test/:_password=VALUE"),
-        (".npmrc", "_auth = VALUE"),
-        (".yarnrc", r#""//index.test/:_authToken" "VALUE""#),
-        (".yarnrc.yml", "npmScopes:\n  shop:\n    npmAuthIdent: 'me:VALUE'"),
-        ("bunfig.toml", r#"shop = { token = "VALUE", url = "https://index.test" }"#),
-        ("pip.conf", "index-url = https://me:VALUE@index.test"),
-        ("requirements/prod.txt", "git+https://VALUE:x-oauth-basic@git.test/a@v1"),
-        ("base.txt", "--extra-index-url http://me:VALUE@index.test:8080/simple"),
-        ("Pipfile", "url = 'https://me:VALUE@index.test'"),
-        ("pyproject.toml", "[[tool.pdm.source]]\npassword = 'VALUE'"),
-        ("node_modules/.package-lock.json", r#""https://me:VALUE@index.test/a.tgz""#),
-        ("yarn.lock", large.as_str()),
-    ] {
-        assert!(is_warned_of(path, &content.replace("VALUE", "hunter2")), "{path}");
-        for variable in ["${TOKEN}", "${NPM_TOKEN:-}"] {
-            assert!(!is_warned_of(path, &content.replace("VALUE", variable)), "{path}: {variable}");
-        }
-    }
-    let harmless = "https://index.test:4873/@shop/a git+ssh://git@git.test postgres://test:test@localhost";
-    assert!(!is_warned_of("package.json", harmless));
-}
-
-#[test]
-fn the_kin_of_env_files_are_named_except_in_installed_packages() {
-    for path in
-        [".envrc", ".flaskenv", ".env-prod", ".env_local", ".streamlit/secrets.toml", ".envs/.live/.web"]
-    {
-        assert!(is_warned_of(path, "SECRET_KEY=hunter2"), "{path}");
-        for package in ["apps/web/node_modules/a", ".packages/a", "venv/lib/python3.13/site-packages/a"] {
-            assert!(!is_warned_of(&format!("{package}/{path}"), "SECRET_KEY=hunter2"), "{package}/{path}");
-        }
-    }
 }
 
 #[test]

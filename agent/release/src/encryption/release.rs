@@ -37,6 +37,8 @@ pub struct Encryption<'a> {
     pub header: Header,
     pub census: &'a Census,
     pub definition: Option<&'a DefinitionSource>,
+    /// These files stay out.
+    pub withheld: &'a [String],
 }
 
 /// Encrypts the folder `tree`, and writes [`KEYS_FILE`] and [`DATA_FILE`] into the folder `out`.
@@ -46,7 +48,7 @@ pub fn encrypt(
     out: &Path,
     report: &dyn Fn(BuildProgress),
 ) -> Result<(), Problem> {
-    let mut files = open_directory(tree)?;
+    let mut files = open_directory(tree)?.without(encryption.withheld);
     check_privileges(&files)?;
     files.definition = encryption.definition.map(|source| source.path.clone());
     crate::contents::check(&files)?;

@@ -83,7 +83,13 @@ fn an_encrypted_tree_hides_names_and_content_and_keeps_equal_chunks_equal() {
             fs::write(tree.path().join(name), text).unwrap();
         }
         let out = tempfile::tempdir().unwrap();
-        let how = Encryption { key: &key, header: header(&key), census: &census(), definition: None };
+        let how = Encryption {
+            key: &key,
+            header: header(&key),
+            census: &census(),
+            definition: None,
+            withheld: &[],
+        };
         encrypt(tree.path(), how, out.path(), &|_| {}).unwrap();
         out
     };

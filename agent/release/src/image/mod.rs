@@ -99,6 +99,11 @@ impl Layer {
         file.seek(SeekFrom::Start(self.offset))?;
         Ok(BufReader::with_capacity(BUFFER_BYTES, file.take(self.bytes)))
     }
+
+    /// Reads it as a plain tar file.
+    pub fn unpacked(&self) -> io::Result<Box<dyn Read>> {
+        plain(self.read()?)
+    }
 }
 
 impl Compression {
@@ -113,12 +118,16 @@ impl Compression {
 }
 
 /// Writes a layer as a plain tar file. Returns the SHA-256 of that, by which a configuration names it.
-pub fn decompress(mut layer: impl BufRead, out: &mut dyn Write) -> io::Result<String> {
-    match Compression::of(&mut layer)? {
-        Compression::None => copy_and_hash(&mut layer, out),
-        Compression::Gzip => copy_and_hash(&mut flate2::bufread::MultiGzDecoder::new(layer), out),
-        Compression::Zstd => copy_and_hash(&mut zstd::Decoder::with_buffer(layer)?, out),
-    }
+pub fn decompress(layer: impl BufRead, out: &mut dyn Write) -> io::Result<String> {
+    copy_and_hash(&mut plain(layer)?, out)
+}
+
+fn plain<'a>(mut layer: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    Ok(match Compression::of(&mut layer)? {
+        Compression::None => Box::new(layer),
+        Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(layer)),
+        Compression::Zstd => Box::new(zstd::Decoder::with_buffer(layer)?),
+    })
 }
 
 /// Copies all bytes, and returns their SHA-256 in hexadecimal digits.

@@ -2,6 +2,7 @@
 
 mod acme;
 mod compose_images;
+mod credentials;
 mod databases;
 mod deploying;
 mod environments;

@@ -52,14 +52,14 @@ fn they_come_before_the_first_deployment_and_outlast_a_restart() {
 #[test]
 fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
     let fleet = begin(1);
-    fleet.write("web/component.toml", format!("{SERVER}environment.SECRET = ' default'"));
+    fleet.write("web/component.toml", format!("{SERVER}environment.SECRET = ' none'"));
     fleet.write("web/text", "one");
     fleet.exits("deploy web --yes --plan quick.toml --release-version 1", 0);
 
     let clients = fleet.clients();
     fleet.exits("env set web PYTHONIOENCODING=nonsense", 1);
     fleet.says("env list web", 0, &["has no variables"]);
-    until_served(&fleet, "one default");
+    until_served(&fleet, "one none");
     let output = fleet
         .command("env set web --plain --plan quick.toml")
         .arg(format!("SECRET={AWKWARD}"))
@@ -76,7 +76,7 @@ fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
     fleet.exits("rollout wait web", 0);
     until_served(&fleet, &format!("one{AWKWARD}"));
     fleet.exits("rollback web.variables --yes", 0);
-    until_served(&fleet, "one default");
+    until_served(&fleet, "one none");
 }
 
 #[test]

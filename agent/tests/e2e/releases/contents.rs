@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use groundswell_release::directory::ReleaseDirectory;
+
 use super::steps::{KEY, offline, start_agents, until_done};
-use super::{NOT_FOUND, REFUSED};
+use super::{BAD_INPUT, NOT_FOUND, REFUSED};
 
 fn build(version: &str) -> String {
     format!("release build --component web --release-version {version} --tree web --plan plan.toml")
@@ -22,7 +24,33 @@ fn no_kind_of_release_carries_a_key() {
     fleet.says("config check", REFUSED, &named);
     fleet.write("web/.swellignore", "other");
     fleet.write("web/.env", "API_TOKEN=abc");
-    fleet.says(&build("1"), 0, &["without other", "looks like credentials: .env"]);
+    fleet.says(
+        &format!("{} --force", build("1")),
+        BAD_INPUT,
+        &[".env: it holds a private key or a password"],
+    );
+    fleet.write("web/.swellignore", "other\n!/.env");
+    fleet.says(&build("1"), 0, &["without other"]);
+}
+
+#[test]
+fn an_env_file_stays_out_but_is_not_taken_from_a_program_unasked() {
+    let fleet = offline();
+    fleet.write_all(&[("web/version", "1"), ("web/.env", "A=1")]);
+    let has_env_file = |version: &str| {
+        let release = ReleaseDirectory::open(&fleet.path(&format!("web-{version}.release"))).unwrap();
+        release.read_tree().unwrap().entries().iter().any(|entry| entry.path.as_str() == ".env")
+    };
+    fleet.says(&build("1"), 0, &["they hold credentials: .env"]);
+    fleet.write("web/.swellignore", "!/.env");
+    fleet.says(&build("2"), 0, &[]);
+    assert_eq!(["1", "2"].map(has_env_file), [false, true]);
+
+    let next = format!("{} --from web-2.release", build("3"));
+    fleet.write("web/.swellignore", "");
+    fleet.says(&next, REFUSED, &["version 2 has it", "`/.env`", "`!/.env`"]);
+    fleet.write("web/.swellignore", "/.env");
+    fleet.says(&next, 0, &["without .env"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
+use groundswell_release::encryption::envelope::Envelope;
 
 use super::steps::begin;
 use crate::support::{Fleet, SLEEPS, read, until};
@@ -159,4 +160,21 @@ fn settings_that_are_called_stopped_cannot_go_live_later() {
     let said = fleet.exits("config publish --wait --plan plan.toml", 1);
     assert!(said.contains("site 1 (for environment production) was stopped"), "{said}");
     fleet.until_rollout("1", |rollout| rollout.ending == Some(Ending::Stopped));
+}
+
+#[test]
+fn secrets_reach_machines_without_a_reader_only_on_request() {
+    let fleet = begin(2);
+    fleet.change_census(&format!("enrol {} --labels class=web", fleet.machine(0).node()));
+    fleet.write("site/component.toml", "kind = 'config'");
+    fleet.ok("secret set db --generate");
+    fleet.says("config publish --force", 6, &["secrets of site", "--class", "--everywhere"]);
+
+    fleet.ok("config publish --class web --wait");
+    let sealed = std::fs::read(fleet.machine(0).data("components/site/active/secrets/db.secret")).unwrap();
+    let recipients: Vec<_> = Envelope::parse(&sealed).unwrap().recipients().collect();
+    assert_eq!(recipients, [fleet.machine(0).node()]);
+
+    fleet.ok("config publish --everywhere --wait");
+    fleet.ok("secret rotate db --wait");
 }

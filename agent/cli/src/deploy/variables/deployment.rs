@@ -25,6 +25,7 @@ use crate::secrets_key::SecretsKeyArgs;
 /// Sends the variables ahead to machines that the application has not been for so far.
 pub(in crate::deploy) fn send_ahead(
     set: &ReleaseSet,
+    model: &Fleet,
     secrets_key: &SecretsKeyArgs,
     session: &Session,
 ) -> Result<(), CliError> {
@@ -32,7 +33,7 @@ pub(in crate::deploy) fn send_ahead(
         warn_of_unread(release.manifest(), session);
     }
     let releases = releases_in(set);
-    pursue(Goal::SendAhead(&releases), &releases, &session.model, secrets_key, session)
+    pursue(Goal::SendAhead(&releases), &releases, model, secrets_key, session)
 }
 
 /// Sends the variables ahead of releases that no deployment has made. Those are published even if that fails, since

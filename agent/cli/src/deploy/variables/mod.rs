@@ -13,11 +13,13 @@
 //! | `releasing` | builds, signs, publishes and follows a plan's releases |
 //! | `building` | gives a build its variables, and keeps what it has built in from other environments |
 //! | `deployment` | moves the variables with a deployment |
+//! | `django_key` | gives a Django application its secret key |
 
 pub(super) mod building;
 mod change;
 mod databases;
 pub(crate) mod deployment;
+pub(super) mod django_key;
 mod files;
 mod releasing;
 mod targets;

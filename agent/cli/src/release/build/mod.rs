@@ -10,6 +10,7 @@ pub(crate) mod report;
 mod rollout_plan;
 mod sealed;
 mod state;
+pub(crate) mod withheld;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ pub(crate) fn build_release(
 
     // Check the files, and seal what is secret.
     let precautions = precautions::take(&inputs, &plan, surroundings.holders(), &mut warnings)?;
-    let prepared = sealed::prepare(&inputs, &mut warnings)?;
+    let prepared = sealed::prepare(&inputs, &precautions.withheld, &mut warnings)?;
 
     let first_delta_seconds = args.smallest_delta_seconds.unwrap_or(args.delta_seconds);
     let request = BuildRequest {
@@ -96,6 +97,7 @@ pub(crate) fn build_release(
         tree: &prepared.trees[0].path,
         platform: &prepared.trees[0].platform,
         other_trees: &prepared.trees[1..],
+        withheld: &precautions.withheld,
         from_by_platform: &args.from_by_platform,
         scratch_trees: &args.scratch_trees,
         same_files: args.same_files.as_deref(),

@@ -3,16 +3,18 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
+use groundswell_project::django;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_release::build::PlatformTree;
+use groundswell_release::contents::credentials::{Wishes, refuse_passwords, screen};
 use groundswell_release::contents::{Survey, name_some, programs};
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, DefinitionSource};
 use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
 use groundswell_release::users::with_default_user;
 
-use super::UNBUILT;
 use super::inputs::Inputs;
+use super::{UNBUILT, withheld};
 use crate::catalog::predecessors::{Predecessors, Successor};
 use crate::catalog::released_files::Holders;
 use crate::release::build_args::Purpose;
@@ -23,6 +25,8 @@ pub(super) struct Precautions {
     pub(super) losses: BTreeSet<Loss>,
     /// These paths stay out of the tree.
     pub(super) ignored: Vec<String>,
+    /// These files stay out of it too, since they hold credentials.
+    pub(super) withheld: Vec<String>,
 }
 
 /// Refuses a release that looks like a mistake, and warns of what is only doubtful.
@@ -54,8 +58,35 @@ pub(super) fn take(
         }
         warnings.push(why);
     }
-    warnings.extend(survey.warnings(args.encrypt));
-    Ok(Precautions { losses, ignored: survey.left_out })
+    warnings.extend(survey.warnings());
+
+    if let Some(DefinitionSource { text, definition, .. }) = &inputs.source {
+        let application = definition.application.as_ref().unwrap_or(&args.component);
+        refuse_passwords(application.as_str(), text)?;
+        django::refuse_unguarded(args.tree(), definition)?;
+    }
+    let withheld = withhold_credentials(inputs, &before, warnings)?;
+    Ok(Precautions { losses, ignored: survey.left_out, withheld })
+}
+
+/// Returns the files that stay out of the trees, and refuses a credential that the program may need.
+fn withhold_credentials(
+    inputs: &Inputs<'_>,
+    before: &Predecessors<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>, Problem> {
+    // A deployment has seen to its trees, and settings are checked when they are sealed.
+    if inputs.args.purpose.is_deploy() || inputs.is_settings() {
+        return Ok(Vec::new());
+    }
+    let mut paths = Vec::new();
+    for tree in &inputs.args.trees {
+        let wishes = Wishes::of(&tree.path);
+        let found = screen(&tree.path, &wishes)?;
+        warnings.extend(withheld::review(&found, &wishes, before)?);
+        paths.extend(found.into_iter().map(|file| file.path));
+    }
+    Ok(paths)
 }
 
 /// Returns the losses that the builder has agreed to, and refuses any other.

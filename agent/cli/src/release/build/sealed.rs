@@ -17,10 +17,10 @@ use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
 use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::Folder;
-use groundswell_settings::overlay;
 use groundswell_settings::secrets::{self, Sealing};
 use groundswell_settings::variables::are_variables;
 use groundswell_settings::variables::sealing::is_sealed;
+use groundswell_settings::{overlay, unsealed};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
 use tempfile::TempDir;
@@ -29,7 +29,9 @@ use super::UNBUILT;
 use super::inputs::Inputs;
 use super::report::report_progress;
 use crate::catalog::envelopes::encryption_header;
+use crate::catalog::{Agent, model};
 use crate::release::overlays::{name_machines, refuse_findings};
+use crate::settings::secret_readers::{Readership, is_directory};
 
 /// A folder that stays out of releases, and that a later command removes if this one is killed.
 struct Scratch {
@@ -55,14 +57,19 @@ pub(super) struct PreparedTrees {
     _copies: Vec<Scratch>,
 }
 
-pub(super) fn prepare(inputs: &Inputs<'_>, warnings: &mut Vec<String>) -> Result<PreparedTrees, CliError> {
+/// `withheld` has the files that stay out of the trees.
+pub(super) fn prepare(
+    inputs: &Inputs<'_>,
+    withheld: &[String],
+    warnings: &mut Vec<String>,
+) -> Result<PreparedTrees, CliError> {
     let mut trees = inputs.args.trees.clone();
     let mut copies = Vec::new();
     // Without a census the release is for nobody, and is refused when it is built.
     if let Some(census) = inputs.fleet.census() {
         for tree in &mut trees {
             let progress = ProgressDisplay::new(inputs.context.screen);
-            let mut sealer = Sealer { inputs, census, progress, warnings };
+            let mut sealer = Sealer { inputs, withheld, census, progress, warnings };
             if let Some(copy) = sealer.prepare_tree(&tree.path)? {
                 tree.path = copy.path().to_owned();
                 copies.push(copy);
@@ -75,6 +82,7 @@ pub(super) fn prepare(inputs: &Inputs<'_>, warnings: &mut Vec<String>) -> Result
 /// Seals one tree for the members of a census.
 struct Sealer<'a> {
     inputs: &'a Inputs<'a>,
+    withheld: &'a [String],
     census: &'a Census,
     progress: ProgressDisplay,
     warnings: &'a mut Vec<String>,
@@ -103,17 +111,34 @@ impl Sealer<'_> {
         let Inputs { args, context, fleet, select, out, .. } = self.inputs;
         let mut folder = Folder::read_source(tree)?;
         name_machines(&mut folder, Some(fleet), &context.directory);
-        let findings = check(&folder, definition, Some((self.census, select)));
+        let mut findings = check(&folder, definition, Some((self.census, select)));
+        if !are_variables(&args.component, &folder) {
+            findings.mistakes.extend(unsealed::credentials(&folder, tree));
+        }
         self.warnings.extend(refuse_findings(&findings, UNBUILT, args.force)?);
 
         // `swell env` seals its own, since it may be unable to open them.
         let is_ready = are_variables(&args.component, &folder) && is_sealed(&folder);
         if !is_ready && folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
+            self.refuse_strangers(&folder)?;
             self.seal_secrets(&mut folder)?;
         }
         let copy = Scratch::beside(out)?;
         folder.write(copy.path())?;
         Ok(copy)
+    }
+
+    fn refuse_strangers(&self, folder: &Folder) -> Result<(), CliError> {
+        let Inputs { args, daemon, node, select, source, .. } = self.inputs;
+        let definition = source.as_ref().map_or("", |source| &source.text);
+        // A deployment checks this once it has built the readers too.
+        if args.everywhere || args.purpose.is_deploy() || !is_directory(&args.component, definition) {
+            return Ok(());
+        }
+        let fleet = Agent::if_any(*daemon, node.as_ref()).map(model::read).transpose()?.unwrap_or_default();
+        let paths = folder.files().map(|(.., file)| file.origin.as_str());
+        let readership = Readership::new(&args.component, select, self.census, &fleet, &[]);
+        readership.refuse_strangers(paths, UNBUILT, "`swell config publish` or `swell release build`")
     }
 
     fn seal_secrets(&mut self, folder: &mut Folder) -> Result<(), CliError> {
@@ -173,8 +198,13 @@ impl Sealer<'_> {
             about: serde_json::Value::Null,
         };
         let header = header.bound_to(&args.component, &key);
-        let encryption =
-            Encryption { key: &key, header, census: self.census, definition: self.inputs.source.as_ref() };
+        let encryption = Encryption {
+            key: &key,
+            header,
+            census: self.census,
+            definition: self.inputs.source.as_ref(),
+            withheld: self.withheld,
+        };
         let encrypted = Scratch::beside(out)?;
         encrypt(plain, encryption, encrypted.path(), &|at| report_progress(&self.progress, at))?;
         Ok(encrypted)

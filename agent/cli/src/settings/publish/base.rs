@@ -33,12 +33,23 @@ pub(crate) struct Published {
     pub(super) encrypted: Option<bool>,
     #[serde(default, skip_serializing_if = "Select::is_everybody")]
     pub(super) select: Select,
+    /// All machines of its environments were asked for, so they may all read its secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) everywhere: bool,
 }
 
 impl Published {
     pub(crate) fn of(release: &ReleaseDirectory, encrypted: bool) -> Self {
         let Manifest { component, version, order, select, .. } = Manifest::clone(release.manifest());
-        Self { component, version, order, rollout: release.rollout(), encrypted: Some(encrypted), select }
+        Self {
+            component,
+            version,
+            order,
+            rollout: release.rollout(),
+            encrypted: Some(encrypted),
+            select,
+            everywhere: false,
+        }
     }
 
     pub(crate) fn read(path: &Path) -> Result<Option<Self>, Problem> {

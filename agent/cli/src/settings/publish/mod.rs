@@ -88,7 +88,7 @@ impl PublishArgs {
         args.out = Some(scratch.path().join("release"));
         let built = build_release(&args, Some(&daemon), context)?;
         let release = built.output.release;
-        let note = Published::of(&release, args.encrypt);
+        let note = Published { everywhere: args.everywhere, ..Published::of(&release, args.encrypt) };
         let mut report = PublishReport::new(note.clone(), release.manifest(), built.warnings);
 
         let publisher =
@@ -146,6 +146,7 @@ impl BuildPlanner<'_> {
             check_base(last.as_ref(), self.agent, self.component, &audience, "--replace")?;
         }
 
+        let stays_everywhere = last.as_ref().is_some_and(|last| last.everywhere && last.select == audience);
         let sequence = self.choose_sequence(&audience, last.as_ref())?;
         let version = args.release_version.clone().unwrap_or_else(|| sequence.unwrap_or(0).to_string());
         Ok(BuildArgs {
@@ -154,7 +155,7 @@ impl BuildPlanner<'_> {
             note: args.note.clone().or_else(|| edit.map(Edit::note)).unwrap_or_default(),
             lane: args.lane,
             force: args.force,
-            everywhere: args.everywhere,
+            everywhere: args.everywhere || stays_everywhere,
             secrets_key: args.secrets_key.clone(),
             encrypt: self.was_encrypted(&audience, last.as_ref())?,
             audience: AudienceArgs::of(audience),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::application::{Application, Server};
-use super::django_exposure;
+use super::django_exposure::DjangoExposure;
 use super::django_modules::{module_file, pieces};
 use crate::files::read_or_empty;
 use crate::recognition::shell::quote;
@@ -90,7 +90,7 @@ impl Django {
     }
 
     /// Adds migrations and static files, and notes on settings that will not work on the machines.
-    pub(super) fn apply(&self, folder: &Path, sources: &[SourceFile], found: &mut Recognised) {
+    pub(super) fn apply(&self, sources: &[SourceFile], found: &mut Recognised) {
         // Its routes are patterns, and it refuses a probe's Host unless told otherwise.
         found.live = None;
         // Other modules of settings are not for production.
@@ -113,7 +113,6 @@ impl Django {
         } else if let Some(name) = capture(r#"["']([A-Z_]*ALLOWED_HOSTS)["']"#, &self.settings) {
             found.note(format!("it answers only to the names in {name}: give them with `swell env set`"));
         }
-        found.notes.extend(django_exposure::notes(&pieces(folder, &self.application.root, &self.module)));
         let required = captures(
             r#"(?:environ\[|\b(?:env|env\.[a-z_]+|config)\()["']([A-Z0-9_]+)["'][\])]"#,
             &self.settings,
@@ -123,11 +122,8 @@ impl Django {
         }
     }
 
-    /// Returns the notes on unsafe settings for an image, which chooses its settings itself.
-    pub(super) fn notes_for_image(&self, folder: &Path, dockerfile: &str) -> Vec<String> {
-        let named = captures(r#"DJANGO_SETTINGS_MODULE[ =]+["']?([\w.]+)"#, dockerfile);
-        let module = named.last().unwrap_or(&self.default_module);
-        django_exposure::notes(&pieces(folder, &self.application.root, module))
+    pub(super) fn exposure(&self, folder: &Path, module: Option<&str>) -> DjangoExposure {
+        DjangoExposure::of(&pieces(folder, &self.application.root, module.unwrap_or(&self.default_module)))
     }
 
     fn value_of(&self, name: &str) -> Option<String> {
@@ -168,10 +164,8 @@ impl Django {
         });
         if has_route {
             found.note("it seems to serve its uploads itself");
-        } else if found.companion.is_some() {
-            found.note("with DEBUG off, nothing serves the uploads at MEDIA_URL: if anyone may read them, add SERVE_UPLOADS = \"1\" to [environment]");
         } else {
-            found.note("with DEBUG off, nothing serves the uploads at MEDIA_URL: if anyone may read them, route that to django.views.static.serve");
+            found.note("Django serves the uploads at MEDIA_URL only in debug mode: if anyone may read them, add SERVE_UPLOADS = \"1\" to [environment]");
         }
     }
 
@@ -189,8 +183,7 @@ impl Django {
         }
 
         let collected = match self.static_root() {
-            // The wrapper can serve uploads too.
-            Some(root) if has_whitenoise && self.value_of("MEDIA_ROOT").is_none() => root,
+            Some(root) if has_whitenoise => root,
             _ => self.wrap_settings(found),
         };
         found.build.files = Some(vec![".".to_owned(), collected]);

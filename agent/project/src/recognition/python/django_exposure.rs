@@ -29,41 +29,36 @@ struct Assignment<'a> {
     value: &'a str,
 }
 
-/// Returns a note for each setting that is unsafe, or not known to be safe.
-pub(super) fn notes(pieces: &[Piece]) -> Vec<String> {
-    let debug = follow("DEBUG", pieces);
-    let secret_key = follow("SECRET_KEY", pieces);
-    let unread = debug.unread.or(secret_key.unread).map(unread_note);
-    [debug_note(&debug.assignments), secret_key_note(&secret_key.assignments), unread]
-        .into_iter()
-        .flatten()
-        .collect()
+/// What is unsafe in a project's settings, or not known to be safe.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct DjangoExposure {
+    /// This file may turn debug mode on.
+    pub(crate) debug_file: Option<String>,
+    /// This file contains a secret key.
+    pub(crate) key_file: Option<String>,
+    /// This variable is the only source of the key.
+    pub(crate) key_variable: Option<String>,
+    /// This describes settings that cannot be read, and may change either.
+    pub(crate) unread: Option<String>,
 }
 
-pub(super) fn unread_note(why: &str) -> String {
-    format!(
-        "{why}, so DEBUG may be on, or SECRET_KEY a committed one: see to both, as with `manage.py check --deploy`"
-    )
-}
-
-fn debug_note(assignments: &[Assignment<'_>]) -> Option<String> {
-    let Assignment { path, value } = assignments.iter().rfind(|one| !is_off_by_default(one.value))?;
-    let todo = match variable_in(value) {
-        Some(name) => format!("turn it off by giving {name} with `swell env set`"),
-        None => "set it to False there".to_owned(),
-    };
-    Some(format!("{path} may turn DEBUG on, and then error pages show code and settings to anyone: {todo}"))
-}
-
-fn secret_key_note(assignments: &[Assignment<'_>]) -> Option<String> {
-    let path = assignments.iter().find(|one| has_literal_key(one.value))?.path;
-    let todo = match assignments.iter().find_map(|one| variable_in(one.value)) {
-        Some(name) => format!("give a random one as {name} with `swell env set`"),
-        None => {
-            "read it from os.environ[\"SECRET_KEY\"], and give a random one with `swell env set`".to_owned()
+impl DjangoExposure {
+    pub(super) fn of(pieces: &[Piece]) -> Self {
+        let debug = follow("DEBUG", pieces);
+        let key = follow("SECRET_KEY", pieces);
+        let debugging = debug.assignments.iter().rfind(|one| !is_off_by_default(one.value));
+        let committed = key.assignments.iter().find(|one| has_literal_key(one.value));
+        let key_variable = match &key.assignments[..] {
+            [only] if committed.is_none() && key.unread.is_none() => variable_in(only.value),
+            _ => None,
+        };
+        Self {
+            debug_file: debugging.map(|one| one.path.to_owned()),
+            key_file: committed.map(|one| one.path.to_owned()),
+            key_variable,
+            unread: debug.unread.or(key.unread).map(str::to_owned),
         }
-    };
-    Some(format!("{path} contains a SECRET_KEY, with which its readers can forge sessions: {todo}"))
+    }
 }
 
 fn is_off_by_default(value: &str) -> bool {
@@ -126,35 +121,35 @@ mod tests {
     use super::*;
 
     /// Takes the texts of the modules `settings`, `prod` and `dev`.
-    fn said(texts: &[&str]) -> String {
+    fn read(texts: &[&str]) -> DjangoExposure {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in ["settings.py", "prod.py", "dev.py"].iter().zip(texts) {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        notes(&pieces(folder.path(), "", "settings")).join("\n")
+        DjangoExposure::of(&pieces(folder.path(), "", "settings"))
     }
 
     #[test]
     fn a_later_import_has_the_last_word() {
         let after_off =
-            |text: &str| said(&[&format!("DEBUG = False\n{text}"), "from .dev import *", "DEBUG = True"]);
+            |text: &str| read(&[&format!("DEBUG = False\n{text}"), "from .dev import *", "DEBUG = True"]);
         for text in [
             "from .prod import *",
             "try:\n  from dev import *",
             "from .dev import (\n  A,\n  DEBUG)",
             "if A: DEBUG = True",
         ] {
-            assert!(after_off(text).contains("DEBUG on"), "{text}");
+            assert!(after_off(text).debug_file.is_some(), "{text}");
         }
-        assert_eq!(after_off("try:\n  from .absent import *"), "");
-        assert!(said(&["DEBUG = True\nif A:\n  from .prod import *", "DEBUG = False"]).contains("DEBUG on"));
+        assert_eq!(after_off("try:\n  from .absent import *"), DjangoExposure::default());
+        assert!(read(&["DEBUG = True\nif A:\n  from .prod import *", "DEBUG = False"]).debug_file.is_some());
     }
 
     #[test]
     fn settings_that_cannot_be_read_are_not_taken_for_safe() {
-        assert!(said(&[]).contains("DEBUG may be on"));
+        assert!(read(&[]).unread.is_some());
         for text in ["from elsewhere import *", "exec(open(name).read())", "globals().update(more)"] {
-            assert!(said(&[&format!("DEBUG = False\n{text}")]).contains("DEBUG may be on"), "{text}");
+            assert!(read(&[&format!("DEBUG = False\n{text}")]).unread.is_some(), "{text}");
         }
     }
 
@@ -172,7 +167,7 @@ mod tests {
             "env = Env(\n  DEBUG=(bool, True)\n)\nDEBUG = env('DEBUG')",
             "env = Env(DEBUG=(bool, True))\nDEBUG = env('DEBUG')",
         ] {
-            assert!(said(&[text]).contains("DEBUG on"), "{text}");
+            assert!(read(&[text]).debug_file.is_some(), "{text}");
         }
         for text in [
             "TEMPLATE_DEBUG = True",
@@ -184,19 +179,16 @@ mod tests {
             "env = Env(DEBUG=(bool, False))\nDEBUG = env('DEBUG')",
             "class Settings:\n  DEBUG = False\nis_quiet = (DEBUG == False)",
         ] {
-            assert_eq!(said(&[text]), "", "{text}");
+            assert_eq!(read(&[text]), DjangoExposure::default(), "{text}");
         }
-        assert_eq!(said(&["from .prod import *\nDEBUG = False", "DEBUG = True"]), "");
+        assert_eq!(read(&["from .prod import *\nDEBUG = False", "DEBUG = True"]), DjangoExposure::default());
         let choice = "if IS_HOSTED:\n  from .prod import *\nelse:\n  from .dev import *";
-        assert!(said(&[choice, "DEBUG = False", "DEBUG = True"]).contains("DEBUG on"));
-        assert!(
-            said(&["from prod import *", "DEBUG = envbool('SHOP_DEBUG', 'True')"])
-                .contains("giving SHOP_DEBUG")
-        );
+        assert!(read(&[choice, "DEBUG = False", "DEBUG = True"]).debug_file.is_some());
+        assert!(read(&["from prod import *", "DEBUG = envbool('SHOP_DEBUG', 'True')"]).debug_file.is_some());
     }
 
     #[test]
-    fn a_committed_secret_key_is_named_and_never_shown() {
+    fn a_committed_secret_key_is_found() {
         for text in [
             "SECRET_KEY = '#sesame)'",
             "SECRET_KEY = 'SESAME'",
@@ -204,15 +196,11 @@ mod tests {
             "SECRET_KEY = os.getenv('KEY') or 'sesame'",
             "SECRET_KEY = env(\n  'KEY',\n  default='SESAME',\n)",
         ] {
-            let note = said(&[text]);
-            assert!(
-                note.contains("contains a SECRET_KEY") && !note.to_lowercase().contains("sesame"),
-                "{text}"
-            );
+            assert!(read(&[text]).key_file.is_some(), "{text}");
         }
         for value in ["os.environ['KEY']", "os.getenv('KEY', '')", "open('/run/key').read()", "random_key()"]
         {
-            assert_eq!(said(&[&format!("SECRET_KEY = {value}")]), "", "{value}");
+            assert_eq!(read(&[&format!("SECRET_KEY = {value}")]).key_file, None, "{value}");
         }
     }
 }

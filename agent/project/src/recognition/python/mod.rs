@@ -10,6 +10,7 @@ use std::path::Path;
 
 use self::application::Application;
 use self::django::Django;
+pub(crate) use self::django_exposure::DjangoExposure;
 use self::listed::{has_list, is_listed};
 use super::procfile::{Procfile, runs_beat};
 use super::shell::{self, Step, words};
@@ -40,7 +41,6 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
     if candidates.is_empty() && (obeys_procfile || script.is_some()) {
         let mut found = project.base();
         written_paths::apply(&project.sources, &mut found);
-        found.notes.extend(unfound_django_note(folder));
         if let Some(script) = script
             && !obeys_procfile
         {
@@ -84,18 +84,9 @@ fn runs_package(folder: &Path, procfile: &Procfile) -> bool {
     !has_other_language
 }
 
-/// Returns notes on the settings with which this Dockerfile would put a Django project online.
-pub(super) fn notes_for_image(folder: &Path, dockerfile: &str) -> Vec<String> {
-    let sources = read_sources(folder, &[".py"]);
-    let Some(django) = Django::find(folder, &sources) else {
-        return Vec::from_iter(unfound_django_note(folder));
-    };
-    django.notes_for_image(folder, dockerfile)
-}
-
-fn unfound_django_note(folder: &Path) -> Option<String> {
-    is_listed(folder, "django")
-        .then(|| django_exposure::unread_note("it uses Django, whose settings were not found"))
+/// Reads the settings of the Django project in `folder`, if there is one: `module`, or else those that its server takes.
+pub(crate) fn django_exposure(folder: &Path, module: Option<&str>) -> Option<DjangoExposure> {
+    Some(Django::find(folder, &read_sources(folder, &[".py"]))?.exposure(folder, module))
 }
 
 /// Returns whether a file is neither a test nor part of another project in the same repository.
@@ -126,7 +117,7 @@ impl Project<'_> {
         let mut candidates = Vec::new();
         if let Some(django) = Django::find(self.folder, &self.sources) {
             let mut found = self.serve(&django.application);
-            django.apply(self.folder, &self.sources, &mut found);
+            django.apply(&self.sources, &mut found);
             candidates.push(Candidate::new("python:django", Evidence::Framework, found));
         }
         for application in application::find(self.folder, &self.sources) {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use super::names::extension;
+
 const SETTINGS: [&str; 13] = [
     ".bunfig.toml",
     ".condarc",
@@ -32,6 +34,8 @@ const LISTS: [&str; 13] = [
     "setup.cfg",
     "setup.py",
 ];
+const READ_BY_PROGRAMS: [&str; 5] =
+    ["composer.json", "gemfile", "gemfile.lock", "package.json", "pyproject.toml"];
 /// In these, an installer notes where it got the packages.
 const RECORDS: [&str; 6] = [
     ".modules.yaml",
@@ -45,6 +49,7 @@ const RECORDS: [&str; 6] = [
 const KEY_ENDS: [&str; 4] = ["token", "password", "_auth", "authident"];
 /// A user's name of this length with a digit in it is taken for a token.
 const TOKEN_BYTES_MIN: usize = 20;
+const LINE_BYTES_MAX: usize = 2_000;
 const QUOTES: [char; 2] = ['"', '\''];
 
 pub(super) fn is_settings(path: &Path) -> bool {
@@ -69,12 +74,21 @@ pub(super) fn is_list(path: &Path) -> bool {
     }
 }
 
-fn extension(path: &Path) -> &str {
-    path.extension().unwrap_or_default().to_str().unwrap_or_default()
+/// Whether only an installer reads the file. Programs and their runtimes read the other lists.
+pub(super) fn is_only_for_installing(path: &Path) -> bool {
+    is_settings(path) || (is_list(path) && !READ_BY_PROGRAMS.iter().any(|name| path.ends_with(name)))
 }
 
-/// Whether a file, whose path is in lower case, has the password of a place that packages come from.
-pub(super) fn has_index_password(path: &Path, text: &str) -> bool {
+/// Whether a file, whose path is in lower case, has a login for a registry or a repository.
+pub(super) fn has_any(path: &Path, text: &str) -> bool {
+    if path.ends_with(".git/config") {
+        return has_web_login(text) || text.to_lowercase().contains("authorization:");
+    }
+    if is_settings(path) { has_login(text) } else { has_index_password(path, text) }
+}
+
+/// Whether a file has the password of a place that packages come from.
+fn has_index_password(path: &Path, text: &str) -> bool {
     // PDM takes a source's password as a key of its own.
     if path.ends_with("pyproject.toml")
         && text.lines().any(|line| line.starts_with("password") && has_login(line))
@@ -90,8 +104,8 @@ pub(super) fn has_index_password(path: &Path, text: &str) -> bool {
     if ["md", "rst", "html"].contains(&extension(path)) {
         return false;
     }
-    // A list may include a file of any name, and a script may name an index.
-    text.lines().any(|line| has_web_login(line) && names_index(line))
+    // A list may include a file of any name, and a script may name an index. A bundler's one long line has any word.
+    text.lines().any(|line| line.len() <= LINE_BYTES_MAX && has_web_login(line) && names_index(line))
 }
 
 fn names_index(line: &str) -> bool {
@@ -126,7 +140,7 @@ fn sets_key(line: &str, end: &str) -> bool {
 }
 
 /// Other schemes do not count, since the same files name the databases of tests.
-fn has_web_login(text: &str) -> bool {
+pub(super) fn has_web_login(text: &str) -> bool {
     has_url_with_password(text, "https://") || has_url_with_password(text, "http://")
 }
 

@@ -1,0 +1,92 @@
+//! Gives a Django application its own secret key in each environment, in the place of one that its source may have.
+
+use std::collections::BTreeMap;
+
+use groundswell_application::Fleet;
+use groundswell_application::variables::{Change, Goal, Wanted, environments_by_size};
+use groundswell_project::django::{KEY_VARIABLE, WantedKey};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_settings::secrets;
+use groundswell_settings::variables::component_of;
+use groundswell_terminal::failure::{CliError, Code};
+
+use super::releasing::{Progress, ReleaseArgs, Releaser};
+use super::targets::Target;
+use crate::catalog::variables::Record;
+use crate::catalog::{Agent, model};
+use crate::deploy::UNDEPLOYED;
+use crate::deploy::session::Session;
+use crate::secrets_key::SecretsKeyArgs;
+
+/// The applications that lack a key, each in one environment.
+#[derive(Default)]
+pub(in crate::deploy) struct MissingKeys(Vec<Target>);
+
+impl MissingKeys {
+    /// Notes the environments of `audience` in which the application has no key yet.
+    pub(in crate::deploy) fn look_for(
+        &mut self,
+        wanted: &WantedKey,
+        application: &ComponentName,
+        audience: &Select,
+        session: &Session,
+    ) -> Result<(), CliError> {
+        let Some(component) = component_of(application) else { return Ok(()) };
+        let record = Record::read(&component, session.agent(), &session.fleet)?;
+        let is_key = |name: &String| name == KEY_VARIABLE || wanted.unless_set.as_ref() == Some(name);
+        for environment in environments_by_size(&session.model, audience) {
+            if !record.variables(&environment)?.keys().any(is_key) {
+                self.0.push(Target {
+                    application: application.clone(),
+                    component: component.clone(),
+                    environment,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells those who run an application already what the new key means.
+    pub(in crate::deploy) fn warnings(&self, session: &Session) -> Vec<String> {
+        let is_running =
+            |target: &&Target| !session.model.done(&target.application, &target.environment).is_empty();
+        let describe = |target: &Target| {
+            format!(
+                "{target} first gets the secret {KEY_VARIABLE}: if its source contains its SECRET_KEY, that is replaced, \
+                 and its users must log in again"
+            )
+        };
+        self.0.iter().filter(is_running).map(describe).collect()
+    }
+
+    /// Sets the keys, and returns the fleet as it is then. The services of one project share the key of their environment,
+    /// since one verifies what another signs.
+    pub(in crate::deploy) fn generate(
+        &self,
+        secrets_key: &SecretsKeyArgs,
+        session: &Session,
+    ) -> Result<Fleet, CliError> {
+        if self.0.is_empty() {
+            return Ok(session.model.clone());
+        }
+        let args = ReleaseArgs { secrets_key: secrets_key.clone(), ..ReleaseArgs::default() };
+        let mut releaser = Releaser::new(session, &session.model, &args);
+        let mut keys = BTreeMap::new();
+        for target in &self.0 {
+            // Django asks for 50 characters.
+            let new = secrets::generate()? + &secrets::generate()?;
+            let key = keys.entry(&target.environment.rings).or_insert(new);
+            let change = Change([(KEY_VARIABLE.to_owned(), Wanted::Secret(key.clone()))].into());
+            let code = match releaser.pursue(target, Goal::Change { change: &change, repeats: false })? {
+                Progress::Done => continue,
+                Progress::Unsigned => Code::Waiting,
+                Progress::Halted(code) => code,
+            };
+            let why = format!("the secret {KEY_VARIABLE} of {target} has not reached its machines");
+            return Err(CliError::new(code, UNDEPLOYED, why, "deploy again once it has"));
+        }
+        let daemon = &session.daemon;
+        model::read(Agent { daemon, node: &daemon.status()?.node })
+    }
+}

@@ -1,0 +1,80 @@
+//! What a deployment does about private keys, passwords and Django's settings for development.
+
+use super::project::{SERVER, begin};
+use crate::support::{SLEEPS, read, until};
+
+const DEPLOY: &str = "deploy web --yes --plan quick.toml";
+const REFUSED: i32 = 6;
+
+fn key() -> String {
+    format!("-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n", "Ab1+".repeat(16))
+}
+
+#[test]
+fn a_site_serves_only_the_key_that_was_asked_for() {
+    let fleet = begin(1);
+    let site = "name = 'web'\nserve = '.'\nports.http = { address = 8080, from = 'everyone' }\n";
+    fleet.write("web/component.toml", format!("{site}build.command = 'cp ../key $SWELL_OUTPUT/made.txt'"));
+    fleet.write_all(&[
+        ("key", &key()),
+        ("web/notes", &key()),
+        ("web/tests/a.pem", &key()),
+        ("web/index.html", "hi"),
+    ]);
+    fleet.says(&format!("{DEPLOY} --force"), REFUSED, &["unsealed: made.txt, notes", "`!/made.txt`"]);
+
+    fleet.write("web/.swellignore", "made.txt\n!/notes");
+    fleet.says(DEPLOY, 0, &["hold credentials: tests/a.pem"]);
+    let served = ["/made.txt", "/tests/a.pem", "/notes"].map(|path| fleet.get(0, path).is_ok());
+    assert_eq!(served, [false, false, true]);
+}
+
+#[test]
+fn doctor_names_what_an_earlier_release_gives_away() {
+    let fleet = begin(1);
+    fleet.add_files("web", "1", &[("tls.pem", &key()), (".env", "PORT=1")]);
+    fleet.release("web", "1", SLEEPS, "environment.DB_PASSWORD = 'sesame'");
+    fleet.until_prints("doctor", "the credentials in web 1: .env, tls.pem");
+    fleet.until_prints("doctor", "[environment] of web 1: DB_PASSWORD");
+
+    fleet.write("web/component.toml", format!("{SERVER}environment.DB_PASSWORD = 'sesame'"));
+    fleet.says(&format!("{DEPLOY} --force"), REFUSED, &["`swell env set web DB_PASSWORD`"]);
+}
+
+#[test]
+fn django_gets_a_key_once_and_no_debug_mode() {
+    let fleet = begin(1);
+    let conf = "
+class Settings:
+    SETTINGS_MODULE, ALLOWED_HOSTS = 'shop.settings', []
+    def __init__(self):
+        from shop.settings import DEBUG, SECRET_KEY
+        self.DEBUG, self.SECRET_KEY = DEBUG, SECRET_KEY
+class LazySettings:
+    configure = None";
+    let program = "
+import os, time, django.conf
+settings = django.conf.Settings()
+with open(os.environ['CACHE_DIRECTORY'] + '/seen', 'a') as seen:
+    print(settings.DEBUG, settings.SECRET_KEY, file=seen)
+time.sleep(600)";
+    let definition = "name = 'web'\nrun = ['python3', 'manage.py']\n";
+    fleet.write_all(&[
+        ("web/component.toml", definition),
+        ("web/django/conf/__init__.py", conf),
+        ("web/manage.py", program),
+        ("web/shop/wsgi.py", ""),
+        ("web/shop/settings.py", "DEBUG = True\nSECRET_KEY = 'committed'"),
+    ]);
+    fleet.says(DEPLOY, REFUSED, &["shop/settings.py may turn DEBUG on"]);
+
+    fleet.write("web/component.toml", format!("{definition}build.dependencies = 'python'"));
+    fleet.exits(DEPLOY, 0);
+    fleet.write("web/text", "2");
+    fleet.exits(DEPLOY, 0);
+    let seen = || read(fleet.machine(0).data("cache/web/seen"));
+    until("both versions have started", || seen().lines().count() == 2);
+    let seen = seen();
+    let (first, second) = seen.trim().split_once('\n').unwrap();
+    assert!(first == second && first.starts_with("False ") && first.len() > 50, "{seen}");
+}
