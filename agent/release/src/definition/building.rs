@@ -18,8 +18,8 @@ pub struct Build {
     /// release.
     pub command: Option<String>,
     /// The paths in the project that go into the release. `"."` is the source as git sees it and what `command` writes,
-    /// except what `.swellignore` lists. Any other path is included completely, even if git ignores it. Default:
-    /// `["."]`.
+    /// except what `.swellignore` lists. Any other path is included completely, even if git ignores it, but for
+    /// [credentials](../building.md#credentials) in a directory. Default: `["."]`.
     pub files: Option<Vec<PathBuf>>,
     /// Installs the project's Python or Node packages into the release. `"pip"` and `"npm"` mean the same.
     pub dependencies: Option<Dependencies>,
