@@ -11,7 +11,7 @@ use groundswell_api::calls::{CallError, Request};
 use groundswell_api::causes::Obstacle;
 use groundswell_api::components::{ActionOutcome, Replay};
 use groundswell_api::reports::Trouble;
-use groundswell_application::environment;
+use groundswell_application::{Release, environment};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
@@ -203,8 +203,13 @@ impl Restore<'_> {
         }
         let component = &self.args.state.component;
         let Points { status, names, history, .. } = &self.points;
-        let mut machines = BTreeSet::from_iter(machines_using(status, component));
-        machines.retain(|node| *node == self.machine.node || Some(*node) == history.present_owner(point));
+        let mut machines = BTreeSet::from([history.present_owner(point)]);
+        // A machine that has only installed the component's removal has no data of its own.
+        if !self.present_releases()?.iter().all(Release::is_removal) {
+            machines.insert(self.machine.node);
+        }
+        let in_use = machines_using(status, component);
+        machines.retain(|node| in_use.contains(node));
 
         let is_held = |trouble: &Trouble| {
             trouble.obstacle == Some(Obstacle::DataHeld) && trouble.component.as_ref() == Some(component)
@@ -282,15 +287,20 @@ impl Restore<'_> {
         report
     }
 
-    /// Whether the component has a `replay` hook in the machine's environment.
-    fn can_replay(&self) -> Result<bool, CliError> {
+    /// Returns the component's releases in the machine's environment.
+    fn present_releases(&self) -> Result<Vec<Release>, CliError> {
         let node = &self.points.status.node;
         let mut members = node.members.iter().map(|member| &member.enrolment);
-        let Some(machine) = members.find(|member| member.node == self.machine.node) else { return Ok(false) };
+        let Some(machine) = members.find(|member| member.node == self.machine.node) else {
+            return Ok(Vec::new());
+        };
         let agent = Agent { daemon: self.daemon, node };
-        let releases =
-            model::present_releases(&self.args.state.component, &environment(&machine.ring), agent)?;
-        Ok(releases.iter().any(|release| release.definition.replayed_log().is_some()))
+        model::present_releases(&self.args.state.component, &environment(&machine.ring), agent)
+    }
+
+    /// Whether the component has a `replay` hook in the machine's environment.
+    fn can_replay(&self) -> Result<bool, CliError> {
+        Ok(self.present_releases()?.iter().any(|release| release.definition.replayed_log().is_some()))
     }
 
     /// Restores `base`, and has the machine bring it forward to that time.

@@ -250,9 +250,10 @@ impl History {
         })
     }
 
-    /// Returns the machine that owns the point's dataset now.
-    pub fn present_owner(&self, point: &Point) -> Option<NodeId> {
-        Some(self.claim_to(point.dataset()?)?.owner)
+    /// Returns the machine that owns the point's dataset now, or else the one that made the point.
+    pub fn present_owner(&self, point: &Point) -> NodeId {
+        let claim = point.dataset().and_then(|dataset| self.claim_to(dataset));
+        claim.map_or(point.owner, |claim| claim.owner)
     }
 
     /// Whether the dataset is from another environment than the target's, which has one of its own.
