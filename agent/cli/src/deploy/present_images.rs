@@ -3,7 +3,7 @@
 use groundswell_project::image::{CachedImage, Images, PullPolicy, WantedPlatforms, without_digest};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, ImageSource, Source};
+use groundswell_release::definition::{Definition, ImageSource};
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
@@ -123,6 +123,5 @@ impl Parts<'_> {
 
 fn writes_data(definition: &Definition) -> bool {
     let mut volumes = definition.container().into_iter().flat_map(|container| &container.volumes);
-    volumes
-        .any(|volume| !volume.is_read_only && !matches!(volume.source, Source::Files(_) | Source::Secret(_)))
+    volumes.any(|volume| !volume.is_read_only && !volume.is_engine_socket())
 }
