@@ -36,10 +36,11 @@ def write_project(version: str, mode: str, story: Story, site: Site) -> None:
     if site.is_container:
         containers.write_project(Path("web"), OUTAGE.absolute().parent)
         return
-    Path("web/component.toml").write_text("""name = "web"
+    Path("web/component.toml").write_text(f"""name = "web"
+user = "{os.getuid()}"
 run = ["python3", "-S", "shop.py"]
 retry_on_old_version = true
-ports.http = { address = 8080, opened_by = "proxy", from = "everyone" }
+ports.http = {{ address = 8080, opened_by = "proxy", from = "everyone" }}
 """)
 
 

@@ -582,7 +582,9 @@ class Steps:
         version = next(self._versions)
         Path(component).mkdir(exist_ok=True)
         Path(component, "version").write_text(version)
-        Path(component, "component.toml").write_text(f'name = "{component}"\n{definition}')
+        # Services write to the test's folder.
+        user = 'user = "root"\n' if definition else ""
+        Path(component, "component.toml").write_text(f'name = "{component}"\n{user}{definition}')
         command = fleet.begin(f"deploy {component} --release-version {version} --yes {options}".strip())
         fleet.rolling = version
 

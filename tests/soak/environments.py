@@ -118,7 +118,8 @@ class EnvironmentSoak:
         release = {"mark": environment.mark, "version": version, "has_state": name == "db", "shared": shared}
         shutil.copy(Path(__file__).with_name("marked_app.py"), name)
         Path(name, "release.json").write_text(json.dumps(release))
-        Path(name, "component.toml").write_text(f'name = "{name}"\nrun = {RUN % "serve"}\ngrace = "2s"\n{lines}')
+        top = f'name = "{name}"\nuser = "root"'
+        Path(name, "component.toml").write_text(f'{top}\nrun = {RUN % "serve"}\ngrace = "2s"\n{lines}')
         options = ["--release-version", version, "--yes", "--plan", "plan.toml", *self.ring(environment)]
         self.fleet.must("deploy", name, *options)
         return version

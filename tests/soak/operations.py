@@ -40,9 +40,7 @@ ports.http = { address = 8082, opened_by = "program", from = "everyone" }
     "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy", {FROM} }}
 tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * * *" }}
 """,
-    # Only a user who cannot write to the weights shares them.
-    "model": """user = "nobody"
-kind = "ai-model"
+    "model": """kind = "ai-model"
 ports.http = { address = 8087, from = "everyone" }
 model = { path = "/api/generate", validation = "validation.jsonl" }
 """,
@@ -88,7 +86,10 @@ def write_project(name: str, version: str, mode: str) -> None:
     worker = WORKER if name == "jobs" and mode != "noworker" else ""
     # What a bad version of db has acknowledged is then set aside.
     undoing = "state.restore_on_rollback = true\n" if name == "db" and mode not in GOOD_MODES else ""
+    # Only a user who cannot write to the weights shares them. The others write to the test's folder.
+    user = "nobody" if name == "model" else "root"
     (folder / "component.toml").write_text(f"""name = "{name}"
+user = "{user}"
 run = ["{PYTHON}", "-IS", "app.py", "{name}"]
 grace = "3s"
 ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}

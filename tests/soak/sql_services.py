@@ -172,6 +172,7 @@ class Sqlite(Service):
     def create_project(self) -> None:
         shutil.copy(Path(__file__).with_name("sqlite_app.py"), self.name)
         Path(self.name, "component.toml").write_text(f"""name = "{self.name}"
+user = "root"
 run = ["{PYTHON}", "-IS", "sqlite_app.py", "{self.port}"]
 replicas = 1
 ports.sql = {{ address = {self.port}, opened_by = "program", from = "everyone" }}

@@ -90,7 +90,8 @@ pub(super) struct DefinitionFile {
     /// The CPU and memory that each instance requests, and its limits.
     resources: ResourcesFile,
     /// The user that its programs run as. The machine creates a user whose name begins with `swell-`; any other must
-    /// exist. With `image`, it is a user of the image. Default: the agent's user, or the image's `USER`.
+    /// exist. With `image`, it is a user of the image. Default: `swell-NAME`, or the image's `USER`. Only `"root"`
+    /// runs it as root.
     #[serde(deserialize_with = "name_or_number")]
     user: Option<String>,
     /// The group that its programs run as. Default: the user's own.
