@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_components::memory::total_memory_bytes;
 use groundswell_components::status::Statuses;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{Input, Node};
 use groundswell_protocol::placement::fit::Capacity;
 use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
