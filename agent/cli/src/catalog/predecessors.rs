@@ -288,7 +288,9 @@ fn as_past(release: &ReleaseDirectory) -> PastRelease {
 fn local_releases(from: &[PathBuf], holders: Holders<'_>, fleet: &FleetBundle) -> Vec<PastRelease> {
     let mut releases = Vec::new();
     for set in from.iter().filter_map(|path| ReleaseSet::open(path).ok()) {
-        releases.extend(set.releases().iter().map(as_past));
+        // The build refuses one of another fleet.
+        releases
+            .extend(set.releases().iter().filter(|release| release.fleet() == fleet.fleet()).map(as_past));
     }
     if holders.agent.is_none() {
         let signed = holders.local.iter().filter_map(|local| PastRelease::of(local.signed().clone(), fleet));
