@@ -166,14 +166,11 @@ impl Tenancy {
     }
 
     /// Closes the private ports of a service that has become ready, if the firewall has not.
-    pub(crate) async fn confine(&self, version: &Version, overview: &Overview) -> Result<(), WorkError> {
-        if !self.tenants.has_failed() {
-            return Ok(());
+    pub(crate) async fn confine(&self, overview: &Overview) -> Result<(), ConfineError> {
+        if self.tenants.has_failed() {
+            confine_private_ports(&self.tenant(), overview).await?;
         }
-        match confine_private_ports(&self.tenant(), overview).await {
-            Err(error) if version.definition.has_strict_policy() => Err(WorkError::Failed(error.to_string())),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Gives up the ports of a service that has ended, since another program may take them.

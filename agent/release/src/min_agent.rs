@@ -22,6 +22,10 @@ pub fn for_definition(definition: &Definition) -> AgentVersion {
     if definition.closes_state_directory || definition.has_disposable_state || definition.migrates() {
         return AgentVersion::UNRELEASED;
     }
+    // The previous agent would leave such a port open to everyone.
+    if definition.admits_environment() {
+        return AgentVersion::UNRELEASED;
+    }
     AgentVersion::PREVIOUS
 }
 

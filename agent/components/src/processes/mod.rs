@@ -331,7 +331,14 @@ impl Processes {
             return Err(error.into());
         }
         let overview = self.supervisor.overview().borrow().clone();
-        self.tenancy.confine(version, &overview).await?;
+        // The kernel may keep this agent from the sockets of a confirmed version, which an earlier agent has closed.
+        let is_confirmed = installed.record().version(version.tree).is_some_and(|record| record.confirmed);
+        if let Err(error) = self.tenancy.confine(&overview).await
+            && version.definition.has_strict_policy()
+            && !is_confirmed
+        {
+            return Err(WorkError::Failed(error.to_string()));
+        }
 
         let folders = Folders::of(installed.data(), installed.name());
         for (_, folder) in folders.variables() {

@@ -150,10 +150,13 @@ impl Definition {
     /// Returns the policy that a machine must enforce, or `None` for a port that takes whoever reaches its address.
     pub fn policy_of(&self, port: &Port) -> Option<&NetworkPolicy> {
         let policy = self.stated_policy_of(port)?;
-        // Only its own machine reaches loopback. A release that runs nothing names another program's port.
-        let has_nothing_to_close =
-            port.address.ip().is_loopback() || !self.has_process() && !self.installs.is_machine_wide();
+        let has_nothing_to_close = port.address.ip().is_loopback() || !self.has_own_ports();
         if policy.environment && has_nothing_to_close { None } else { Some(policy) }
+    }
+
+    /// A release that runs nothing can only name the ports of another program, for its probes.
+    pub(super) fn has_own_ports(&self) -> bool {
+        !self.ports.is_empty() && (self.has_process() || self.installs.is_machine_wide())
     }
 
     /// Returns the port's policy wherever a machine's `agent.toml` may move it.

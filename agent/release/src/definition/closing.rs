@@ -6,6 +6,7 @@
 use super::clients::Clients;
 use super::kinds::Runs;
 use super::proxy::Protocol;
+use super::state::has_mark;
 use super::types::{Definition, Port};
 
 // These lines are signed with releases, so they must not change.
@@ -13,12 +14,12 @@ pub(super) const CLOSED_MARK: &str = "#swell: closed-ports";
 const NO_PROXIES: &str = "trusted_proxies = [] # by default";
 
 pub(super) fn has_closed_mark(text: &str) -> bool {
-    text.lines().any(|line| line == CLOSED_MARK)
+    has_mark(text, CLOSED_MARK)
 }
 
 /// Whether a release's definition trusts no proxy only because its author has named none.
 pub fn has_default_proxies(text: &str) -> bool {
-    text.lines().any(|line| line == NO_PROXIES)
+    has_mark(text, NO_PROXIES)
 }
 
 /// Returns the text of the definition `written` with the lines that give it these defaults.

@@ -17,9 +17,10 @@ pub fn keep_closed(text: &str, present: &[Definition]) -> String {
     let (Ok(earlier), Ok(mut document)) = (Definition::parse(text), text.parse::<DocumentMut>()) else {
         return text.to_owned();
     };
-    let gains_mark = !earlier.ports.is_empty()
-        && !has_closed_mark(text)
-        && present.iter().any(Definition::has_strict_policy);
+    if !earlier.has_own_ports() {
+        return text.to_owned();
+    }
+    let gains_mark = !has_closed_mark(text) && present.iter().any(Definition::has_strict_policy);
 
     let mut has_changed = gains_mark;
     for port in earlier.ports.iter().filter(|port| port.address.port() != 0) {
