@@ -6,7 +6,7 @@
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 
-use crate::definition::{Definition, Installs, OWN_USER_PREFIX, OpenedBy};
+use crate::definition::{Definition, Installs, OWN_USER_PREFIX, OpenedBy, insert_key};
 use crate::limits::plan_has_commands;
 use crate::problem::Problem;
 
@@ -50,10 +50,7 @@ pub fn with_default_user(text: &str, component: &ComponentName, plan: &Plan) -> 
     }
 
     let user = own_user_of(definition.application.as_ref().unwrap_or(component));
-    // Comments stay first, since they may say where the definition came from.
-    let comments =
-        text.split_inclusive('\n').take_while(|line| line.starts_with('#') && line.ends_with('\n'));
-    released.insert_str(comments.map(str::len).sum(), &format!("user = \"{user}\"{DEFAULT_MARK}\n"));
+    insert_key(&mut released, &format!("user = \"{user}\"{DEFAULT_MARK}"));
     released
 }
 

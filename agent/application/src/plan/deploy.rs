@@ -53,10 +53,15 @@ pub fn plan(
     let Request { name, audience, definition, force, .. } = request;
     let listed = listed_processes(name, definition)?;
     let has_builds = |manifest: &Manifest| builds.iter().all(|build| build.is_in(manifest));
-    let needs_release =
-        |component| due.contains(component) || !fleet.all_have(component, audience, has_builds);
+    let needs_release = |component, written: &Definition| {
+        let is_narrowed =
+            fleet.present(component, audience).iter().any(|now| now.definition.departs_from(written));
+        due.contains(component) || is_narrowed || !fleet.all_have(component, audience, has_builds)
+    };
     Ok(Plan {
-        has_changed: force || needs_release(name) || listed.keys().any(needs_release),
+        has_changed: force
+            || needs_release(name, definition)
+            || listed.iter().any(|(component, process)| needs_release(component, &process.definition)),
         processes: ProcessChanges::between(&fleet.application(name, audience), &listed),
         warnings: unmounted_volumes(fleet, request),
     })

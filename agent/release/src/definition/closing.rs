@@ -6,7 +6,7 @@
 use super::clients::Clients;
 use super::kinds::Runs;
 use super::proxy::Protocol;
-use super::state::has_mark;
+use super::state::{has_mark, insert_key};
 use super::types::{Definition, Port};
 
 // These lines are signed with releases, so they must not change.
@@ -26,9 +26,7 @@ pub fn has_default_proxies(text: &str) -> bool {
 pub(super) fn close_text(text: &str, written: &Definition) -> String {
     let mut closed = text.to_owned();
     if written.lacks_trusted_proxies() {
-        // Comments stay first, since they may say where the definition came from.
-        let comments = text.split_inclusive('\n').take_while(|line| line.starts_with('#'));
-        closed.insert_str(comments.map(str::len).sum(), &format!("{NO_PROXIES}\n"));
+        insert_key(&mut closed, NO_PROXIES);
     }
     if !written.ports.is_empty() && !has_closed_mark(text) {
         closed += &format!("\n{CLOSED_MARK}\n");

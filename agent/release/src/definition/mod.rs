@@ -45,6 +45,7 @@ pub mod values;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::rules::check_ring_programs;
+pub(crate) use self::state::insert_key;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
 pub use building::{Build, Dependencies, PYTHON_PACKAGES, RUNTIME_FOLDER};

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use toml_edit::{DocumentMut, InlineTable, Item, Value};
 
-use super::clients::{EVERYONE, NetworkPolicy};
+use super::clients::{Clients, EVERYONE, NetworkPolicy};
 use super::closing::{CLOSED_MARK, has_closed_mark};
 use super::types::{Definition, Port};
 
@@ -108,6 +108,17 @@ fn without_clients(text: &str) -> Option<(toml::Table, Vec<&str>)> {
 }
 
 impl Definition {
+    /// Whether a rollback has kept one of its ports more closed than `written`, the file among its own files, says.
+    pub fn departs_from(&self, written: &Self) -> bool {
+        written.ports.iter().any(|port| {
+            let Some(own) = self.ports.iter().find(|own| own.name == port.name) else { return false };
+            let entries = |definition: &Self| definition.policy_of(port).map(NetworkPolicy::entries);
+            let is_stated =
+                matches!(written.clients.get(&port.name), Some(Clients::Everyone | Clients::Only(_)));
+            own.address != port.address || is_stated && entries(self) != entries(written)
+        })
+    }
+
     /// Says in what it differs from the `original` that it repeats. Returns `None` if [`keep_closed`] cannot have made it.
     pub fn describe_narrowing(&self, original: &Self) -> Option<Vec<String>> {
         let mut changes = Vec::new();

@@ -23,6 +23,14 @@ pub(super) fn has_mark(text: &str, mark: &str) -> bool {
     text.lines().any(|line| line == mark)
 }
 
+/// Adds a top-level key to a definition's text. Comments stay first, since they may say where the definition came from.
+pub(crate) fn insert_key(text: &mut String, line: &str) {
+    let comments =
+        text.split_inclusive('\n').take_while(|line| line.starts_with('#') && line.ends_with('\n'));
+    let start: usize = comments.map(str::len).sum();
+    text.insert_str(start, &format!("{line}\n"));
+}
+
 /// Returns a definition's text as the manifest of a new release has it.
 pub fn text_for_new_release(text: &str) -> String {
     let Ok(written) = Definition::parse(text) else { return text.to_owned() };
@@ -36,9 +44,7 @@ pub fn text_for_new_release(text: &str) -> String {
 
     let mut released = format!("{text}\n{LIVE_MARK}\n");
     if written.overlaps_only_by_its_hook() {
-        // Comments stay first, since they may say where the definition came from.
-        let comments = text.split_inclusive('\n').take_while(|line| line.starts_with('#'));
-        released.insert_str(comments.map(str::len).sum(), "switch = \"in_turn\"\n");
+        insert_key(&mut released, "switch = \"in_turn\"");
     }
     released
 }

@@ -109,6 +109,8 @@ fn a_port_admits_only_its_clients_until_it_is_given_up() {
     fleet.until_confirmed("db", "2");
     assert!(connects(DB, address) && !connects(OTHER, address));
     fleet.says("rollback db 2 --yes", 0, &["already"]);
+    fleet.ok("deploy db-2 --component db --yes --plan plan.toml");
+    assert!(connects(OTHER, address));
     fleet.ok("component stop db");
     until("the table's end", || !nft("list"));
     assert!(nft("add"));
