@@ -154,6 +154,7 @@ fn a_login_for_packages_is_found_unless_a_variable_holds_it() {
 fn settings_are_judged_by_their_values() {
     for (path, content) in [
         (".env", "export DB_PW=VALUE"),
+        ("nginx.conf", "proxy_pass http://shop:VALUE@api; set $key ${secret:key};"),
         ("app.toml", "db = { user = 'shop', password = 'VALUE' }"),
         ("app.json", r#"{"db":{"apiKey":"VALUE"}}"#),
         ("app.yaml", "brokers:\n  - amqp://shop:VALUE@queue"),

@@ -4,7 +4,7 @@
 
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 use toml::{Table, Value};
 
 use super::forms::{has_private_key, has_token};
@@ -26,7 +26,7 @@ const SWITCHES: [&str; 13] =
 
 /// Matches a name and its value in TOML, JSON, YAML, INI or a `.env` file.
 static PAIR: LazyLock<Regex> = LazyLock::new(|| {
-    compile(r#"([A-Za-z][A-Za-z0-9_.-]*)["']?[ \t]*[:=][ \t]*(?:"([^"]*)"|'([^']*)'|([^ \t,{\[]*))"#)
+    compile(r#"([A-Za-z][A-Za-z0-9_.-]*)["']?[ \t]*[:=][ \t]*(?:"([^"]*)"|'([^']*)'|([^ \t,{\[][^ \t,]*))"#)
 });
 /// Matches the password of a connection string, as in `Server=db;Password=…` and `shop:…@tcp(db)`.
 static CONNECTION: LazyLock<Regex> =
@@ -38,13 +38,18 @@ fn compile(pattern: &str) -> Regex {
 
 /// Whether a line of the text gives a password to a name.
 pub(super) fn sets_password(text: &str) -> bool {
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']) && has_sign(line));
-    let mut pairs = lines.flat_map(|line| PAIR.captures_iter(line));
-    pairs.any(|groups| {
-        let value = groups.iter().skip(2).flatten().next().map_or("", |value| value.as_str());
-        // A bare URL looks like a name and a value itself.
-        is_password(&groups[1], value) || (value.starts_with("//") && has_url_with_password(value, "//"))
-    })
+    let mut lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
+    lines
+        .any(|line| has_sign(line) && PAIR.captures_iter(line).any(|pair| is_pair_with_password(line, &pair)))
+}
+
+fn is_pair_with_password(line: &str, pair: &Captures<'_>) -> bool {
+    // `${secret:NAME}` looks like a name and a value, and so does a bare URL.
+    if line[..pair.get_match().start()].trim_end().ends_with("${") {
+        return false;
+    }
+    let value = pair.iter().skip(2).flatten().next().map_or("", |value| value.as_str());
+    is_password(&pair[1], value) || (value.starts_with("//") && has_url_with_password(value, "//"))
 }
 
 /// Rules out most lines, far more quickly than a pattern would.
