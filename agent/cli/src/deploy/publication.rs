@@ -50,7 +50,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
     }
 
     parts.refuse_strangers()?;
-    report.warnings.extend(parts.missing_keys.warnings(session));
+    parts.missing_keys.refuse_replacing(session)?;
     let set = bundle_parts(parts)?;
     let status = session.daemon.live_status()?;
     let mut publication = publisher.check(set, &session.daemon, &status, UNDEPLOYED)?;

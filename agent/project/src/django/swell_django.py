@@ -76,12 +76,7 @@ def is_committed(key: object, folders: typing.List[str]) -> bool:
     return any(text.strip() in content and value.search(content) for content in project_files(folders))
 
 
-def choose_key(folders: typing.List[str]) -> str:
-    """Returns the key that takes the place of a committed one."""
-    for name in ("DJANGO_SECRET_KEY", "SECRET_KEY"):
-        given = os.environ.get(name)
-        if given and not is_committed(given, folders):
-            return given
+def generated_key() -> str:
     generated = os.environ.get(KEY_VARIABLE)
     if not generated:
         raise SystemExit(
@@ -98,7 +93,7 @@ def replace_key(settings: types.SimpleNamespace, folders: typing.List[str]) -> N
     if not old or not is_committed(old, folders):
         return
 
-    settings.SECRET_KEY = choose_key(folders)
+    settings.SECRET_KEY = generated_key()
     # Libraries for tokens are often given a copy. Keys for stored data must stay as they are.
     for name in dir(settings):
         if not name.isupper() or not ("JWT" in name or "SIGNING" in name):

@@ -1,7 +1,7 @@
 //! What a deployment does about private keys, passwords and Django's settings for development.
 
 use super::project::{SERVER, begin};
-use crate::support::{SLEEPS, read, until};
+use crate::support::{Fleet, SLEEPS, read, until};
 
 const DEPLOY: &str = "deploy web --yes --plan quick.toml";
 const REFUSED: i32 = 6;
@@ -41,9 +41,10 @@ fn doctor_names_what_an_earlier_release_gives_away() {
     fleet.says(&format!("{DEPLOY} --force"), REFUSED, &["`swell env set web DB_PASSWORD`"]);
 }
 
-#[test]
-fn django_gets_a_key_once_and_no_debug_mode() {
-    let fleet = begin(1);
+const DJANGO: &str = "name = 'web'\nrun = ['python3', 'manage.py']\n";
+
+/// Writes a project for development, with a stand-in for Django. Its program notes its settings at each start.
+fn write_django(fleet: &Fleet) {
     let conf = "
 class Settings:
     SETTINGS_MODULE, ALLOWED_HOSTS = 'shop.settings', []
@@ -58,23 +59,47 @@ settings = django.conf.Settings()
 with open(os.environ['CACHE_DIRECTORY'] + '/seen', 'a') as seen:
     print(settings.DEBUG, settings.SECRET_KEY, file=seen)
 time.sleep(600)";
-    let definition = "name = 'web'\nrun = ['python3', 'manage.py']\n";
     fleet.write_all(&[
-        ("web/component.toml", definition),
+        ("web/component.toml", DJANGO),
         ("web/django/conf/__init__.py", conf),
         ("web/manage.py", program),
         ("web/shop/wsgi.py", ""),
         ("web/shop/settings.py", "DEBUG = True\nSECRET_KEY = 'committed'"),
     ]);
+}
+
+fn seen_settings(fleet: &Fleet, starts: usize) -> Vec<String> {
+    let seen = || read(fleet.machine(0).data("cache/web/seen"));
+    until("the program has started", || seen().lines().count() == starts);
+    seen().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn django_gets_a_key_once_and_no_debug_mode() {
+    let fleet = begin(1);
+    write_django(&fleet);
     fleet.says(DEPLOY, REFUSED, &["shop/settings.py may turn DEBUG on"]);
 
-    fleet.write("web/component.toml", format!("{definition}build.dependencies = 'python'"));
+    fleet.write("web/component.toml", format!("{DJANGO}build.dependencies = 'python'"));
     fleet.exits(DEPLOY, 0);
     fleet.write("web/text", "2");
     fleet.exits(DEPLOY, 0);
-    let seen = || read(fleet.machine(0).data("cache/web/seen"));
-    until("both versions have started", || seen().lines().count() == 2);
-    let seen = seen();
-    let (first, second) = seen.trim().split_once('\n').unwrap();
-    assert!(first == second && first.starts_with("False ") && first.len() > 50, "{seen}");
+    let seen = seen_settings(&fleet, 2);
+    assert!(seen[0] == seen[1] && seen[0].starts_with("False ") && seen[0].len() > 50, "{seen:?}");
+}
+
+#[test]
+fn the_key_of_a_running_django_changes_only_on_request() {
+    let fleet = begin(1);
+    fleet.release("web", "1", SLEEPS, "");
+    fleet.ok("rollout wait web");
+    write_django(&fleet);
+    fleet.write("web/component.toml", format!("{DJANGO}build.dependencies = 'python'"));
+    let choices =
+        ["`swell env set web GENERATED_SECRET_KEY --generate`", "`swell env set web GENERATED_SECRET_KEY`"];
+    fleet.says(&format!("{DEPLOY} --force"), REFUSED, &choices);
+
+    fleet.ok("env set web GENERATED_SECRET_KEY=committed --plan quick.toml");
+    fleet.exits(DEPLOY, 0);
+    assert_eq!(seen_settings(&fleet, 1), ["False committed"]);
 }

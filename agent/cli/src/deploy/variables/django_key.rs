@@ -7,6 +7,7 @@ use groundswell_application::variables::{Change, Goal, Wanted, environments_by_s
 use groundswell_project::django::{KEY_VARIABLE, WantedKey};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use groundswell_settings::secrets;
 use groundswell_settings::variables::component_of;
 use groundswell_terminal::failure::{CliError, Code};
@@ -21,7 +22,13 @@ use crate::secrets_key::SecretsKeyArgs;
 
 /// The applications that lack a key, each in one environment.
 #[derive(Default)]
-pub(in crate::deploy) struct MissingKeys(Vec<Target>);
+pub(in crate::deploy) struct MissingKeys(Vec<MissingKey>);
+
+struct MissingKey {
+    target: Target,
+    /// The application runs already, and its present key may be one that the guard would replace.
+    may_replace_another: bool,
+}
 
 impl MissingKeys {
     /// Notes the environments of `audience` in which the application has no key yet.
@@ -36,28 +43,41 @@ impl MissingKeys {
         let record = Record::read(&component, session.agent(), &session.fleet)?;
         let is_key = |name: &String| name == KEY_VARIABLE || wanted.unless_set.as_ref() == Some(name);
         for environment in environments_by_size(&session.model, audience) {
-            if !record.variables(&environment)?.keys().any(is_key) {
-                self.0.push(Target {
+            if record.variables(&environment)?.keys().any(is_key) {
+                continue;
+            }
+            let is_running =
+                session.model.done(application, &environment).iter().any(|one| !one.is_removal());
+            self.0.push(MissingKey {
+                may_replace_another: is_running && wanted.unless_set.is_none(),
+                target: Target {
                     application: application.clone(),
                     component: component.clone(),
                     environment,
-                });
-            }
+                },
+            });
         }
         Ok(())
     }
 
-    /// Tells those who run an application already what the new key means.
-    pub(in crate::deploy) fn warnings(&self, session: &Session) -> Vec<String> {
-        let is_running =
-            |target: &&Target| !session.model.done(&target.application, &target.environment).is_empty();
-        let describe = |target: &Target| {
-            format!(
-                "{target} first gets the secret {KEY_VARIABLE}: if its source contains its SECRET_KEY, that is replaced, \
-                 and its users must log in again"
-            )
+    /// Refuses to change the key of an application that runs. Its sessions depend on that, and its stored data may too.
+    pub(in crate::deploy) fn refuse_replacing(&self, session: &Session) -> Result<(), CliError> {
+        let Some(MissingKey { target, .. }) = self.0.iter().find(|key| key.may_replace_another) else {
+            return Ok(());
         };
-        self.0.iter().filter(is_running).map(describe).collect()
+        let beside = self.0.iter().filter(|key| key.target.environment == target.environment);
+        let names: Vec<&str> = beside.map(|key| key.target.application.as_str()).collect();
+        let ring = audiences::options(&audiences::as_named(&session.node, &target.environment));
+        let command = format!("swell env set {} {KEY_VARIABLE}{ring}", names.join(","));
+        let why = format!(
+            "if the source of {target} contains its SECRET_KEY, another takes its place: its users must then log in \
+             again, and data that it has encrypted with that key becomes unreadable"
+        );
+        let todo = format!(
+            "run `{command} --generate` for a new key; or `{command}`, and enter the present one to keep it. A key from \
+             outside the source stays either way"
+        );
+        Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
     }
 
     /// Sets the keys, and returns the fleet as it is then. The services of one project share the key of their environment,
@@ -73,7 +93,7 @@ impl MissingKeys {
         let args = ReleaseArgs { secrets_key: secrets_key.clone(), ..ReleaseArgs::default() };
         let mut releaser = Releaser::new(session, &session.model, &args);
         let mut keys = BTreeMap::new();
-        for target in &self.0 {
+        for MissingKey { target, .. } in &self.0 {
             // Django asks for 50 characters.
             let new = secrets::generate()? + &secrets::generate()?;
             let key = keys.entry(&target.environment.rings).or_insert(new);
