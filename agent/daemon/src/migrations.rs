@@ -336,6 +336,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_grantor_with_own_voters_gives_no_lease_to_a_machine_that_asks_the_shared_ones() {
+        let members = TestMembers::new(1);
+        members.give_own_voters();
+        let (migrations, _requests) = start(&members, 0);
+        let migration =
+            Migration { component: web(), rollout: RolloutId(Digest([1; 32])), ring: String::new() };
+        for (has_own_voters, standing) in [(false, Standing::Taken), (true, Standing::Granted)] {
+            let call = request::Migration {
+                migration: migration.clone(),
+                token: 1,
+                step: duty::Step::Acquire,
+                has_own_voters,
+            };
+            assert_eq!(migrations.answer(members.node(0), call).await.unwrap(), standing);
+        }
+    }
+
+    #[tokio::test]
     async fn an_abort_stops_the_migration_and_frees_its_lease() {
         let members = TestMembers::new(1);
         let (migrations, mut requests) = start(&members, 0);

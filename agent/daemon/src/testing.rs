@@ -9,6 +9,7 @@ use groundswell_api::calls::{Answers, Transport};
 use groundswell_api::network::Route;
 use groundswell_config::Config;
 use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
@@ -56,7 +57,20 @@ impl TestMembers {
         let enrolments = Vec::from_iter(
             (0..count).map(|number| Enrolment { node: self.node(number), ..template.clone() }),
         );
-        let census = Statement::Census(Arc::new(Census::new(1, 1, Digest([0; 32]), &enrolments)));
+        self.replace_census(Census::new(1, 1, Digest([0; 32]), &enrolments));
+    }
+
+    /// Replaces the census by one under which each environment has its own voters.
+    pub(crate) fn give_own_voters(&self) {
+        let members = self.bundle().census().unwrap().enrolments();
+        self.replace_census(Census {
+            needs_agent: OWN_VOTERS_SINCE,
+            ..Census::new(1, 1, Digest([0; 32]), &members)
+        });
+    }
+
+    fn replace_census(&self, census: Census) {
+        let census = Statement::Census(Arc::new(census));
         let mut bundle = FleetBundle::from_first_policy(first_policy(&self.keys)).unwrap();
         bundle.add(Fact::sign(bundle.fleet(), census, &[&self.keys.enrol])).unwrap();
         self.documents.send_replace(Some(Arc::new(bundle)));

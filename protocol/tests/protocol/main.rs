@@ -24,6 +24,7 @@ mod measure;
 mod membership;
 mod merge_properties;
 mod mixed_versions;
+mod own_voters;
 mod packing;
 mod pins;
 mod platforms;
