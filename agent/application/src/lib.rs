@@ -61,4 +61,4 @@ pub use fleet::{Fleet, environment};
 pub use groundswell_settings::certificates::component_of as certificate_of;
 pub use reissuing::{CannotReissue, ReissueStep};
 pub use relabelling::{Inheritance, Relabelling};
-pub use release::{Release, Role, SEALED_VALUES_MARK, Stage, WRITTEN_VALUES_MARK};
+pub use release::{Release, Role, SEALED_VALUES_MARK, Stage, VALUES_WITHOUT_DIGEST, WRITTEN_VALUES_MARK};

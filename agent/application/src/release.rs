@@ -10,6 +10,8 @@ use groundswell_settings::{certificates, variables};
 
 /// Begins the definition of the settings that hold a Compose service's sealed values.
 pub const SEALED_VALUES_MARK: &str = "# digest: ";
+/// The definition of such values if they have no digest.
+pub const VALUES_WITHOUT_DIGEST: &str = "# digest: none\nkind = \"config\"\n";
 /// Ends the definition of a Compose service whose sealed values include some that its file spells out. Their version
 /// follows, so that a change of one is a new version of the service, which a rollback undoes.
 pub const WRITTEN_VALUES_MARK: &str = "# with the values ";

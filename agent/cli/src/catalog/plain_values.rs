@@ -1,4 +1,4 @@
-//! Opens the plain values among an application's variables, with whichever key of the operator may read them.
+//! Opens the plain values of an application or a Compose service, with whichever key of the operator may read them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -34,12 +34,15 @@ pub(crate) struct OwnKeys {
 }
 
 impl OwnKeys {
-    /// Takes the key for secrets, and the release keys.
+    /// Takes the key for secrets, and the release keys. Any one is enough, so an unusable file is no error yet.
     pub(crate) fn find(secrets_key: &SecretsKeyArgs, context: &Context) -> Result<Self, Problem> {
-        let mut sources = Vec::from_iter(secrets_key.existing(context)?);
-        sources.retain(|source| source.can_unwrap());
-        let passphrases = context.passphrases()?;
+        let mut sources = Vec::new();
         let mut trouble = None;
+        match secrets_key.existing(context) {
+            Ok(source) => sources.extend(source.filter(|source| source.can_unwrap())),
+            Err(problem) => trouble = Some(problem),
+        }
+        let passphrases = context.passphrases()?;
         for path in context.key_files(RoleName::Release).unwrap_or_default() {
             match FileSource::open(&path, &passphrases) {
                 Ok(source) => sources.push(Box::new(source)),

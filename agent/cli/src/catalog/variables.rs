@@ -89,27 +89,26 @@ impl<'a> Record<'a> {
             return Ok((Variables::new(), Folder::default()));
         };
         let title = title_of(&release.manifest);
-        let folder = self.fetch(release).ok_or_else(|| unavailable(&title))?;
+        let folder = fetch_folder(release, self.agent).ok_or_else(|| unavailable(&title))?;
         let variables = from_released(&folder).map_err(|why| {
             let todo = "remove that component with `swell component remove`";
             CliError::new(Code::Refused, format!("cannot read {title}"), why, todo)
         })?;
         Ok((variables, folder))
     }
+}
 
-    fn fetch(&self, release: &PastRelease) -> Option<Folder> {
-        let files = Holders { local: &[], agent: Some(self.agent) }.open(release)?;
-        let mut folder = Folder::default();
-        for entry in files.tree.entries() {
-            if let groundswell_delta::EntryKind::File { chunks, .. } = &entry.kind {
-                let origin = entry.path.as_str().to_owned();
-                folder
-                    .insert(File { origin, bytes: files.read_chunks(chunks)?, is_executable: false })
-                    .ok()?;
-            }
+/// Fetches all files of a release of settings from its machines.
+pub(crate) fn fetch_folder(release: &PastRelease, agent: Agent<'_>) -> Option<Folder> {
+    let files = Holders { local: &[], agent: Some(agent) }.open(release)?;
+    let mut folder = Folder::default();
+    for entry in files.tree.entries() {
+        if let groundswell_delta::EntryKind::File { chunks, .. } = &entry.kind {
+            let origin = entry.path.as_str().to_owned();
+            folder.insert(File { origin, bytes: files.read_chunks(chunks)?, is_executable: false }).ok()?;
         }
-        Some(folder)
     }
+    Some(folder)
 }
 
 fn unavailable(title: &str) -> CliError {

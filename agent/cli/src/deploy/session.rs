@@ -87,7 +87,7 @@ impl Session {
         };
         if !context.has_directory() && id.is_none() {
             context.note_foreign_directory();
-            let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` \
+            let todo = "name the fleet directory with --dir, or the fleet's id in $SWELL_FLEET; `swell fleet init` \
                 creates a fleet";
             return Err(CliError::new(Code::NotFound, UNDEPLOYED, "no fleet is known here", todo));
         }

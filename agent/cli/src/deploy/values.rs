@@ -3,12 +3,14 @@
 //! Their definition holds their digest, so that any checkout can tell whether they have changed. It is encrypted for the
 //! operators' key, since a plain one would let every member try passwords. Somebody who has only the public half of that key
 //! encrypts it for their own release keys too, and for no others, whose holders may not know the values.
+//!
+//! Values that are all plain need neither that key nor a digest. They are sealed for the release keys, which compare them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use groundswell_application::SEALED_VALUES_MARK;
+use groundswell_application::{SEALED_VALUES_MARK, VALUES_WITHOUT_DIGEST};
 use groundswell_project::compose::Sealed;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
@@ -22,12 +24,18 @@ use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets::{self, About, Stored};
+use groundswell_settings::variables::sealing::Sealer;
+use groundswell_settings::variables::{Readers, Value, Variables};
 use groundswell_terminal::failure::CliError;
 
 use super::UNDEPLOYED;
 use super::keepers::{Keepers, keeper_of, release_keys, stored_digests};
 use super::parts::Parts;
+use crate::catalog::plain_values::{self, Opener};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::variables::fetch_folder;
 use crate::secrets_key::Handover;
 use crate::settings::folder::FolderArgs;
 
@@ -42,7 +50,85 @@ impl Parts<'_> {
         let before = session.predecessors(component, &self.audience);
         let subject = Subject::new(&self.audience.rings, Some(component));
         let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys;
-        let keeper = self.keeper_of_values(&before.in_force, &deployers)?;
+        let parts_before = self.built.len();
+        if values.values().all(|value| value.is_plain) {
+            self.add_plain_values(component, values, &before, &deployers)?;
+        } else {
+            self.add_secret_values(component, values, &before, &deployers)?;
+        }
+
+        let version = match (self.built.get(parts_before), before.in_force.first()) {
+            (Some(part), _) => part.release.manifest().version.as_str(),
+            (None, Some(release)) => release.manifest.version.as_str(),
+            (None, None) => "",
+        };
+        Ok(version.to_owned())
+    }
+
+    fn add_plain_values(
+        &mut self,
+        component: &ComponentName,
+        values: &BTreeMap<String, Sealed>,
+        before: &Predecessors<'_>,
+        deployers: &[PublicKey],
+    ) -> Result<(), CliError> {
+        let session = self.session;
+        let mut wanted = Variables::new();
+        for (name, sealed) in values {
+            wanted.insert(name.clone(), Value::Plain(String::from_utf8_lossy(&sealed.value).into_owned()));
+        }
+
+        let opener = Opener::new(session.agent(), &session.fleet, &self.secrets_key, &session.context)?;
+        let mut same_trees = Vec::new();
+        let mut earlier = Folder::default();
+        for release in before.in_force.iter().rev() {
+            let Some(folder) = fetch_folder(release, session.agent()) else { continue };
+            let mut opened = Variables::new();
+            opener.open(&mut opened, &folder, &release.manifest);
+            if opened == wanted && secrets::names(&folder).len() == wanted.len() {
+                same_trees.push(release.manifest.tree);
+            }
+            earlier = folder;
+        }
+        let is_same = |manifest: &Manifest| same_trees.contains(&manifest.tree);
+        if !self.args.force && self.fleet_already_has(component, before, is_same) {
+            self.note_running_rollouts(component);
+            return Ok(());
+        }
+
+        let no_census = || Problem::not_found(UNDEPLOYED, "no machine is known", "run `swell fleet sync`");
+        let sealer = Sealer {
+            fleet: session.fleet.fleet(),
+            census: session.fleet.census().ok_or_else(no_census)?,
+            component,
+            boundary: &self.audience,
+            readers: &Readers::all_of(&self.audience),
+            deployers,
+            awaits_deployment: false,
+        };
+        let mut files = Folder::default();
+        let keeper = plain_values::keeper(&files, &earlier, &self.secrets_key, &session.context)?;
+        for (name, sealed) in values {
+            let text = String::from_utf8_lossy(&sealed.value);
+            sealer.seal_plain(&mut files, name, &text, None, keeper.as_deref())?;
+        }
+
+        let folder = session.path(&format!("{component}.values"));
+        write_file(&folder.join(DEFINITION_FILE), VALUES_WITHOUT_DIGEST.as_bytes())?;
+        files.write(&folder)?;
+        let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
+        self.add_settings(&settings, self.secrets_key.clone())
+    }
+
+    fn add_secret_values(
+        &mut self,
+        component: &ComponentName,
+        values: &BTreeMap<String, Sealed>,
+        before: &Predecessors<'_>,
+        deployers: &[PublicKey],
+    ) -> Result<(), CliError> {
+        let session = self.session;
+        let keeper = self.keeper_of_values(&before.in_force, deployers)?;
         let mut own_keys = if keeper.can_unwrap() { Vec::new() } else { release_keys(session)? };
         own_keys.retain(|key| deployers.iter().any(|deployer| deployer.to_string() == key.id()));
         let mut readers: Vec<&dyn KeySource> = vec![keeper.as_ref()];
@@ -55,13 +141,9 @@ impl Parts<'_> {
             keeper_of(manifest) == Some(keeper.id())
                 && digest_in(manifest, &readers).is_some_and(|other| other == digest.0)
         };
-        if !self.args.force && self.fleet_already_has(component, &before, is_same) {
+        if !self.args.force && self.fleet_already_has(component, before, is_same) {
             self.note_running_rollouts(component);
-            return Ok(before
-                .in_force
-                .first()
-                .map(|release| release.manifest.version.clone())
-                .unwrap_or_default());
+            return Ok(());
         }
         let is_unreadable =
             |manifest: &Manifest| keeper_of(manifest).is_some() && digest_in(manifest, &readers).is_none();
@@ -84,8 +166,7 @@ impl Parts<'_> {
             write_secrets(&folder, values, keeper.as_ref())?;
         }
         let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
-        self.add_settings(&settings, build_key)?;
-        Ok(self.built.last().map(|part| part.release.manifest().version.clone()).unwrap_or_default())
+        self.add_settings(&settings, build_key)
     }
 
     /// Returns the operators' key, of which the public half may be all that is known.

@@ -5,7 +5,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use groundswell_application::SEALED_VALUES_MARK;
+use groundswell_application::{SEALED_VALUES_MARK, VALUES_WITHOUT_DIGEST};
 use groundswell_delta::{ChunkRef, EntryKind, Tree};
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Manifest;
@@ -78,7 +78,11 @@ pub(super) fn keep_newest(
         // The definition of Compose's values has their digest, by which the next deployment tells whether they have
         // changed. Old plain values with new secrets match neither release's.
         let is_newest = have_same_values(&folder, &newer_folders[0]);
-        text = if is_newest { newest.manifest.definition.clone() } else { Some(without_digest()) };
+        text = if is_newest {
+            newest.manifest.definition.clone()
+        } else {
+            Some(VALUES_WITHOUT_DIGEST.to_owned())
+        };
     }
     // Values that go back with their service are no reason to refuse that.
     let is_named = manifest.component == args.component;
@@ -98,10 +102,6 @@ pub(super) fn keep_newest(
     }
     warn_of_kept(&rotated, warnings);
     refill_with_definition(&plain, text, &tree, &scratch.join("release"))
-}
-
-fn without_digest() -> String {
-    format!("{SEALED_VALUES_MARK}unknown\nkind = \"config\"\n")
 }
 
 pub(super) fn warn_of_old_secrets(step: &Step<'_>, newer: &[&PastRelease], warnings: &mut Vec<String>) {

@@ -13,7 +13,7 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Envelope, Header};
 use groundswell_release::encryption::source::WrappedKey;
 
-use super::{application_of, base_file};
+use super::base_file;
 use crate::folder::Folder;
 use crate::secrets::{self, About};
 
@@ -52,10 +52,10 @@ impl Storage {
     }
 }
 
-/// Whether the envelope holds a plain value of an application's variables.
+/// Whether the envelope holds a plain value that was sealed for release keys too.
 pub fn is_plain(header: &Header) -> bool {
-    let is_variable = header.owner().is_some_and(|owner| application_of(&owner).is_some());
-    is_variable && about(header).is_some_and(|about| about.is_plain)
+    let is_for_deployers = header.owner().is_some() && header.about.get(DEPLOYERS).is_some();
+    is_for_deployers && about(header).is_some_and(|about| about.is_plain)
 }
 
 pub fn about(header: &Header) -> Option<About> {

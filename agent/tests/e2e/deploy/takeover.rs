@@ -121,6 +121,9 @@ fn a_variable_that_the_file_spells_out_is_sealed_and_goes_back_with_its_service(
         let folders = fs::read_dir(fleet.data("memory/shop-db-values")).unwrap();
         folders.map(|folder| fs::read_to_string(folder.unwrap().path().join("env-PIN")).unwrap_or_default())
     };
+    // Such values need no key for secrets.
+    let secrets_key = fleet.directory().secrets_key_path();
+    fs::remove_file(&secrets_key).unwrap();
     for value in ["Tulip-1", "Tulip-2"] {
         write(value);
         deploy(&fleet, "--no-take-over", true);
@@ -131,6 +134,7 @@ fn a_variable_that_the_file_spells_out_is_sealed_and_goes_back_with_its_service(
     fleet.ok("rollback shop-db --yes @n01");
     fleet.ok("rollout wait shop-db @n01");
     until("the earlier value", || given().eq(["Tulip-1"]));
+    assert!(!secrets_key.exists());
 }
 
 #[test]

@@ -18,8 +18,8 @@ use groundswell_release::unfinished;
 use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets::{self, Sealing};
-use groundswell_settings::variables::are_variables;
 use groundswell_settings::variables::sealing::is_sealed;
+use groundswell_settings::variables::{are_variables, plain};
 use groundswell_settings::{overlay, unsealed};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
@@ -117,8 +117,9 @@ impl Sealer<'_> {
         }
         self.warnings.extend(refuse_findings(&findings, UNBUILT, args.force)?);
 
-        // `swell env` seals its own, since it may be unable to open them.
-        let is_ready = are_variables(&args.component, &folder) && is_sealed(&folder);
+        // Variables and a Compose service's plain values come sealed, since the key for secrets may not be here.
+        let comes_sealed = are_variables(&args.component, &folder) || !plain::envelopes(&folder).is_empty();
+        let is_ready = comes_sealed && is_sealed(&folder);
         if !is_ready && folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
             self.refuse_strangers(&folder)?;
             self.seal_secrets(&mut folder)?;
