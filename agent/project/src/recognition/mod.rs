@@ -32,6 +32,7 @@ mod written_paths;
 use std::path::Path;
 
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::contents::file_with_state_variable;
 use groundswell_terminal::failure::{CliError, Code};
 
 use self::procfile::Procfile;
@@ -82,6 +83,8 @@ pub struct Recognised {
     project_files: Vec<String>,
     /// A SQLite database is among those.
     keeps_database: bool,
+    /// Its code names `$STATE_DIRECTORY`.
+    uses_state_directory: bool,
     /// A path that it seems to answer.
     live: Option<&'static str>,
 }
@@ -96,7 +99,20 @@ impl Recognised {
     }
 
     fn has_state(&self) -> bool {
-        !self.project_folders.is_empty() || !self.project_files.is_empty()
+        self.uses_state_directory || !self.project_folders.is_empty() || !self.project_files.is_empty()
+    }
+
+    fn look_for_state_directory(&mut self, folder: &Path) {
+        // A container has no such directory.
+        if self.run.is_empty() || self.image.is_some() {
+            return;
+        }
+        if let Some(file) = file_with_state_variable(folder) {
+            self.uses_state_directory = true;
+            self.note(format!(
+                "{file} names STATE_DIRECTORY, which [state] backs up: so it runs on one machine, and stops briefly in an update"
+            ));
+        }
     }
 
     fn note(&mut self, text: impl Into<String>) {
@@ -194,7 +210,9 @@ pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognise
         let Some(chosen) = candidates.into_iter().find(|candidate| candidate.is_called(word)) else {
             return Err(unknown_choice(word, choices));
         };
-        return Ok(Some(Recognised { choices, ..chosen.outcome? }));
+        let mut found = Recognised { choices, ..chosen.outcome? };
+        found.look_for_state_directory(folder);
+        return Ok(Some(found));
     }
 
     let inner = inner_projects(folder).join(", ");
@@ -222,6 +240,7 @@ pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognise
             "these directories are projects too, which `swell init FOLDER` describes: {inner}"
         ));
     }
+    found.look_for_state_directory(folder);
     found.choices = choices;
     Ok(Some(found))
 }

@@ -130,7 +130,7 @@ impl Procfile {
         }
         if !found.processes.is_empty() {
             found.note(
-                "each process has a state directory of its own, so keep what they share in a database server, or in `project_folders` of [state]",
+                "processes share no directory, so keep what they share in a database server, or in `project_folders` of [state]",
             );
         }
     }

@@ -177,9 +177,7 @@ impl Recognised {
         if !self.has_state() {
             return String::new();
         }
-        let mut text =
-            "\n[state] # what it writes inside the project, which lasts across versions and is backed up\n"
-                .to_owned();
+        let mut text = "\n[state] # its data, which lasts across versions and is backed up\n".to_owned();
         for (key, paths) in
             [("project_folders", &self.project_folders), ("project_files", &self.project_files)]
         {

@@ -373,3 +373,10 @@ fn a_model_gets_a_server_on_loopback_and_all_of_its_files() {
     );
     expect(&[FLASK, ("a.gguf", "GGUF")], &["\"app:app\""]);
 }
+
+#[test]
+fn a_program_that_names_the_state_directory_gets_state() {
+    let store = ("store.py", "import os\nNOTES = os.environ['STATE_DIRECTORY']");
+    assert!(describe(&[FLASK, LIST, store], None).contains("\n[state]"));
+    assert!(!describe(&[FLASK, LIST], None).contains("\n[state]"));
+}

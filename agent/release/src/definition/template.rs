@@ -14,7 +14,7 @@ const OPTIONS: &str = r#"
 # instances = { min = 1, max = 4 }
 
 # [environment]
-# DATA = "${STATE_DIRECTORY}/db"
+# DATA = "${STATE_DIRECTORY}/db" # it needs [state]
 
 # [ports]                        # `from` lists applications and address ranges, or is "everyone"
 # http = { address = 8080, opened_by = "program", from = ["web"] }
@@ -37,7 +37,7 @@ const OPTIONS: &str = r#"
 # [needs]                        # components on the same machine, with their minimum versions
 # db = "1.4"
 
-# [state]                        # $STATE_DIRECTORY is snapshotted at each switch
+# [state]                        # $STATE_DIRECTORY can be written, and is backed up
 # restore_on_rollback = false
 
 # [hooks]
