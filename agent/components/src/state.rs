@@ -261,8 +261,7 @@ impl<'a> State<'a> {
         version: &Version,
         id: u64,
     ) -> Result<u64, WorkError> {
-        let sharers = self.stop_sharers(id).await?;
-        sharers.check().map_err(WorkError::Failed)?;
+        let _sharers = self.stop_sharers(id).await?;
         self.keep_end_of_log(version).await;
         let replaced = self.save_replaced(version).await?;
 
@@ -371,11 +370,7 @@ impl<'a> State<'a> {
 
     /// Brings a snapshot back, and leaves the service stopped.
     pub(crate) async fn restore(&mut self, id: u64) -> Result<(), WorkError> {
-        let sharers = self.stop_sharers(id).await?;
-        // The version that comes back needs its state, whatever the others do.
-        if let Err(why) = sharers.check() {
-            self.installed.warn(why).await;
-        }
+        let _sharers = self.stop_sharers(id).await?;
         self.replace_folders(id).await
     }
 
@@ -396,13 +391,17 @@ impl<'a> State<'a> {
         Ok(())
     }
 
+    /// Fails unless all have stopped, since a restore would drop what they go on writing.
     async fn stop_sharers(&self, id: u64) -> Result<StoppedSharers, WorkError> {
         let installed = &*self.installed;
         let snapshots = installed.snapshots();
         // The restore says what is wrong with a snapshot that cannot be read.
         let folders = blocking(move || snapshots.folders_of(id)).await?.unwrap_or_default();
-        Ok(StoppedSharers::of(&installed.config().name, &folders, installed.data(), installed.statuses())
-            .await)
+        let sharers =
+            StoppedSharers::of(&installed.config().name, &folders, installed.data(), installed.statuses())
+                .await;
+        sharers.check().map_err(WorkError::Failed)?;
+        Ok(sharers)
     }
 
     async fn replace_folders(&mut self, id: u64) -> Result<(), WorkError> {

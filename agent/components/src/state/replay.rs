@@ -34,8 +34,7 @@ impl State<'_> {
         // Half-restored data must not come back as if it were whole.
         self.installed.check_restored()?;
         let _in_use = replay.log_from.and_then(|later| self.installed.snapshots().hold(later).ok());
-        let sharers = self.stop_sharers(id).await?;
-        sharers.check().map_err(WorkError::Failed)?;
+        let _sharers = self.stop_sharers(id).await?;
 
         let later = self.snapshot_with_log(version, id, replay).await?;
         let replaced = self.save_replaced(version).await?;
