@@ -20,6 +20,11 @@ pub enum Reach {
 /// Returns the other components with state that the migration of `migrating` can reach in an environment.
 pub fn reached<'a>(fleet: &'a Fleet, migrating: &Release, ring: &str) -> Vec<(&'a Release, Reach)> {
     let audience = environment(ring);
+    // An application's processes have one user, so a port that admits one admits the migration too.
+    let application = fleet.application(migrating.component(), &audience);
+    let mut names = BTreeSet::from([migrating.component()]);
+    names.extend(application.running_processes());
+
     let mut found = Vec::new();
     for component in fleet.components().filter(|component| *component != migrating.component()) {
         // During a rollout, a machine may have either.
@@ -27,13 +32,14 @@ pub fn reached<'a>(fleet: &'a Fleet, migrating: &Release, ring: &str) -> Vec<(&'
         releases.extend(fleet.done(component, &audience));
         releases.dedup();
         for release in releases.into_iter().filter(|release| release.definition.state.is_some()) {
-            found.extend(reach_of(release, migrating).map(|reach| (release, reach)));
+            found.extend(reach_of(release, migrating, &names).map(|reach| (release, reach)));
         }
     }
     found
 }
 
-fn reach_of(server: &Release, client: &Release) -> Option<Reach> {
+/// `names` are those by which a `from` can admit the client.
+fn reach_of(server: &Release, client: &Release, names: &BTreeSet<&ComponentName>) -> Option<Reach> {
     let definition = &server.definition;
     let is_own_process = definition.application.as_ref() == Some(client.component());
     if is_own_process || client.manifest.uses.contains(server.component()) {
@@ -46,15 +52,13 @@ fn reach_of(server: &Release, client: &Release) -> Option<Reach> {
     {
         ways.insert(Reach::SameMachine);
     }
-    ways.extend(
-        definition.ports.iter().filter_map(|port| reach_through(port, definition, client.component())),
-    );
+    ways.extend(definition.ports.iter().filter_map(|port| reach_through(port, definition, names)));
     ways.pop_last()
 }
 
-fn reach_through(port: &Port, server: &Definition, client: &ComponentName) -> Option<Reach> {
+fn reach_through(port: &Port, server: &Definition, names: &BTreeSet<&ComponentName>) -> Option<Reach> {
     let policy = server.policy_of(port);
-    let is_named = policy.is_some_and(|policy| policy.applications.contains(client));
+    let is_named = policy.is_some_and(|policy| policy.applications.iter().any(|name| names.contains(name)));
     // A port that does not list its clients may be anybody's database, unless it serves the web.
     let is_open = policy.is_none_or(|policy| policy.environment || !policy.networks.is_empty());
     if !is_named && (!is_open || serves_web(port, server)) {
@@ -84,6 +88,7 @@ mod tests {
     fn reach(lines: &str, ring: &str) -> Option<Reach> {
         let mut fleet = fleet(&["production", "staging"]);
         fleet.insert(release("db", 1, &environment(ring), &format!("run = 'db'\n{lines}")));
+        fleet.insert(release("web-jobs", 1, &environment("production"), "run = 'jobs'\napplication = 'web'"));
         let web = release("web", 1, &environment("production"), "run = 'web'\nhooks.migrate = ['up']");
         reached(&fleet, &web, "production").pop().map(|(_, reach)| reach)
     }
@@ -92,6 +97,7 @@ mod tests {
     fn a_migration_reaches_the_state_behind_each_port_that_admits_it() {
         for (port, wanted) in [
             ("{ address = 5432, from = 'web' }", Some(Reach::AnyMachine)),
+            ("{ address = 5432, from = 'web-jobs' }", Some(Reach::AnyMachine)),
             ("{ address = 5432, from = 'blog' }", None),
             ("{ address = 5432, from = '10.0.0.0/8' }", Some(Reach::AnyMachine)),
             ("{ address = 5432, from = 'everyone' }", Some(Reach::AnyMachine)),
