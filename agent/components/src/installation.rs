@@ -346,8 +346,12 @@ impl Installation {
         let slot = decryption::decrypt(slot, &name, &self.folder(), self.keyring()).await?;
         self.as_reader().link(tree)?;
 
-        let released =
+        let mut released =
             parse_definition(self.record.definition_to_run(tree).as_deref()).map_err(WorkError::Failed)?;
+        if let Some(released) = &mut released {
+            released.closes_state_directory &=
+                self.record.version(tree).is_some_and(|version| version.may_close_state_directory);
+        }
         let verdict = Verdict::on(released, &self.config, &self.limits());
         let links = self.as_reader().links(tree, verdict.definition());
         let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;
@@ -455,7 +459,9 @@ impl Installation {
         let was_open_ended = earlier.is_some_and(|version| version.is_open_ended);
         let is_open_ended =
             release.manifest.as_ref().is_some_and(|manifest| manifest.select.rings.is_empty());
+        let is_installed_now = release.is_trial || self.record.version(release.tree).is_none();
         let version = self.record.make_latest(release.tree, unix_ms(), |tree| self.slots.has(tree));
+        version.may_close_state_directory |= is_installed_now;
         // Nothing is known of the signers of a release that the core has forgotten.
         if release.is_trial || release.manifest.is_some() {
             version.is_limited = release.is_limited && !is_vouched_for;

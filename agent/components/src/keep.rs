@@ -77,6 +77,7 @@ mod tests {
             trials: 0,
             is_limited: false,
             is_open_ended: false,
+            may_close_state_directory: false,
         }
     }
 

@@ -276,6 +276,9 @@ pub struct VersionRecord {
     /// An open-ended release has had these files, so a key that has all environments has signed them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_open_ended: bool,
+    /// An agent after 0.5.0 has installed it. Closing the state directory of any other would restart its service.
+    #[serde(default)]
+    pub may_close_state_directory: bool,
 }
 
 /// How a model did in its latest validation, for a successor that cannot run beside it.
@@ -312,6 +315,7 @@ impl VersionRecord {
             trials: 0,
             is_limited: false,
             is_open_ended: false,
+            may_close_state_directory: false,
         }
     }
 

@@ -290,10 +290,10 @@ impl CallServer {
                 self.backups.hear(caller, within_s).await;
                 request::SendsBackups::answer(&())
             }
-            Call::HasState { component } => {
+            Call::HasState { component, ignores_snapshots: false } => {
                 request::HasState::answer(&self.copies.has_state(&component).await?)
             }
-            Call::HasFiles { component } => {
+            Call::HasState { component, ignores_snapshots: true } => {
                 request::HasFiles::answer(&self.copies.has_files(&component).await?)
             }
             Call::SaveForMigration { migration, component } => {

@@ -18,8 +18,9 @@ pub fn for_definition(definition: &Definition) -> AgentVersion {
     if definition.container().is_some_and(|container| container.keeps_files) {
         return AgentVersion::UNRELEASED;
     }
-    // The previous agent would leave `$STATE_DIRECTORY` writable, and migrate without a snapshot.
-    if definition.closes_state_directory || definition.has_disposable_state || definition.migrates() {
+    // The previous agent cannot read the one, and would run the other without a snapshot. A closed state directory
+    // raises nothing: what is written there until the upgrade stays in use, and is then reported.
+    if definition.has_disposable_state || definition.migrates() {
         return AgentVersion::UNRELEASED;
     }
     // The previous agent would leave such a port open to everyone.

@@ -119,7 +119,8 @@ impl UnaskedChange {
 }
 
 fn has_data(definition: &Definition) -> bool {
-    definition.state.is_some() || definition.shares_state || !definition.sandbox.writable.is_empty()
+    let has_state = definition.state.is_some() || definition.shares_state || definition.has_disposable_state;
+    has_state || !definition.sandbox.writable.is_empty()
 }
 
 /// Returns a port that the program opens itself, and could not as a plain user.
@@ -169,6 +170,7 @@ mod tests {
             ("", "", None),
             ("[state]", "[state]", Some(Harm::Data)),
             ("", "[state]", Some(Harm::Data)),
+            ("", "disposable_state = true", Some(Harm::Data)),
             ("user = 'postgres'\n[state]", "[state]", Some(Harm::Data)),
             ("user = 'swell-web'\n[state]", "[state]", None),
             ("[state]", "user = 'swell-web'\n[state]", None),

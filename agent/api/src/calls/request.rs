@@ -384,11 +384,11 @@ impl Request for HasState {
     type Answer = bool;
 
     fn to_call(&self) -> Call {
-        Call::HasState { component: self.component.clone() }
+        Call::HasState { component: self.component.clone(), ignores_snapshots: false }
     }
 }
 
-/// Asks whether the component's `$STATE_DIRECTORY` has anything in it there.
+/// Asks whether the component's `$STATE_DIRECTORY` has anything in it there. A 0.5.0 agent counts snapshots too.
 pub struct HasFiles {
     pub component: ComponentName,
 }
@@ -398,7 +398,7 @@ impl Request for HasFiles {
     const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
 
     fn to_call(&self) -> Call {
-        Call::HasFiles { component: self.component.clone() }
+        Call::HasState { component: self.component.clone(), ignores_snapshots: true }
     }
 }
 

@@ -109,9 +109,8 @@ pub enum Call {
     Offer,
     HasState {
         component: ComponentName,
-    },
-    HasFiles {
-        component: ComponentName,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        ignores_snapshots: bool,
     },
     SaveForMigration {
         migration: duty::Migration,

@@ -482,7 +482,7 @@ fn rules_need_no_newer_agent_and_are_shown_to_signers() {
         (shown["manifest"]["plan"]["judge"].as_u64(), text(&built["needs_agent"]).to_owned())
     };
     assert_eq!(judge_and_agent("1", ""), (Some(1), AgentVersion::PREVIOUS.to_string()));
-    write(&workspace.path("web.toml"), "run = ['/bin/true']\n[state]");
+    write(&workspace.path("web.toml"), "run = ['/bin/true']");
     assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(3), AgentVersion::PREVIOUS.to_string()));
     write(&workspace.path("plan.toml"), "rules = [{ metric = 'backlog', command = ['./count'], above = 9 }]");
     assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(3), AgentVersion::PREVIOUS.to_string()));

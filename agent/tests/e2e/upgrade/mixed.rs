@@ -323,7 +323,7 @@ fn an_application_that_uses_nothing_new_is_served_by_agents_of_both_versions() {
         https.authority = 'own'
         run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo $COLOUR > index.html; exec python3 -m http.server $PORT --bind 127.0.0.1']
         replicas = 'all'
-        processes.worker = { run = ['sleep', '600'], state = {} }
+        processes.worker.run = ['sleep', '600']
         tasks.tick = { run = ['echo', 'tick'], schedule = '0 3 * * *' }
         [state]",
     );
