@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use groundswell_delta::{ListedKind, ReadTree};
+use groundswell_delta::ListedKind;
 
 use super::credentials::is_of_installed_package;
 use crate::definition::STATE_VARIABLE;

@@ -5,7 +5,6 @@ use std::net::TcpStream;
 
 use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::node::event::Stage;
-use groundswell_protocol::version::AgentVersion;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::release_web;

@@ -80,7 +80,7 @@ impl Workspace {
         workspace.json("fleet init --name shop");
         let node = workspace.json("identity --data node");
         // As in an upgraded fleet, so that a release's own minimum version shows.
-        let needs = groundswell_protocol::version::AgentVersion::PREVIOUS;
+        let needs = AgentVersion::PREVIOUS;
         workspace
             .json(&format!("fleet enrol {} --labels zone=rack-7 --needs-agent {needs}", text(&node["node"])));
         workspace.tree("one");

@@ -134,7 +134,7 @@ fn sequence_content(file: &[u8]) -> Option<&[u8]> {
         [0x30, 0x83, high, middle, low, content @ ..] => {
             (u32::from_be_bytes([0, *high, *middle, *low]) as usize, content)
         }
-        [0x30, length @ 0..0x80, content @ ..] => (usize::from(*length), content),
+        [0x30, length @ 0..=0x7f, content @ ..] => (usize::from(*length), content),
         _ => return None,
     };
     (length == content.len()).then_some(content)

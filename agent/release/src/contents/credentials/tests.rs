@@ -210,7 +210,7 @@ fn image_refusal(steps: &[(&str, Option<&str>)]) -> Option<String> {
 
 #[test]
 fn an_image_is_judged_by_what_its_own_steps_have_added() {
-    let on_base = |step, path| {
+    let on_base = |step: &str, path| {
         let base = [("ADD base.tar /", Some("opt/demo.pem")), ("/bin/sh -c #(nop)  CMD [\"sh\"]", None)];
         image_refusal(&[base[0], base[1], (step, Some(path)), ("CMD [\"serve\"]", None)])
     };

@@ -35,6 +35,7 @@ pub(super) fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenari
         back_to: 0,
         installed: true,
         gossip: true,
+        own_voters: false,
         links: loopback(),
         load: Default::default(),
         classes: Vec::new(),
