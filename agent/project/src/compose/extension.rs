@@ -59,7 +59,7 @@ impl Compose {
 impl Translation<'_> {
     pub(super) fn take_extension(&mut self, keys: &mut Keys<'_>) {
         let Some(block) = keys.take(EXTENSION) else { return };
-        self.note_dropped_keys(keys, &block);
+        self.refuse_dropped_keys(keys, &block);
         let Json::Object(entries) = block else {
             keys.refuse(EXTENSION, "it holds keys, such as `replicas: 3`");
             return;
@@ -87,7 +87,7 @@ impl Translation<'_> {
     }
 
     /// Compose 2.26 replaces the whole block by that of an override file, which would drop a backup hook unnoticed.
-    fn note_dropped_keys(&self, keys: &Keys<'_>, block: &Json) {
+    fn refuse_dropped_keys(&self, keys: &Keys<'_>, block: &Json) {
         let top = ["services", &self.service.name, EXTENSION].map(str::to_owned);
         for path in self.project.source_files.keys_below(&top) {
             let Some((key, above)) = path.split_last() else { continue };
@@ -95,9 +95,9 @@ impl Translation<'_> {
             let merges_anchor = key == "<<";
             if table.is_object() && table.get(key).is_none() && !merges_anchor {
                 let dropped = path.join(".");
-                keys.note(
+                keys.refuse(
                     EXTENSION,
-                    format!("Compose has dropped `{dropped}` of an earlier file: repeat it here"),
+                    format!("Compose has dropped `{dropped}` of another file: repeat it here, or give it the value \"\" to do without it"),
                 );
             }
         }

@@ -3,7 +3,7 @@
 //! Compose's resolved output has lost both. Messages need the lines, and `sealing` must know which values came from
 //! variables.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_release::disk::read_bounded;
@@ -19,6 +19,8 @@ pub(super) struct SourceFiles {
     files: Vec<PathBuf>,
     /// Every key, in the order of the files. An item of a list has its number as its key, and a mount its target too.
     keys: Vec<Key>,
+    /// The keys that aliases stand for, at the places of those aliases.
+    aliased: Vec<Key>,
     /// Every value, with `$` for `$$`.
     texts: BTreeSet<String>,
     /// Every value that names no variable, by itself and as `KEY=VALUE`.
@@ -90,6 +92,7 @@ impl SourceFiles {
 
     fn add_file(&mut self, file: usize, text: &str) {
         let mut stack: Vec<Level> = Vec::new();
+        let mut anchors = BTreeMap::new();
         for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
             let line = span.start.line();
             let begins_item =
@@ -108,16 +111,36 @@ impl SourceFiles {
                     self.add_value(&Key { path: path_of(&stack), file, line }, &value);
                     end_value(&mut stack);
                 }
-                (Event::MappingStart { .. }, _) => stack.push(Level::Mapping { key: None }),
+                (Event::MappingStart { anchor_id, .. }, _) => {
+                    anchors.insert(anchor_id, path_of(&stack));
+                    stack.push(Level::Mapping { key: None });
+                }
                 (Event::SequenceStart { .. }, _) => stack.push(Level::List { index: 0 }),
                 (Event::MappingEnd { .. } | Event::SequenceEnd { .. }, _) => {
                     stack.pop();
                     end_value(&mut stack);
                 }
-                (Event::Alias { .. }, _) => end_value(&mut stack),
+                (Event::Alias { anchor_id, .. }, _) => {
+                    if let Some(anchor) = anchors.get(&anchor_id) {
+                        self.add_alias(file, anchor, &path_of(&stack));
+                    }
+                    end_value(&mut stack);
+                }
                 _ => {}
             }
         }
+    }
+
+    /// Records the keys below `anchor` again at `alias`, or in the mapping that merges it.
+    fn add_alias(&mut self, file: usize, anchor: &[String], alias: &[String]) {
+        let place = alias.split(|key| key == "<<").next().unwrap_or_default();
+        let mut copies = Vec::new();
+        for key in self.keys.iter().chain(&self.aliased).filter(|key| key.file == file) {
+            if let Some(below) = key.path.strip_prefix(anchor) {
+                copies.push(Key { path: [place, below].concat(), ..*key });
+            }
+        }
+        self.aliased.extend(copies);
     }
 
     fn add_value(&mut self, key: &Key, value: &str) {
@@ -181,9 +204,13 @@ impl SourceFiles {
         self.keys.iter().any(|key| key.path == ["services", name])
     }
 
-    /// Returns the paths of all keys below `top` in any of the files, from there on.
+    /// Returns the paths of all keys below `top` in any of the files, from there on. Those of aliases count only if
+    /// several files have `top`, since within one file it is usual to replace what an alias has merged.
     pub(super) fn keys_below(&self, top: &[String]) -> BTreeSet<&[String]> {
-        self.keys.iter().filter_map(|key| key.path.strip_prefix(top)).collect()
+        let all = || self.keys.iter().chain(&self.aliased);
+        let files: BTreeSet<usize> = all().filter(|key| key.path == top).map(|key| key.file).collect();
+        let keys: Vec<&Key> = if files.len() > 1 { all().collect() } else { self.keys.iter().collect() };
+        keys.into_iter().filter_map(|key| key.path.strip_prefix(top)).collect()
     }
 
     /// Whether a path beside the project was written as such, and so is no path of the machines.
@@ -225,4 +252,25 @@ fn upward_path_in(value: &str) -> Option<&str> {
     }
     let start = value.find("../").or(value.find("..:"))?;
     value[start..].split([':', '}']).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_an_alias_brings_count_once_another_file_has_their_block() {
+        let top = ["services", "a", "x-swell"].map(str::to_owned);
+        for text in [
+            "x-b: &b { host: h }\nservices: { a: { x-swell: *b } }",
+            "x-b: &b { x-swell: { host: h } }\nservices: { a: { <<: [*b] } }",
+        ] {
+            let mut index = SourceFiles { files: vec![PathBuf::new(); 2], ..SourceFiles::default() };
+            let has_host = |index: &SourceFiles| index.keys_below(&top).iter().any(|path| *path == ["host"]);
+            index.add_file(0, text);
+            assert!(!has_host(&index), "{text}");
+            index.add_file(1, "services: { a: { x-swell: { replicas: 2 } } }");
+            assert!(has_host(&index), "{text}");
+        }
+    }
 }

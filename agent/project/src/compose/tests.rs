@@ -466,13 +466,17 @@ fn a_server_with_tls_is_told_how_to_see_its_clients() {
 }
 
 #[test]
-fn a_key_of_the_extension_that_an_override_has_dropped_is_named() {
+fn a_key_of_the_extension_that_an_override_has_dropped_is_refused_unless_it_is_emptied() {
     let text = "services:\n  a:\n    x-swell: { hooks: { backup: dump }, switch: in_turn }";
     let folder = tempfile::tempdir().unwrap();
-    let project = project(folder.path(), text, &[("hooks: { backup: dump }, ", "")]);
-    translate_on(1, &project, &json!({}));
-    let notes = project.check().unwrap();
-    assert!(notes.len() == 1 && notes[0].contains("dropped `hooks`"), "{notes:?}");
+    let check = |left: &str| {
+        let project = project(folder.path(), text, &[("hooks: { backup: dump }, ", left)]);
+        translate_on(1, &project, &json!({}));
+        project.check()
+    };
+    let why = check("").unwrap_err().why;
+    assert!(why.contains("dropped `hooks`"), "{why}");
+    assert!(check("hooks: '', ").unwrap().is_empty());
 }
 
 #[test]

@@ -23,15 +23,17 @@ fn a_default_user_takes_over_no_data_unasked() {
 
     define(&fleet, "[state]");
     let choices = [format!("`user = \"{}\"`", own_user()), "`user = \"swell-web\"`".to_owned()];
-    for command in
-        [&format!("{DEPLOY} --force"), "release build --component web --release-version 2 --tree web"]
-    {
+    for command in [
+        &format!("{DEPLOY} --force"),
+        "release build --component web --release-version 2 --tree web --everywhere",
+    ] {
         fleet.says(command, 6, &["would change its owner", &choices[0], &choices[1]]);
     }
 
     // A builder without an agent knows nothing of what runs.
-    let mut build =
-        fleet.command("release build --component web --release-version 2 --sequence 99999999999 --tree web");
+    let mut build = fleet.command(
+        "release build --component web --release-version 2 --sequence 99999999999 --tree web --everywhere",
+    );
     assert!(build.env_remove("SWELL_SOCKET").output().unwrap().status.success());
     fleet.ok("release sign web-2.release --key fleet/keys/release.key");
     fleet.says("release publish web-2.release", 6, &["would change its owner"]);
@@ -73,9 +75,9 @@ fn a_machine_that_lists_its_components_gives_root_only_on_its_own_word() {
     runs_as("swell-web");
 
     define(&fleet, "user = 'root'");
-    fleet.says(deploy, 6, &["swell join --allow root"]);
+    fleet.exits(&format!("{deploy} --detach"), 0);
+    fleet.until_prints("status @a", "swell join --allow root");
     fleet.ok("join --allow root --config a/agent.toml --no-start");
     fleet.ok("reload @a");
-    fleet.exits(deploy, 0);
     runs_as("root");
 }
