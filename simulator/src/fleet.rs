@@ -389,6 +389,11 @@ impl Fleet {
         let count = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
         let replicas = spec.replicas?.rules(count);
         let component = &spec.component;
+        let is_addressed = |node: &NodeId| {
+            spec.select.is_everybody()
+                || census.member(node).is_some_and(|member| spec.select.includes(census, member))
+        };
+        let addressed: Vec<NodeId> = self.nodes.iter().copied().filter(is_addressed).collect();
         let first = earlier.iter().find(|release| release.spec.component == *component);
         let chosen = first.map(|first| first.roster.members.clone()).unwrap_or_else(|| {
             let empty = Offer { capacity: machine_capacity(), ..Offer::default() };
@@ -402,13 +407,19 @@ impl Fleet {
             let group = GroupId::of(component, &spec.select);
             let doubted = &BTreeSet::new();
             let choice = Choice { group, component, replicas: &replicas, census, doubted };
-            let (chosen, _) = choice.choose(replicas.min.into(), &[], &self.nodes, &mut offers);
+            let (chosen, _) = choice.choose(replicas.min.into(), &[], &addressed, &mut offers);
             // A release needs a member, and that one will say that it has no room.
-            if chosen.is_empty() { vec![census.members[0].node] } else { chosen }
+            let mut members = census.members.iter().map(|member| member.node);
+            if chosen.is_empty() { Vec::from_iter(members.find(is_addressed)) } else { chosen }
         });
         let members: MemberSet = chosen.iter().filter_map(|node| census.index_of(node)).collect();
         let added = if first.is_none() { members.clone() } else { MemberSet::default() };
-        Some(Placement { replicas, members, added, eligible: count })
+        Some(Placement {
+            replicas,
+            members,
+            added,
+            eligible: u32::try_from(addressed.len()).unwrap_or(u32::MAX),
+        })
     }
 
     fn sign_manifest(&self, statement: &Statement, spec: &ReleaseSpec, lane: Lane) -> Fact {

@@ -43,15 +43,17 @@ impl ReplicaSpec {
 impl Scenario {
     pub(super) fn replicas_problem(&self, index: usize) -> Option<&'static str> {
         let own = &self.releases[index];
-        let mut others = self.releases.iter().filter(|other| other.component == own.component);
-        if others.any(|other| other.replicas != own.replicas) {
+        let others = || self.releases.iter().filter(|other| other.component == own.component);
+        if others().any(|other| other.replicas != own.replicas) {
             return Some("all releases of a component need the same `replicas`");
         }
         let spec = own.replicas?;
         if own.installed || index == 0 && self.installed {
             Some("replicas are placed when their release is published, so it needs `installed = false`")
-        } else if !own.select.is_everybody() {
-            Some("a release with replicas is for all machines")
+        } else if !own.select.zones.is_empty() || !own.select.classes.is_empty() {
+            Some("a release with replicas is for all machines, or for whole rings")
+        } else if others().any(|other| other.select != own.select) {
+            Some("all releases of a component with replicas need the same `select`")
         } else {
             (spec.takes > 1000).then_some("a share cannot exceed 100%")
         }
