@@ -31,8 +31,8 @@ impl Survey<'_> {
         } else if item.kind == TroubleKind::Unenforced {
             item.advice = Some("the agents put it in force as soon as they can".to_owned());
         } else if item.kind == TroubleKind::Rejected {
-            let advice =
-                "if they are wanted, add the application or its address to `from` in [ports], and deploy";
+            let advice = "if they are wanted, add the application or its address to `from` in [ports], and deploy; \
+                 a port without `from` has [\"environment\"]";
             item.advice = Some(advice.to_owned());
         } else if item.kind == TroubleKind::Upgrade {
             let advice = "it returns to service once it is healthy; `swell fleet upgrade --machine MACHINE` installs a fix";
