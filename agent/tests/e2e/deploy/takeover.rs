@@ -117,23 +117,23 @@ fn a_variable_that_the_file_spells_out_is_sealed_and_goes_back_with_its_service(
         fleet
             .write("shop/compose.yaml", json!({ "name": "shop", "services": { "db": service } }).to_string());
     };
-    let given = || {
-        let folders = fs::read_dir(fleet.data("memory/shop-db-values")).unwrap();
-        folders.map(|folder| fs::read_to_string(folder.unwrap().path().join("env-PIN")).unwrap_or_default())
-    };
+    let sealed = || fs::read(fleet.data("components/shop-db-values/active/secrets/env-PIN.secret")).unwrap();
+    let mut releases = Vec::new();
     // Such values need no key for secrets.
     let secrets_key = fleet.directory().secrets_key_path();
     fs::remove_file(&secrets_key).unwrap();
     for value in ["Tulip-1", "Tulip-2"] {
         write(value);
         deploy(&fleet, "--no-take-over", true);
+        releases.push(sealed());
     }
+    assert_ne!(releases[0], releases[1]);
     assert!(!read(fleet.data("components/shop-db/active/component.toml")).contains("Tulip"));
     assert!(deploy(&fleet, "--no-take-over", true).contains("nothing has changed"));
 
     fleet.ok("rollback shop-db --yes @n01");
     fleet.ok("rollout wait shop-db @n01");
-    until("the earlier value", || given().eq(["Tulip-1"]));
+    assert_eq!(sealed(), releases[0]);
     assert!(!secrets_key.exists());
 }
 
