@@ -34,39 +34,8 @@ impl Obstacle {
     }
 }
 
-/// Returns the components in a definition's `[needs]`, and those whose names in the fleet stand in its variables.
-/// Its settings are left out, since their health follows that of their reader.
+/// Returns the components that a trouble names as used. Its settings are left out, since their health follows that of
+/// their reader.
 pub fn used_components(definition: &Definition) -> Vec<ComponentName> {
-    let mut used: Vec<_> = definition.needs.iter().map(|need| need.component.clone()).collect();
-    for value in definition.environment.values() {
-        used.extend(hosts_in(value));
-    }
-    used.sort();
-    used.dedup();
-    used.truncate(USES_MAX);
-    used
-}
-
-fn hosts_in(text: &str) -> Vec<ComponentName> {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter));
-    words.filter_map(component_of_host).collect()
-}
-
-fn component_of_host(host: &str) -> Option<ComponentName> {
-    let mut name = host.trim_end_matches('.').strip_suffix(".swell.internal")?;
-    if let Some(with_ring) = name.strip_suffix(".ring") {
-        name = with_ring.rsplit_once('.')?.0;
-    }
-    ComponentName::new(name).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_fleets_own_host_names_count() {
-        let text = "postgres://ann:pw@db.swell.internal:5432/shop,cache.live.ring.swell.internal mail.swell.internal.example";
-        assert_eq!(hosts_in(text), ["db", "cache"].map(|name| ComponentName::new(name).unwrap()));
-    }
+    definition.used_components().into_iter().take(USES_MAX).collect()
 }

@@ -42,7 +42,7 @@ pub fn reached<'a>(fleet: &'a Fleet, migrating: &Release, ring: &str) -> Vec<(&'
 fn reach_of(server: &Release, client: &Release, names: &BTreeSet<&ComponentName>) -> Option<Reach> {
     let definition = &server.definition;
     let is_own_process = definition.application.as_ref() == Some(client.component());
-    if is_own_process || client.manifest.uses.contains(server.component()) {
+    if is_own_process || client.definition.used_components().contains(server.component()) {
         return Some(Reach::AnyMachine);
     }
 

@@ -233,7 +233,8 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
         text += "state   is not shared with its other processes\n";
     }
     if manifest.migrates {
-        text += "first   its migration runs, on one machine\n";
+        text +=
+            "first   its migration runs, on one machine, after a snapshot of the state that it can reach\n";
     }
     text
 }

@@ -39,6 +39,7 @@ pub mod template;
 mod tests;
 mod types;
 mod upgrade;
+mod used_components;
 pub mod validation;
 pub mod values;
 
