@@ -50,6 +50,8 @@ try_template() {
     ! machine_run "$top/web-2" setpriv --reuid nobody "$postgres_programs/pg_isready" -h web-1 -p 5433 ||
         fail "its port is open"
     says verify-full swell run shop -- printenv DATABASE_URL </dev/null
+    # With the image, this is a client in a container.
+    swell run db -- sh -c "$postgres_programs/psql \"\$DATABASE_URL&hostaddr=127.0.0.1&port=\$PGPORT\"" <<<'select 1'
     refuses 'no encryption' connect_as_shop 's/?.*/?sslmode=disable/'
     ssh web-1 swell snapshot create db
     first=$(add_order 1)

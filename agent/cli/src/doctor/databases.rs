@@ -30,14 +30,13 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
     let bundle = daemon.bundle()?;
     for environment in environments_by_size(&fleet, &Select::default()) {
         for name in fleet.components() {
-            let releases = fleet.installed(name, &environment);
-            let Some(client) = releases.iter().find_map(|release| postgres::client_of(&release.definition))
-            else {
-                continue;
-            };
+            let Some(release) = fleet.installed(name, &environment).first().copied() else { continue };
+            let Some(client) = postgres::client_of(&release.definition) else { continue };
             let Some(component) = component_of(name) else { continue };
             let variables = Record::read(&component, agent, &bundle)?.variables(&environment)?;
-            check_database(findings, name, client, &environment, &variables);
+            let named = audiences::as_named(node, &environment);
+            let deployed_to = audiences::as_named(node, release.audience());
+            check_database(findings, name, client, &named, &deployed_to, &variables);
         }
     }
     Ok(())
@@ -48,6 +47,7 @@ fn check_database(
     name: &ComponentName,
     client: &str,
     environment: &Select,
+    deployed_to: &Select,
     variables: &Variables,
 ) {
     let own = postgres::own_variable(name);
@@ -66,7 +66,8 @@ fn check_database(
     let remedy = format!(
         "in its directory, run `swell env set {name},{client} {variable} --from-command 'sh {SCRIPT} \
          new-url'{options}`; if that script is from 0.5.0, first delete it, and run `swell init --use postgres --for \
-         {client}` and `swell deploy{options}`"
+         {client}` and `swell deploy{}`",
+        audiences::options(deployed_to)
     );
     findings.add(CHECK, Level::Warning, what, remedy);
 }
