@@ -344,7 +344,7 @@ fn django_keeps_its_uploads_and_migrates_its_sqlite_file() {
             "project_folders = [\"media\"]",
             "project_files = [\"db.sqlite3\"]",
             "\nmigrate = ",
-            "nothing serves the uploads",
+            "add SERVE_UPLOADS",
         ],
     );
 }

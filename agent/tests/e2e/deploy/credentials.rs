@@ -13,7 +13,7 @@ fn key() -> String {
 #[test]
 fn a_site_serves_only_the_key_that_was_asked_for() {
     let fleet = begin(1);
-    let site = "name = 'web'\nserve = '.'\nports.http = { address = 8080, from = 'everyone' }\n";
+    let site = "name = 'web'\nserve = '.'\nports.http = { address = 8080, opened_by = 'proxy', from = 'everyone' }\n";
     fleet.write("web/component.toml", format!("{site}build.command = 'cp ../key $SWELL_OUTPUT/made.txt'"));
     fleet.write_all(&[
         ("key", &key()),
@@ -30,13 +30,20 @@ fn a_site_serves_only_the_key_that_was_asked_for() {
 }
 
 #[test]
-fn doctor_names_what_an_earlier_release_gives_away() {
+fn doctor_names_the_credentials_that_a_release_carries() {
     let fleet = begin(1);
-    fleet.add_files("web", "1", &[("tls.pem", &key()), (".env", "PORT=1")]);
-    fleet.release("web", "1", SLEEPS, "environment.DB_PASSWORD = 'sesame'");
+    fleet.add_files(
+        "web",
+        "1",
+        &[("tls.pem", &key()), (".env", "PORT=1"), (".swellignore", "!tls.pem\n!.env")],
+    );
+    fleet.release("web", "1", SLEEPS, "");
     fleet.until_prints("doctor", "the credentials in web 1: .env, tls.pem");
-    fleet.until_prints("doctor", "[environment] of web 1: DB_PASSWORD");
+}
 
+#[test]
+fn a_password_in_the_definition_is_refused() {
+    let fleet = begin(1);
     fleet.write("web/component.toml", format!("{SERVER}environment.DB_PASSWORD = 'sesame'"));
     fleet.says(&format!("{DEPLOY} --force"), REFUSED, &["`swell env set web DB_PASSWORD`"]);
 }
@@ -95,8 +102,10 @@ fn the_key_of_a_running_django_changes_only_on_request() {
     fleet.ok("rollout wait web");
     write_django(&fleet);
     fleet.write("web/component.toml", format!("{DJANGO}build.dependencies = 'python'"));
-    let choices =
-        ["`swell env set web GENERATED_SECRET_KEY --generate`", "`swell env set web GENERATED_SECRET_KEY`"];
+    let choices = [
+        "`swell env set web GENERATED_SECRET_KEY --ring production --generate`",
+        "`swell env set web GENERATED_SECRET_KEY --ring production`",
+    ];
     fleet.says(&format!("{DEPLOY} --force"), REFUSED, &choices);
 
     fleet.ok("env set web GENERATED_SECRET_KEY=committed --plan quick.toml");

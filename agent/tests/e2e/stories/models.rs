@@ -379,7 +379,7 @@ fn weights_of_another_component_must_load_and_stream_right_and_in_time() {
     let set =
         concat!(r#"{"request": {}, "contains": "Paris"}"#, "\n", r#"{"request": {}, "contains": "is "}"#);
     let forgets = fleet.machine(0).data("forgets");
-    let variables = format!("environment = {{ API_KEY = 'key', FORGETS = '{}' }}\n", forgets.display());
+    let variables = format!("environment = {{ API_KEY = 'required', FORGETS = '{}' }}\n", forgets.display());
     fleet.add_files("web", "1", &[("model.py", include_str!("language_model.py")), ("set.jsonl", set)]);
     let definition =
         format!("{ports}{variables}config = ['db']\n[model]\npath = '/api/generate'\n{VALIDATED}");

@@ -89,7 +89,7 @@ pub fn screen(tree: &Path, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
         return Ok(found);
     }
     let to_withhold = format!(
-        "name them in {}, and hand over what the program needs with `swell env set APPLICATION NAME --file FILE`",
+        "name them in {}, and hand over what the program needs with `swell env set` or `swell secret set`",
         wishes.file().display()
     );
     Err(wishes.refusal(&refused, &to_withhold))
