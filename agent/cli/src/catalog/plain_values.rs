@@ -14,6 +14,7 @@ use groundswell_release::encryption::envelope::{Envelope, Header};
 use groundswell_release::encryption::source::{FileSource, KeySource};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
 use groundswell_release::signed::Signed;
 use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets;
@@ -100,12 +101,11 @@ impl<'a> Opener<'a> {
     }
 
     /// Replaces each [`Value::SealedPlain`] that can be opened by its text. `folder` has the files of `release`.
-    pub(crate) fn open(&self, variables: &mut Variables, folder: &Folder, release: &Manifest) {
-        let mut members = self.members_to_ask(folder, release);
+    pub(crate) fn open(&self, variables: &mut Variables, folder: &Folder, release: &PastRelease) {
+        let keys = self.keys(folder, release);
         for (name, envelope) in plain::envelopes(folder) {
-            if let Some(key) = self.find_key(&envelope, &mut members)
-                && plain::is_own(&envelope.binding.header, &key, release)
-                && let Some(bytes) = secrets::open(&envelope, &key)
+            if let Some(key) = keys.get(&name)
+                && let Some(bytes) = secrets::open(&envelope, key)
                 && let Ok(text) = String::from_utf8(bytes)
             {
                 variables.insert(name, Value::Plain(text));
@@ -113,15 +113,22 @@ impl<'a> Opener<'a> {
         }
     }
 
-    /// Returns the key of a plain value among the files of `release`.
-    pub(crate) fn key(
-        &self,
-        envelope: &Envelope<'_>,
-        folder: &Folder,
-        release: &Manifest,
-    ) -> Option<DataKey> {
-        let key = self.find_key(envelope, &mut self.members_to_ask(folder, release))?;
-        plain::is_own(&envelope.binding.header, &key, release).then_some(key)
+    /// Returns the keys that can be found for the plain values among the files of `release`, by name.
+    pub(crate) fn keys(&self, folder: &Folder, release: &PastRelease) -> BTreeMap<String, DataKey> {
+        // If its environment was renamed since, its envelopes have the name that it was signed for.
+        let as_signed = PastRelease::of(release.signed.clone(), self.fleet);
+        let signed = &as_signed.as_ref().unwrap_or(release).manifest;
+
+        let mut members = self.members_to_ask(folder, &release.manifest);
+        let mut keys = BTreeMap::new();
+        for (name, envelope) in plain::envelopes(folder) {
+            if let Some(key) = self.find_key(&envelope, &mut members)
+                && plain::is_own(&envelope.binding.header, &key, signed)
+            {
+                keys.insert(name, key);
+            }
+        }
+        keys
     }
 
     /// Explains that `value` has stayed closed. `what` says what was not done.

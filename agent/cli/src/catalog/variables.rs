@@ -79,7 +79,7 @@ impl<'a> Record<'a> {
     ) -> Result<(Variables, Folder), CliError> {
         let (mut variables, folder) = self.contents(release)?;
         if let Some(release) = release {
-            opener.open(&mut variables, &folder, &release.manifest);
+            opener.open(&mut variables, &folder, release);
         }
         Ok((variables, folder))
     }

@@ -84,7 +84,7 @@ impl Parts<'_> {
         for release in before.in_force.iter().rev() {
             let Some(folder) = fetch_folder(release, session.agent()) else { continue };
             let mut opened = Variables::new();
-            opener.open(&mut opened, &folder, &release.manifest);
+            opener.open(&mut opened, &folder, release);
             if opened == wanted && secrets::names(&folder).len() == wanted.len() {
                 same_trees.push(release.manifest.tree);
             }

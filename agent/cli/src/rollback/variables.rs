@@ -124,7 +124,7 @@ fn open_values(folder: &Folder, step: &Step<'_>, agent: Agent<'_>) -> Result<Var
         )
     })?;
     let opener = Opener::new(agent, &fleet.bundle, &args.secrets_key, &fleet.context)?;
-    opener.open(&mut values, folder, target);
+    opener.open(&mut values, folder, &step.target);
     match first_closed(&values) {
         Some(name) => Err(opener.refusal(UNSIGNED, &format!("{name} of {step}"))),
         None => Ok(values),

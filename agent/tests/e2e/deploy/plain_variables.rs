@@ -60,6 +60,21 @@ fn they_open_only_for_keys_that_may_deploy_there_even_if_those_are_newer() {
 }
 
 #[test]
+fn they_follow_a_new_name_of_their_environment_and_go_back_beyond_it() {
+    let fleet = begin(1);
+    fs::remove_file(fleet.directory().secrets_key_path()).unwrap();
+    fleet.ok("env set web COLOUR=green");
+    fleet.ok("env set web COLOUR=blue");
+    let node = fleet.machine(0).node();
+    fleet.ok(&format!("fleet enrol {node} --labels ring=live --applications keep"));
+    fleet.says("env list web --ring live", 0, &["blue"]);
+
+    fleet.ok("rollback web.variables --yes");
+    fleet.ok("rollout wait web.variables");
+    fleet.says("env list web --ring live", 0, &["green"]);
+}
+
+#[test]
 fn they_are_in_clear_only_by_consent_which_a_deployment_respects() {
     let fleet = begin(1);
     fleet.write("web/text", "");

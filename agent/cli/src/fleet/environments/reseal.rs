@@ -71,7 +71,7 @@ impl Reissuer<'_> {
             return Ok(plain);
         }
 
-        let plain_keys = self.open_plain(&folder, &release.manifest, fleet)?;
+        let plain_keys = self.open_plain(&folder, release, fleet)?;
         self.seal_for(&mut folder, manifest, census, plain_keys)?;
         let tree = new_folder(scratch, "files")?;
         folder.write(&tree)?;
@@ -83,18 +83,15 @@ impl Reissuer<'_> {
     fn open_plain(
         &self,
         folder: &Folder,
-        release: &Manifest,
+        release: &PastRelease,
         fleet: &FleetBundle,
     ) -> Result<BTreeMap<String, DataKey>, Problem> {
         let opener = Opener::new(self.survey.agent(), fleet, self.secrets_key, self.context)?;
-        let mut keys = BTreeMap::new();
-        for (name, envelope) in plain::envelopes(folder) {
-            let Some(key) = opener.key(&envelope, folder, release) else {
-                return Err(opener.refusal(self.what, &format!("{name} of {}", release.component)));
-            };
-            keys.insert(path_of(&name), key);
+        let keys = opener.keys(folder, release);
+        if let Some(name) = plain::envelopes(folder).keys().find(|name| !keys.contains_key(*name)) {
+            return Err(opener.refusal(self.what, &format!("{name} of {}", release.manifest.component)));
         }
-        Ok(keys)
+        Ok(keys.into_iter().map(|(name, key)| (path_of(&name), key)).collect())
     }
 
     fn seal_for(
