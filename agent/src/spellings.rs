@@ -91,7 +91,7 @@ fn the_options_of_every_command_are_declared_once() {
     let all = Cli::command();
     let common: Vec<&Arg> = all.get_arguments().filter(|arg| arg.is_global_set()).collect();
     let names: Vec<_> = common.iter().filter_map(|arg| arg.get_long()).collect();
-    assert_eq!(names, ["agent", "socket", "dir", "key", "signer", "passphrase-file", "json"]);
+    assert_eq!(names, ["agent", "socket", "dir", "key", "signer", "passphrase-file", "accept", "json"]);
     visit(&all, &mut |command, arg| {
         let is_same = |other: &&Arg| other.get_id() == arg.get_id() || other.get_long() == arg.get_long();
         assert!(!common.iter().any(is_same), "{} declares {}", command.get_name(), arg.get_id());

@@ -50,6 +50,7 @@
 //! | `datasets`, `moves`, `losses` | which machines own a component's data, which moves are in force, and what a new policy would undo |
 //! | `following` | a rollout's progress and outcome |
 //! | `ingress` | who can connect to what the releases open |
+//! | `secret_readers` | which machines the secrets of a settings directory are for |
 //! | `last_lines` | the output that `status` and the page show beside a trouble |
 //! | [`members`] | machines by name |
 //! | `operator`, `orders` | what an operator signs besides releases |
@@ -120,6 +121,7 @@ mod replicas;
 pub mod risks;
 mod rollback;
 mod rollout;
+mod secret_readers;
 mod secrets_key;
 mod settings;
 mod snapshot;

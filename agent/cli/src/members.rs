@@ -1,8 +1,11 @@
 //! Names machines, and finds the one that a person means.
 
+use std::collections::BTreeSet;
+
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
@@ -14,6 +17,7 @@ use crate::identity::parse_node;
 /// The fewest digits that count as the prefix of an id. Shorter ones could be names, like `db1`.
 const PREFIX_MIN: usize = 6;
 const NAMES_SHOWN: usize = 8;
+const MACHINES_ASKED_MAX: usize = 48;
 
 /// A machine and its name, if one is known. It is displayed by that name, or else by its short id.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -68,6 +72,24 @@ pub(crate) fn may_answer(member: &MemberStatus, status: &Status) -> bool {
     let was_heard_lately = member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS);
     // In a large fleet the agent may not know who runs, and then only the call can tell.
     was_heard_lately || (status.check_in.is_none() && !hears_all(status))
+}
+
+/// Returns the machines of the audience that are on. In a large fleet it is a sample, with some of each class.
+pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
+    let mut classes = BTreeSet::new();
+    let mut first_of_class = BTreeSet::new();
+    let mut others = BTreeSet::new();
+    for member in &node.members {
+        if !audience.selects(&member.enrolment) || !may_answer(member, node) {
+            continue;
+        }
+        if classes.insert(&member.enrolment.class) {
+            first_of_class.insert(member.enrolment.node);
+        } else {
+            others.insert(member.enrolment.node);
+        }
+    }
+    first_of_class.into_iter().chain(others).take(MACHINES_ASKED_MAX).collect()
 }
 
 pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {

@@ -28,7 +28,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::duties::Lease;
 use crate::maintenance::RunResult;
-use crate::migration_snapshots::Databases;
 
 /// How many requests may wait for the loop.
 const REQUESTS_MAX: usize = 64;
@@ -43,6 +42,13 @@ pub(crate) struct KeyClaim {
     pub(crate) caller: Enrolment,
     /// This machine's environment, if the envelope names none.
     pub(crate) held_in: Option<String>,
+}
+
+/// What must be saved before one migration.
+pub(crate) struct Databases {
+    pub(crate) migration: snapshots::Migration,
+    /// Each is a component, and a machine that has its data.
+    pub(crate) places: BTreeSet<(ComponentName, NodeId)>,
 }
 
 /// A request to the event loop.

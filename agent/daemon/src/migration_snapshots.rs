@@ -20,20 +20,13 @@ use groundswell_protocol::lease::duty::Migration;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::time::{Instant, sleep};
 
-use crate::mailbox::{Mailbox, Request};
+use crate::mailbox::{Databases, Mailbox, Request};
 use crate::node::LocalNode;
 use crate::peers::Peers;
 
 /// How long a machine is asked again. It may be restarting, or not have heard of the release yet.
 const PATIENCE: Duration = Duration::from_secs(20);
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
-
-/// What must be saved before one migration.
-pub(crate) struct Databases {
-    migration: snapshots::Migration,
-    /// Each is a component, and a machine that has its data.
-    places: BTreeSet<(ComponentName, NodeId)>,
-}
 
 #[cfg(test)]
 impl Databases {

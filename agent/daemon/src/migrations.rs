@@ -251,8 +251,8 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::mailbox::Databases;
     use crate::mailbox::respond;
-    use crate::migration_snapshots::Databases;
     use crate::testing::{TestMembers, web};
 
     /// Answers for a fleet without databases, and passes all other requests on.

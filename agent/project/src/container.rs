@@ -161,7 +161,7 @@ fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, C
 fn describe_left_out(project: &Path, mounted: &[PathBuf], tree: &Path) -> Vec<String> {
     let mut warnings = Vec::new();
     for folder in mounted {
-        for file in credentials::below(&project.join(folder), &credentials::stays_here) {
+        for file in credential_files::below(&project.join(folder), &credential_files::stays_here) {
             let path = folder.join(file);
             if !tree.join(&path).exists() {
                 warnings.push(format!(

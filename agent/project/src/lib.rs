@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `contents`, `files` | which of a project's files travel; helpers for files and their modes |
 //! | `context`, `cache` | what the steps of a build share; what is kept between builds |
-//! | [`credentials`] | keeps credentials out of the trees |
+//! | [`credentials`], `credential_files` | keeps credentials out of the trees |
 //! | [`django`] | keeps Django out of debug mode, and from using a committed key |
 //! | `python` | installs Python packages |
 //! | `node` | installs Node packages |
@@ -40,6 +40,7 @@ pub mod compose;
 pub mod container;
 mod contents;
 mod context;
+mod credential_files;
 pub mod credentials;
 pub mod django;
 mod files;

@@ -15,6 +15,7 @@
 
 pub mod certificates;
 pub mod check;
+pub mod database_url;
 pub mod diff;
 pub mod flags;
 pub mod folder;

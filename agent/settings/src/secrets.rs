@@ -18,12 +18,12 @@ use groundswell_units::clock::unix_seconds;
 use serde::{Deserialize, Serialize};
 
 use crate::Mistake;
+use crate::database_url;
 use crate::folder::{File, Folder};
 use crate::formats::decode;
 use crate::overlay::Overlay;
 use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
-use crate::variables::database_url;
 
 /// The name under which a value is encrypted. One name serves all, since each key encrypts one value.
 pub(crate) const PIECE: &[u8] = b"secret";

@@ -23,7 +23,7 @@ use super::session::Session;
 use crate::catalog::definition_of;
 use crate::catalog::predecessors::Predecessors;
 use crate::datasets::{Datasets, Traces};
-use crate::publishing::acceptance::machines_to_ask;
+use crate::members::machines_to_ask;
 use crate::replicas::homes::stranded_error;
 use crate::replicas::location::Search;
 use crate::risks::Risk;

@@ -21,8 +21,7 @@ use super::parts::Parts;
 use crate::catalog::claims;
 use crate::context::Context;
 use crate::following::MACHINES_SHOWN;
-use crate::members::describe_members;
-use crate::publishing::acceptance::machines_to_ask;
+use crate::members::{describe_members, machines_to_ask};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// What only a person can remove is waited for this long, since the report may be older than the release.

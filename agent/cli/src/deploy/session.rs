@@ -30,7 +30,7 @@ use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, model, newest_documents};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::publishing::acceptance::machines_to_ask;
+use crate::members::machines_to_ask;
 use crate::publishing::signers::check_any_covered;
 
 const FLEET_VARIABLE: &str = "SWELL_FLEET";

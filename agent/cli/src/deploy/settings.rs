@@ -14,10 +14,10 @@ use crate::catalog::rollouts_of;
 use crate::certificates::secret::holds_certificate;
 use crate::release::build_args::BuildArgs;
 use crate::risks::Risk;
+use crate::secret_readers::{Readership, is_directory};
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::{FolderArgs, Settings};
 use crate::settings::publish::{Published, check_base};
-use crate::settings::secret_readers::{Readership, is_directory};
 
 /// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
 /// whether they have changed: sealed secrets differ with each build.

@@ -21,7 +21,7 @@ use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::ReleasedFiles;
 use crate::catalog::{Agent, model, title_of};
 use crate::context::Context;
-use crate::settings::secret_readers::{Readership, is_directory};
+use crate::secret_readers::{Readership, is_directory};
 
 const CHECK: &str = "credentials";
 /// Each file that is read takes a call to a machine.

@@ -6,7 +6,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
-use groundswell_settings::variables::database_url::Tls;
+use groundswell_settings::database_url::Tls;
 use groundswell_settings::variables::{Value, Variables, component_of};
 use groundswell_terminal::failure::CliError;
 

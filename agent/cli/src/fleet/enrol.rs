@@ -29,7 +29,7 @@ const MACHINES_SHOWN: usize = 20;
   swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
   swell fleet enrol web-1 --labels team=shop,gpu=  # custom; removes gpu
   swell fleet enrol kiosk-4 --device
-  swell fleet enrol --needs-agent 0.6.0            # gives each environment its own voters
+  swell fleet enrol --needs-agent 0.6.0            # voters for each environment
 
 The change is sent to the fleet's agent. If none answers, the last line says how to send it.")]
 pub struct EnrolArgs {

@@ -1,6 +1,6 @@
 //! Finds the machines that cannot filter packets, and what that means for ports and their clients.
 //!
-//! One that refuses a release for its ports is reported by [`crate::publishing::ports`].
+//! One that refuses a release for its ports is reported by `publishing/ports.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,7 @@ use groundswell_terminal::screen::literal;
 
 use super::Concern;
 use crate::catalog::Agent;
-use crate::members::describe_members;
-use crate::publishing::acceptance::machines_to_ask;
+use crate::members::{describe_members, machines_to_ask};
 
 /// Returns those of the machines that cannot filter packets, by what keeps them from it.
 pub(crate) fn obstacles(machines: &[NodeId], agent: Agent<'_>) -> BTreeMap<String, Vec<NodeId>> {

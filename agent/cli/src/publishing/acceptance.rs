@@ -1,12 +1,11 @@
 //! Asks the machines that a release is for whether they would take it, before it is signed or published.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use groundswell_api::calls::request;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::builds::Builds;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
@@ -14,27 +13,7 @@ use groundswell_terminal::screen::literal;
 use super::Publisher;
 use crate::catalog::{Agent, definition_of};
 use crate::daemon::Daemon;
-use crate::members::{describe_members, may_answer};
-
-const MACHINES_ASKED_MAX: usize = 48;
-
-/// Returns the machines of the audience that are on. In a large fleet it is a sample, with some of each class.
-pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
-    let mut classes = BTreeSet::new();
-    let mut first_of_class = BTreeSet::new();
-    let mut others = BTreeSet::new();
-    for member in &node.members {
-        if !audience.selects(&member.enrolment) || !may_answer(member, node) {
-            continue;
-        }
-        if classes.insert(&member.enrolment.class) {
-            first_of_class.insert(member.enrolment.node);
-        } else {
-            others.insert(member.enrolment.node);
-        }
-    }
-    first_of_class.into_iter().chain(others).take(MACHINES_ASKED_MAX).collect()
-}
+use crate::members::{describe_members, machines_to_ask};
 
 /// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers, hosts,
 /// network policies and builds for certain platforms are asked about.

@@ -13,10 +13,10 @@ use groundswell_release::release_set::ReleaseSet;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::Publisher;
-use super::acceptance::{collect_refusals, machines_to_ask};
+use super::acceptance::collect_refusals;
 use crate::catalog::{Agent, model};
 use crate::ingress::{Concern, lines, machines, old_defaults};
-use crate::members::describe_members;
+use crate::members::{describe_members, machines_to_ask};
 
 pub(super) fn check(
     set: &ReleaseSet,

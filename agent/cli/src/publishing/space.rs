@@ -14,9 +14,8 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::{bytes, truncated_join};
 
 use super::Publisher;
-use super::acceptance::machines_to_ask;
 use crate::catalog::Agent;
-use crate::members::describe_members;
+use crate::members::{describe_members, machines_to_ask};
 
 const REMEDY: &str = "make room there, or use other machines; --force tries it anyway. If an upload was \
     interrupted, wait a minute and free its space with `swell component clean --versions 0`";

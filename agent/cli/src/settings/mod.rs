@@ -6,5 +6,4 @@ pub(crate) mod folder;
 mod kill;
 pub(crate) mod publish;
 pub(crate) mod secret;
-pub(crate) mod secret_readers;
 pub(crate) mod secret_value;

@@ -13,7 +13,7 @@ use super::keys::Keys;
 use super::sealing::Sealed;
 use super::translation::Translation;
 use super::{Compose, Translated};
-use crate::{credentials, files, git};
+use crate::{credential_files, files, git};
 
 /// The folder of a release that holds the project's files. Those from N folders above the project are in `files-N`.
 const FILES: &str = "files";
@@ -120,7 +120,7 @@ impl Compose {
         let mut secrets = self.model["secrets"].as_object().into_iter().flatten();
         let is_secret = secrets.any(|(_, secret)| secret["file"].as_str().map(Path::new) == Some(path));
         is_secret
-            || credentials::in_file(path).is_some()
+            || credential_files::in_file(path).is_some()
             || path.extension().is_some_and(|ending| ending == "env")
             || self.source_files.env_files.contains(path)
     }
@@ -196,7 +196,7 @@ impl Translation<'_> {
             self.volumes.push(Volume { relabels, ..Volume::new(source, &mount.target, mount.is_read_only) });
         }
         for (folder, target) in copied {
-            for file in credentials::below(&folder, &|path| credentials::in_file(path).is_some()) {
+            for file in credential_files::below(&folder, &|path| credential_files::in_file(path).is_some()) {
                 self.mount_credentials(keys, &folder, &target, &file);
             }
         }
@@ -249,7 +249,8 @@ impl Translation<'_> {
         }
         // The mounted folder may be the program's, or one like `.streamlit` within that.
         let is_this_file = |known: &&str| file.ends_with(known) && Path::new(known).ends_with(name);
-        let is_needless = credentials::in_file(&file).is_some_and(|found| found.is_needless(Path::new(name)));
+        let is_needless =
+            credential_files::in_file(&file).is_some_and(|found| found.is_needless(Path::new(name)));
         if is_needless && !READ_BY_PROGRAMS.iter().any(is_this_file) {
             let why = format!(
                 "{} stays here, since every machine could read it; mount it by itself to have it sealed",

@@ -15,7 +15,7 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 
 use super::{Sources, conventions};
 use crate::files::is_virtual_environment;
-use crate::{UNBUILT, cache, credentials, git};
+use crate::{UNBUILT, cache, credential_files, git};
 
 /// Copies what `files` in `[build]` names, or else the whole project.
 pub(crate) fn copy(sources: &Sources, project: &Path, build: &Build, tree: &Path) -> Result<(), Problem> {
@@ -256,7 +256,7 @@ impl<'a> Copier<'a> {
 
 /// Whether the path belongs to this computer or its operator.
 pub(super) fn is_private(path: &Path) -> bool {
-    if credentials::stays_here(path) {
+    if credential_files::stays_here(path) {
         return true;
     }
     path.is_dir()

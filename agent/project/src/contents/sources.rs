@@ -13,7 +13,7 @@ use super::built::{self, Snapshot, Verdict};
 use super::checkout::{Checkout, Gap, GapKind};
 use super::copier::{Copier, Rules, is_private};
 use crate::context::Context;
-use crate::{BuildOutput, credentials};
+use crate::{BuildOutput, credential_files};
 
 #[derive(Default)]
 pub(crate) struct Sources {
@@ -170,7 +170,7 @@ impl Sources {
             {
                 output.set_aside.push(relative.to_owned());
             }
-            if credentials::stays_here(path) {
+            if credential_files::stays_here(path) {
                 output.warnings.push(format!(
                     "{} stays here, since every machine could read it: use `swell env set`, or `swell secret set`",
                     self.show(path, project)

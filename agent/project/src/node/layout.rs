@@ -15,7 +15,7 @@ use super::package::{MANIFEST, Package};
 use super::selection::Selection;
 use super::stage::Stage;
 use super::{MODULES, paths};
-use crate::credentials::stays_here;
+use crate::credential_files::stays_here;
 
 const REST: &str = ".workspace";
 /// How the hidden folders in a `node_modules` begin that hold no generated code, as `.prisma` does.

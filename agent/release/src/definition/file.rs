@@ -142,7 +142,7 @@ pub(super) struct DefinitionFile {
     /// The data that the agent snapshots. Without it or `disposable_state`, `$STATE_DIRECTORY` cannot be written.
     state: Option<StateFile>,
     /// Instead of `[state]`: each machine has a `$STATE_DIRECTORY` that lasts across versions, but is in no snapshot or
-    /// backup. Default: `false`.
+    /// backup. Default: `false`. Needs agent 0.6.0.
     disposable_state: bool,
     /// Commands that run around a switch of versions.
     hooks: HooksFile,

@@ -3,7 +3,6 @@
 //! Those of `web` are the component `web.variables`, which its processes read without naming it. Each value is sealed
 //! as a secret of the variable's name, also a [`plain`] one. Values in clear, as 0.5.0 and earlier stored plain ones, are in one file.
 
-pub mod database_url;
 pub mod plain;
 mod readers;
 pub mod sealing;
@@ -14,8 +13,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_release::notes::VARIABLES_SUFFIX;
 
-use self::database_url::{DatabaseUrl, Summary, Tls};
 pub use self::readers::Readers;
+use crate::database_url::{DatabaseUrl, Summary, Tls};
 use crate::folder::{File, Folder, VARIABLES_FILE};
 use crate::overlay::Overlay;
 use crate::secrets::{self, About, Stored};

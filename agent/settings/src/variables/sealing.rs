@@ -19,8 +19,8 @@ use groundswell_release::encryption::source::{FileSource, KeySource, WrappedKey}
 use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
-use super::database_url::DatabaseUrl;
 use super::{Readers, base_file, plain, put_file};
+use crate::database_url::DatabaseUrl;
 use crate::folder::Folder;
 use crate::secrets::{self, About, PIECE};
 

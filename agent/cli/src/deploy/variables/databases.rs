@@ -4,8 +4,8 @@ use groundswell_application::variables::{Change, Wanted};
 use groundswell_project::postgres;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::rollback::PastRelease;
+use groundswell_settings::database_url::{DatabaseUrl, Tls};
 use groundswell_settings::variables::Variables;
-use groundswell_settings::variables::database_url::{DatabaseUrl, Tls};
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::UNCHANGED;

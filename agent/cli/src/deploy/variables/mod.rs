@@ -61,9 +61,8 @@ pub enum EnvVerb {
 
 /// Sets variables, and restarts the application with them in waves
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Every value is sealed for the machines that may run the application. A secret is also masked in output, and
-neither `swell env list` nor a build gets it.
+#[command(after_help = "Every value is sealed for the machines that may run the application.
+A secret is also masked in output, and neither `swell env list` nor a build gets it.
 A NAME without a value is a secret: you are prompted for the value, or it is read from standard input.
 A value that looks like a password becomes a secret too.
 
@@ -71,8 +70,7 @@ EXAMPLES:
   swell env set web LOG_LEVEL=debug WORKERS=4
   swell env set web --env-file .env --ring staging
   swell env set web API_TOKEN
-  swell env set db,web PASSWORD --generate"
-)]
+  swell env set db,web PASSWORD --generate")]
 pub struct SetArgs {
     /// The application, or several separated by commas
     application: String,

@@ -31,7 +31,7 @@ use super::report::report_progress;
 use crate::catalog::envelopes::encryption_header;
 use crate::catalog::{Agent, model};
 use crate::release::overlays::{name_machines, refuse_findings};
-use crate::settings::secret_readers::{Readership, is_directory};
+use crate::secret_readers::{Readership, is_directory};
 
 /// A folder that stays out of releases, and that a later command removes if this one is killed.
 struct Scratch {

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use groundswell_secrets::memory;
-use groundswell_settings::variables::database_url::{DatabaseUrl, Tls};
+use groundswell_settings::database_url::{DatabaseUrl, Tls};
 use tempfile::NamedTempFile;
 
 use crate::links::make_folder;

@@ -86,7 +86,7 @@ pub struct Container {
     pub completes: Completes,
     /// A restart starts the same container again, so what it has written outside its volumes lasts until the next
     /// version or a change of its variables or secrets. Old and new then cannot overlap in a restart. Default: `false`,
-    /// and `true` for the services of a Compose project.
+    /// and `true` for the services of a Compose project. Needs agent 0.6.0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_files: bool,
     /// By the names of `[ports]`: where the program listens, if not at the same number.
