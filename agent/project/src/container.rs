@@ -15,7 +15,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
 use super::image::{CachedImage, ImageBuild, Images, WantedPlatforms, defaults};
-use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, credentials, django, files};
+use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, credential_files, django, files};
 
 /// Fetches or builds the image of the component `name`, and writes a tree for each platform.
 pub(super) fn make(
