@@ -23,10 +23,14 @@ impl Node {
         self.grantors_of(&self.me)
     }
 
-    fn grantors_of(&self, node: &NodeId) -> &[NodeId] {
+    /// The voters of a machine's environment, by rising key. One that is no member has the whole fleet's.
+    pub(super) fn voters_of(&self, node: &NodeId) -> &[NodeId] {
         let member = self.trust.newest_census().and_then(|(_, census)| census.member(node));
-        let voters =
-            member.map_or(self.members.electors.as_slice(), |member| self.members.voters_in(member.ring));
+        member.map_or(self.members.electors.as_slice(), |member| self.members.voters_in(member.ring))
+    }
+
+    fn grantors_of(&self, node: &NodeId) -> &[NodeId] {
+        let voters = self.voters_of(node);
         &voters[..voters.len().min(Committee::BudgetGrantors.size_max())]
     }
 

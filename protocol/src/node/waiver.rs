@@ -40,8 +40,8 @@ impl Node {
         self.rollouts.iter().filter(is_waived).map(|rollout| self.jurors_needed_to_recover(rollout)).min()
     }
 
-    /// A done release must outlive its jury, or no new machine could ever take it. So jurors that are electors no more
-    /// count as absent there.
+    /// A done release must outlive its jury, or no new machine could ever take it. So jurors that are no voters of this
+    /// machine's environment count as absent there.
     fn jurors_needed(&self, rollout: &Rollout, waiver: Option<Waiver>) -> u32 {
         let usual = rollout.roster.quorum.confirmers();
         if waiver.is_none() && !rollout.is_done() {
@@ -56,10 +56,11 @@ impl Node {
     }
 
     fn other_jurors_left(&self, rollout: &Rollout, waiver: Option<Waiver>) -> u32 {
+        let voters = self.voters_of(&self.me);
         let is_left = |(seat, juror): &(usize, &NodeId)| {
             **juror != self.me
                 && waiver.is_none_or(|waiver| !waiver.names(*seat))
-                && (!rollout.is_done() || self.members.electors.binary_search(juror).is_ok())
+                && (!rollout.is_done() || voters.binary_search(juror).is_ok())
         };
         let others = rollout.roster.jury.iter().enumerate().filter(is_left).count();
         u32::try_from(others).unwrap_or(0)

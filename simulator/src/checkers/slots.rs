@@ -8,6 +8,7 @@ use groundswell_protocol::small_map::SmallSet;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::bundles::Runs;
+use super::release::ReleaseModel;
 use super::{Checkers, Property};
 use crate::time::Moment;
 
@@ -180,6 +181,20 @@ impl Checkers {
         }
     }
 
+    /// Where rings have their own voters, a done release needs only the jurors that are in the machine's ring.
+    fn confirmers_once_done(&self, machine: u32, model: &ReleaseModel) -> usize {
+        let ring = &self.labels[machine as usize].ring;
+        let is_own_voter = |other: &usize| self.labels[*other].elector && self.labels[*other].ring == *ring;
+        let own_voters: Vec<usize> = (0..self.nodes.len()).filter(is_own_voter).collect();
+        if !self.has_own_voters || own_voters.is_empty() {
+            return model.confirmers();
+        }
+        let is_other_juror =
+            |other: &&usize| **other != machine as usize && model.seat(&self.nodes[**other]).is_some();
+        let others = own_voters.iter().filter(is_other_juror).count();
+        others.min(others / 3 + 1).min(model.confirmers())
+    }
+
     /// A first activation also requires no known pause, contact with jurors and a durable trial record.
     fn first_activation_violations(&self, machine: u32, id: RolloutId) -> Vec<(Property, String)> {
         let mut violations = Vec::new();
@@ -195,7 +210,7 @@ impl Checkers {
         let seat = model.seat(&me);
         let fresh = contact.fresh().count_except(seat);
         let acknowledged = contact.acknowledged.count_except(seat);
-        let needed = model.confirmers();
+        let needed = if state.done { self.confirmers_once_done(machine, model) } else { model.confirmers() };
         if fresh < needed {
             let what = format!("activates with fresh beacons from {fresh} jurors; it needs {needed}");
             violations.push((Property::S5, what));

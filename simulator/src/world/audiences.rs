@@ -82,6 +82,8 @@ impl World {
         let is_right = match target_of(&standing.done, labels) {
             // Another release's own check covers the rest.
             _ if !labels.is_in(&release.spec.select) => runs != Some(release.tree),
+            // L7 says which machines run it.
+            Some(target) if target.spec.replicas.is_some() => true,
             Some(target) => {
                 runs == Some(target.tree)
                     || self.stays_behind(machine, target)

@@ -17,23 +17,27 @@ impl World {
             .filter(move |node| rings.is_empty() || rings.contains(&self.fleet.labels[*node as usize].ring))
     }
 
+    /// Whether the release's environments have voters of their own, and all their machines are on.
+    pub(super) fn has_own_voters_on(&self, release: &Release) -> bool {
+        let is_on = |node: u32| self.machines[node as usize].is_on();
+        let is_voter = |node: u32| self.fleet.is_enrolled(node) && self.fleet.labels[node as usize].elector;
+        self.fleet.has_own_voters()
+            && self.machines_in_rings_of(release).all(is_on)
+            && self.machines_in_rings_of(release).any(is_voter)
+    }
+
     pub(super) fn check_independence(&mut self) {
-        if !self.fleet.has_own_voters() {
-            return;
-        }
         if let Some(what) = self.releases.iter().find_map(|release| self.find_dependence(release)) {
             self.checkers.record_violation(self.now, Property::L11, None, what);
         }
     }
 
     fn find_dependence(&self, release: &Release) -> Option<String> {
-        let is_on = |node: u32| self.machines[node as usize].is_on();
-        let is_voter = |node: u32| self.fleet.is_enrolled(node) && self.fleet.labels[node as usize].elector;
-        if !self.machines_in_rings_of(release).all(is_on) || !self.machines_in_rings_of(release).any(is_voter)
-        {
+        if !self.has_own_voters_on(release) {
             return None;
         }
 
+        let is_on = |node: u32| self.machines[node as usize].is_on();
         let rings = &release.spec.select.rings;
         let seats = self.fleet.committee(Committee::SeatGrantors, rings);
         let duties = self.fleet.committee(Committee::DutyGrantors, rings);

@@ -178,7 +178,10 @@ impl World {
             let quorum = quorum.quorum as usize;
             return Some(Impossible::TooFewElectors { there: most, of, quorum });
         }
-        if let Some(machine) = running.iter().copied().find(|node| others(*node) < needed) {
+        let has_outlived_jury = ending == Some(Ending::Done) && self.has_own_voters_on(goal);
+        if !has_outlived_jury
+            && let Some(machine) = running.iter().copied().find(|node| others(*node) < needed)
+        {
             return Some(Impossible::CannotRecover { machine, needed });
         }
         if ending.is_none() && self.is_paused(goal.rollout) {

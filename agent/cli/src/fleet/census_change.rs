@@ -63,7 +63,7 @@ pub(super) fn report(
 fn render(report: &CensusReport, change: CensusChange) -> String {
     let nodes = count(report.nodes as u64, "machine");
     let mut text = if change.is_empty() {
-        format!("member list {} of {nodes} already matches: nothing was changed in it", report.census)
+        format!("member list {} of {nodes} already matches: no machine was changed in it", report.census)
     } else {
         format!(
             "member list {} has {nodes}: {} new, {} with other labels, {} gone",
