@@ -89,8 +89,11 @@ impl Node {
             4 * jury + rollout.roster.members.len() + 5
         });
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
+        // Each member has a beacon that states no version, and one for each version that a rollout needs.
+        let later = self.rollouts.iter().map(|rollout| rollout.needs).filter(|needs| !needs.is_first());
+        let beacons = members * (1 + BTreeSet::from_iter(later).len());
         of_rollouts.sum::<usize>()
-            + members
+            + beacons
             + self.pins.len()
             + self.kills.len()
             + self.placing.directives.len()
