@@ -253,7 +253,8 @@ class Operations:
         others = [one for one in fleet.all() if one is not machine]
         with self._folders["fleet"]:
             final_codes = (0, BAD_INPUT, REFUSED)
-            while fleet.call("fleet", "retire", machine.name, "--accept", "lost-data", via=random.choice(others))[0] not in final_codes:
+            retire = ("fleet", "retire", machine.name, "--accept", "lost-data")
+            while fleet.call(*retire, via=random.choice(others))[0] not in final_codes:
                 time.sleep(5)
             time.sleep(5)
             with machine.turn:

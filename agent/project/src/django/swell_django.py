@@ -19,6 +19,8 @@ DISTINCT_LENGTH = 20
 # Code may split a long key into several strings.
 JOINTS = b"\"' \t\r\n\\+()"
 
+View = typing.Callable[[typing.Any], typing.Any]
+
 
 def project_folders(module: typing.Optional[str]) -> typing.List[str]:
     """Returns the release, or in a container the working directory and the package of the settings."""
@@ -111,12 +113,12 @@ def routes_uploads(folders: typing.List[str]) -> bool:
     return any(b"urlpatterns" in content and route.search(content) for content in project_files(folders))
 
 
-def serve_uploads(get_response: typing.Callable) -> typing.Callable:
+def serve_uploads(get_response: View) -> View:
     """Lets anyone download what is in MEDIA_ROOT. An uploaded page cannot run scripts on the site."""
-    from django.conf import settings
-    from django.http import Http404, HttpRequest
-    from django.http.response import HttpResponseBase
-    from django.views.static import serve
+    from django.conf import settings  # type: ignore[import-not-found]
+    from django.http import Http404, HttpRequest  # type: ignore[import-not-found]
+    from django.http.response import HttpResponseBase  # type: ignore[import-not-found]
+    from django.views.static import serve  # type: ignore[import-not-found]
 
     def middleware(request: HttpRequest) -> HttpResponseBase:
         response = get_response(request)
