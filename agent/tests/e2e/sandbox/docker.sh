@@ -8,6 +8,8 @@ echo "$*$FROM_RELEASE" >>calls
 for last; do :; done
 untag() { sed -i "\| $1\$|d" images; }
 tag() { untag "$2"; echo "sha256:$1 $2" >>images; }
+# It is replaced at once, since another call may be reading it.
+describe() { echo "$2" >"description.$$" && mv "description.$$" "containers/$1"; }
 complain() { echo "$1" >&2 && exit 1; }
 [ ! -e is-down ] || complain "Cannot connect to the Docker daemon"
 case $1 in
@@ -26,7 +28,7 @@ tag) tag "$2" "$3" ;;
 rmi) untag "$2" ;;
 ps) for name in $(ls containers); do echo "$name $name |$(cat "places/$name" 2>/dev/null)"; done ;;
 create)
-    echo '[{}]' >"containers/${2#--name=}"
+    describe "${2#--name=}" '[{}]'
     for word; do
         case $word in
         --env-file=*) cp "${word#*=}" environment ;;
@@ -34,11 +36,11 @@ create)
         esac
     done ;;
 start)
-    echo "[{ \"State\": { \"Running\": true, \"Pid\": $$ } }]" >"containers/$last"
+    describe "$last" "[{ \"State\": { \"Running\": true, \"Pid\": $$ } }]"
     while grep -q true "containers/$last"; do sleep 0.05; done ;;
 cp) tar -cC in-image "${3##*/}" ;;
 container) cat "containers/$last" ;;
-stop) echo '[{}]' >"containers/$last" ;;
+stop) describe "$last" '[{}]' ;;
 rm) rm "containers/$last" ;;
 *) exit 125 ;;
 esac
