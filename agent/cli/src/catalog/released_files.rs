@@ -70,6 +70,10 @@ impl<'a> Holders<'a> {
         } else {
             release.manifest.for_platform(platform)?.tree
         };
+        self.open_tree(release, tree)
+    }
+
+    fn open_tree(self, release: &PastRelease, tree: Digest) -> Option<ReleasedFiles<'a>> {
         let blobs = self.blobs(release, tree);
         let index = blobs.join(&[tree])?;
         Some(ReleasedFiles { tree: Tree::decode(&index).ok()?, blobs })
@@ -89,7 +93,9 @@ impl<'a> Holders<'a> {
         if !may_be_encrypted(&release.manifest) {
             return Some(false);
         }
-        Some(self.open(release)?.is_encrypted())
+        // A machine has only the build for its platform, and any one tells.
+        let files = release.manifest.trees().find_map(|tree| self.open_tree(release, tree))?;
+        Some(files.is_encrypted())
     }
 }
 

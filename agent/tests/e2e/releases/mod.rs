@@ -72,7 +72,8 @@ fn publishing_names_the_pins_in_its_way() {
 
     let socket = fleet.machine(0).socket();
     let rotate = format!("fleet rotate --new operator --threshold operator=2 --socket {}", socket.display());
-    fleet.says(&rotate, 0, &["too few operator signatures count for 2 pins"]);
+    fleet.says(&rotate, 0, &["policy 2 holds"]);
+    fleet.says("pins", 0, &["audit", "freeze"]);
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn only_its_audience_reads_an_encrypted_release() {
 
     fleet.write("web/hidden-name", format!("{filler}private words 2"));
     let plain = "release build --component web --release-version 2.0 --tree web --from web-1.0.release";
-    assert!(fleet.exits(plain, 6).contains("add --encrypt"));
+    fleet.says(&format!("{plain} --class vault"), 6, &["add --encrypt"]);
     let built = fleet.release_web("2.0", " --class vault --encrypt --from web-1.0.release");
     let percent =
         built.split_once(" % of full").and_then(|(before, _)| before.rsplit('(').next()?.parse::<u32>().ok());
