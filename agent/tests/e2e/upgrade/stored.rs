@@ -86,7 +86,11 @@ fn a_service_of_the_second_version_starts_with_its_state_and_secret_and_goes_on(
     // On a busy host, the stored trial is over before the first probe.
     fleet.write("plan.toml", fleet.read("plan.toml").replace("trial_s = 1", "trial_s = 5"));
     fleet.write("v3/server", fleet.read("v3/server").replace("\"3 ", "\"4 "));
-    fleet.ok("release build --component web --release-version 4.0 --tree v3 --plan plan.toml --from r-3.0 --out r-4.0");
+    let build = "release build --component web --release-version 4.0 --tree v3 --plan plan.toml --from r-3.0 --out r-4.0";
+    fleet.says(build, 6, &["its data would change its owner"]);
+    // Writing it names the tests' user.
+    fleet.write("v3/component.toml", fleet.read("v3/component.toml"));
+    fleet.ok(build);
     fleet.sign_and_publish("r-4.0", "");
     fleet.until_confirmed("web", "4.0");
     assert!(have_started("4 first-value\n"));

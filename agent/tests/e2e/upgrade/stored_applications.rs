@@ -40,7 +40,11 @@ fn applications_of_the_fourth_version_are_as_they_were_and_take_the_next_deploym
     fleet.ok("deploy shop --yes --plan plan.toml --release-version 3");
     assert_serves(&fleet, "m1", "3");
     fleet.write("db/version", "2");
-    fleet.ok("deploy db --yes --plan plan.toml --release-version 2");
+    let deploy = "deploy db --yes --plan plan.toml --release-version 2";
+    fleet.says(deploy, 6, &["its data would change its owner"]);
+    // Writing it names the tests' user.
+    fleet.write("db/component.toml", fleet.read("db/component.toml"));
+    fleet.ok(deploy);
     assert_has_rows(&fleet, "m2");
     for name in MEMBERS {
         fleet.ok(&format!("history verify @{name}"));
