@@ -28,6 +28,8 @@ const BRIEFLY: Duration = Duration::from_secs(3);
 const LINKING_MAX: Duration = Duration::from_secs(15);
 /// How long one attempt to start waits for the witnesses. The status then says why it stays down, until the next one.
 const ATTEMPT_MAX: Duration = Duration::from_secs(20);
+/// Later attempts follow each other closely, and an operator's command waits for the one under way.
+const RETRY_MAX: Duration = Duration::from_secs(4);
 /// How often a wait looks at what may end it without an answer, such as a retirement.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -118,13 +120,19 @@ pub(crate) struct Circumstances {
     pub(crate) is_accepted: bool,
     /// It has a failover's lease, which rules a successor out.
     pub(crate) has_lease: bool,
+    /// The status says already why it stays down.
+    pub(crate) is_held: bool,
 }
 
 impl Circumstances {
     /// Whether a service on recorded data may start without the witnesses. With a lease it still gives them a while,
     /// since they may know that its disk is an old image.
     fn need_no_witness(self, inquiry: &Inquiry) -> bool {
-        self.is_accepted || (self.has_lease && inquiry.is_over())
+        self.is_accepted || (self.has_lease && self.is_time_up(inquiry))
+    }
+
+    fn is_time_up(self, inquiry: &Inquiry) -> bool {
+        inquiry.began.elapsed() >= if self.is_held { RETRY_MAX } else { ATTEMPT_MAX }
     }
 }
 
@@ -204,10 +212,6 @@ impl Inquiry {
         Answers { me: view.me, witnesses: &view.witnesses, answered: &self.answered }
     }
 
-    fn is_over(&self) -> bool {
-        self.began.elapsed() >= ATTEMPT_MAX
-    }
-
     /// Whether a machine that is its own only witness should wait a little for those of other environments. They may be
     /// off, but if they are on, they know whether it was replaced.
     fn awaits_outsider(&self, view: &FleetView) -> bool {
@@ -238,7 +242,9 @@ impl Custody {
                 Verdict::Hold(obstacle) => {
                     return Err(Refusal::Held(self.describe(obstacle, &evidence.view)));
                 }
-                Verdict::Wait if inquiry.is_over() => return Err(self.unheard(&inquiry, &evidence.view)),
+                Verdict::Wait if circumstances.is_time_up(&inquiry) => {
+                    return Err(self.unheard(&inquiry, &evidence.view));
+                }
                 Verdict::Wait => {}
                 Verdict::Start(_) if !circumstances.is_running && inquiry.awaits_outsider(&evidence.view) => {
                 }
@@ -286,7 +292,7 @@ impl Custody {
             {
                 break;
             }
-            if inquiry.is_over() {
+            if permission.circumstances.is_time_up(&inquiry) {
                 return Err(self.unheard(&inquiry, &view));
             }
             inquiry.pause().await;

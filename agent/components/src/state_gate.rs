@@ -86,6 +86,7 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
         is_running: is_running || is_cleared,
         ignores_retirement: installed.clearance.ignores_retirement,
         is_accepted: installed.clearance.is_accepted,
+        is_held: installed.outbox().status().held.is_some(),
         // `admit` has seen that it lasts.
         has_lease: version.definition.has_process()
             && lease_of(installed.data(), &installed.config().name, &version.definition).is_some(),

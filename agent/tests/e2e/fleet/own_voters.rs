@@ -65,7 +65,9 @@ fn an_owner_without_witnesses_stays_down_until_they_answer_or_an_operator_starts
     until("the operator's start", || starts_on_a(&fleet).len() == 3);
 
     // The service outlives this agent, and the next one leaves it running.
-    fleet.crash_and_restart("a");
+    fleet.kill("a");
+    fleet.start("a");
+    fleet.until_prints("status @a", "web");
     assert_holds_for(Duration::from_secs(3), "the same process", || starts_on_a(&fleet).len() == 3);
     assert!(!fleet.ok("status --json @a").contains("cannot learn"));
 }
