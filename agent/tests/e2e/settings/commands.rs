@@ -151,7 +151,11 @@ fn the_wait_outlasts_a_restart_and_the_trial_a_readers_delayed_probe() {
 #[test]
 fn settings_that_are_called_stopped_cannot_go_live_later() {
     let mut fleet = begin(1);
-    fleet.write("site/component.toml", "kind = 'config'");
+    // For the plan's probe, an agent that is root would otherwise add a user to this host.
+    fleet.write(
+        "site/component.toml",
+        format!("kind = 'config'\nuser = '{}'", groundswell_config::own_user()),
+    );
     fleet.write("site/app.env", "MODE=good\n");
     // Without a version before, the fleet itself would only hold them, and try again.
     fleet.plan = "hold_s = 3600\n[[probes]]\nexec.command = ['false']\nperiod_ms = 200".to_owned();
