@@ -1,7 +1,8 @@
 //! Finds the copies of state that members keep, and unlocks them with the recovery key.
 
-use std::cell::OnceCell;
-use std::path::PathBuf;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::calls::permit::Order;
@@ -17,7 +18,7 @@ use groundswell_state::copies::{CopyError, Head, StateCopy};
 use groundswell_state::restore_points::gather;
 pub(crate) use groundswell_state::restore_points::{FoundCopy, newest};
 
-use crate::context::Context;
+use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
 use crate::members::Machine;
 
@@ -67,18 +68,25 @@ pub(crate) fn named_owner(head: &Head, names: &Admitted) -> Machine {
     if member.name.is_some() { member } else { owner_of(head) }
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct RecoveryArgs {
     /// The key that decrypts copies of state [default: keys/recovery.key in the fleet directory]
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
 }
 
-/// The key that decrypts copies. Its file is read when it is first needed.
+/// The key that decrypts copies, and the keys beside it, among which are those that it has replaced. Each is
+/// unlocked when it is first needed.
 pub(crate) struct RecoveryKey<'a> {
     path: PathBuf,
     context: &'a Context,
-    key: OnceCell<Result<KeyPair, Problem>>,
+    unlocked: RefCell<BTreeMap<PathBuf, Result<KeyPair, Problem>>>,
+}
+
+/// Says which key a copy needs that is not at hand, and what to do about it.
+pub(crate) struct MissingKey {
+    pub(crate) what: String,
+    pub(crate) remedy: String,
 }
 
 impl RecoveryArgs {
@@ -86,7 +94,7 @@ impl RecoveryArgs {
         RecoveryKey {
             path: self.recovery_key.clone().unwrap_or_else(|| context.directory.recovery_key_path()),
             context,
-            key: OnceCell::new(),
+            unlocked: RefCell::default(),
         }
     }
 }
@@ -94,19 +102,60 @@ impl RecoveryArgs {
 impl RecoveryKey<'_> {
     /// Returns the key. `what` and `todo` are for the error if its file is missing.
     pub(crate) fn unlock(&self, what: &str, todo: &str) -> Result<KeyPair, Problem> {
-        if !self.path.exists() {
-            return Err(Problem::not_found(what, format!("there is no {}", self.path.display()), todo));
+        self.unlock_file(&self.path, what, todo)
+    }
+
+    fn unlock_file(&self, path: &Path, what: &str, todo: &str) -> Result<KeyPair, Problem> {
+        if !path.exists() {
+            return Err(Problem::not_found(what, format!("there is no {}", path.display()), todo));
         }
-        self.key.get_or_init(|| keys::unlock(&self.path, &*self.context.passphrases()?)).clone()
+        let read = || -> Result<KeyPair, Problem> { keys::unlock(path, &*self.context.passphrases()?) };
+        let mut unlocked = self.unlocked.borrow_mut();
+        unlocked.entry(path.to_owned()).or_insert_with(read).clone()
+    }
+
+    fn folder(&self) -> &Path {
+        self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+
+    /// Returns the file of the key for which a copy is encrypted. This needs no passphrase.
+    fn file_for(&self, head: &Head) -> Option<PathBuf> {
+        let mut files = vec![self.path.clone()];
+        files.extend(keys::files_in(self.folder()).unwrap_or_default());
+        files.into_iter().find(|file| keys::public_of_copy(file) == Some(head.recovery_key))
+    }
+
+    /// Checks that a key is at hand for a current copy of the machine `owner`.
+    pub(crate) fn missing_for(&self, head: &Head, owner: &str) -> Option<MissingKey> {
+        // A teammate or a scheduled job has no recovery key, and is not meant to.
+        if !self.path.exists() || self.file_for(head).is_some() {
+            return None;
+        }
+        let component = &head.component;
+        let key = head.recovery_key.short();
+        let folder = path_word(self.folder());
+        let what = format!("the key {key}, for which the state of {component} on {owner} is encrypted");
+        let remedy = format!(
+            "put it into {folder} as a .key file, and back that up; if it is lost, set `recovery_key` \
+             on {owner} to what `swell fleet key {}` prints, restart its agent, and run \
+             `swell snapshot create {component}` there",
+            path_word(&self.path)
+        );
+        Some(MissingKey { what, remedy })
     }
 
     /// Decrypts the secret with which a copy is encrypted.
     pub(crate) fn secret(&self, head: &Head) -> Result<[u8; 32], Problem> {
         let what = format!("cannot decrypt the state of {} on {}", head.component, owner_of(head));
-        let todo = format!("name the key {} with --recovery-key", head.recovery_key.short());
-        let key = self.unlock(&what, &todo)?;
+        let todo = format!(
+            "name the key {} with --recovery-key, or put it into {} as a .key file",
+            head.recovery_key.short(),
+            path_word(self.folder())
+        );
+        let path = self.file_for(head).unwrap_or_else(|| self.path.clone());
+        let key = self.unlock_file(&path, &what, &todo)?;
         unseal(&head.sealed_secret, &key).ok_or_else(|| {
-            Problem::bad_input(what, format!("it is not encrypted for {}", self.path.display()), todo)
+            Problem::bad_input(what, format!("it is not encrypted for {}", path.display()), todo)
         })
     }
 

@@ -1,8 +1,8 @@
-//! The check of `swell doctor` on data that no backup has, or that a migration misses.
+//! The check of `swell doctor` on data that no backup has, that no key decrypts, or that a migration misses.
 
 use std::collections::BTreeMap;
 
-use groundswell_api::calls::request;
+use groundswell_api::calls::{CopyView, request};
 use groundswell_application::{Fleet, Release};
 use groundswell_explain::Wording;
 use groundswell_protocol::identity::NodeId;
@@ -14,10 +14,14 @@ use groundswell_terminal::failure::CliError;
 use super::{Findings, Level};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::members::may_answer;
+use crate::copies::{RecoveryArgs, Survey, newest};
+use crate::members::{may_answer, members_of};
 use crate::publishing::state::{migrates_only_a_part, most_in_one};
 
 const CHECK: &str = "state";
+
+/// What each member that has answered says of its own state.
+type Views = BTreeMap<NodeId, Vec<CopyView>>;
 
 pub(super) fn check(findings: &mut Findings, node: &Status, wording: &Wording, context: &Context) {
     if let Err(error) = add_findings(findings, node, wording, context) {
@@ -38,11 +42,14 @@ fn add_findings(
     let mut keepers: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
     let members = node.members.iter().filter(|member| may_answer(member, node));
     let asked: Vec<NodeId> = members.map(|member| member.enrolment.node).collect();
-    for (machine, views) in daemon.ask_each(&asked, &request::State) {
-        for view in views.into_iter().flatten().filter(|view| view.is_undeclared) {
-            keepers.entry(view.component).or_default().push(machine);
+    let replies = daemon.ask_each(&asked, &request::State);
+    let views: Views = replies.into_iter().filter_map(|(node, reply)| Some((node, reply.ok()?))).collect();
+    for (machine, own) in &views {
+        for view in own.iter().filter(|view| view.is_undeclared) {
+            keepers.entry(view.component.clone()).or_default().push(*machine);
         }
     }
+    check_recovery_keys(findings, Survey::of(&daemon, &asked), &views, node, wording, context);
 
     for component in fleet.components() {
         let releases = fleet.installed(component, &Select::default());
@@ -73,6 +80,30 @@ fn add_findings(
         }
     }
     Ok(())
+}
+
+/// Checks that the directory has the key of each current copy. Otherwise no backup of its keys has it either.
+fn check_recovery_keys(
+    findings: &mut Findings,
+    survey: Survey,
+    views: &Views,
+    node: &Status,
+    wording: &Wording,
+    context: &Context,
+) {
+    let recovery = RecoveryArgs::default().key(context);
+    let members = members_of(node);
+    for found in newest(survey.copies) {
+        let head = &found.copy.head;
+        let own = views.get(&head.owner);
+        let has_ended = own.is_some_and(|own| own.iter().all(|view| view.component != head.component));
+        if has_ended || !members.contains(&head.owner) {
+            continue;
+        }
+        let Some(missing) = recovery.missing_for(head, &wording.machine(&head.owner)) else { continue };
+        let what = format!("{} lacks {}", context.directory.keys_path().display(), missing.what);
+        findings.add("recovery key", Level::Problem, what, missing.remedy);
+    }
 }
 
 /// Whether it was signed before the directory was closed.

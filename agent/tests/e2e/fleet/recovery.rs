@@ -48,7 +48,8 @@ fn a_replacement_starts_with_the_state_even_after_a_failed_attempt() {
     fleet.stop("d", rustix::process::Signal::TERM);
     fleet.join("d", "");
     fleet.until_prints("fleet admit --json @a", "\"web\"");
-    fleet.says("fleet replace c --yes --recovery-key fleet/keys/root.key @a", 3, &["not encrypted for"]);
+    fleet.ok("fleet key --new other.key");
+    fleet.says("fleet replace c --yes --recovery-key other.key @a", 3, &["not encrypted for"]);
     fleet.write("d/data/incoming-copy", "in the way");
     fleet.says("fleet replace c --yes @a", 7, &["starts nothing"]);
     fleet.until_prints("status @d", "waits for the state");
@@ -196,6 +197,43 @@ fn an_earlier_point_comes_back_from_a_peer() {
     assert_eq!(fleet.read("a/data/state/web/orders"), "none");
     fleet.says(&format!("{restore} --yes @b"), 0, &["copy on"]);
     assert_eq!(fleet.read("a/data/state/web/orders"), "three hats");
+}
+
+#[test]
+fn the_keys_must_include_that_of_each_current_copy() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    release_web(&fleet, "1", SERVER, "[state]\nevery = '0s'\n[hooks]\nbackup = ['true']");
+    for name in ["a", "b"] {
+        fleet.write(&format!("{name}/data/state/web/orders"), name);
+        fleet.ok(&format!("snapshot create web @{name}"));
+    }
+    until("a backup", || fleet.run("fleet backup backup @a").status.success());
+
+    let old = fleet.ok("fleet key fleet/keys/recovery.key");
+    fs::rename(fleet.path("fleet/keys/recovery.key"), fleet.path("old.key")).unwrap();
+    // Whoever has no recovery key at all can still make backups.
+    fleet.ok("fleet backup backup @a");
+    let new = fleet.ok("fleet key --new fleet/keys/recovery.key");
+    let missing = |name: &str| format!("the key {}, for which the state of web on {name}", &old[..8]);
+    fleet.says("doctor @a", 1, &[&missing("a"), &missing("b")]);
+    fleet.says("fleet backup backup @a", 1, &[&missing("a"), &missing("b")]);
+
+    // One machine gets the new key, and the other is forgotten.
+    fleet.stop("a", rustix::process::Signal::TERM);
+    fleet.machine("a").prepend(&format!("recovery_key = '{}'", new.trim()));
+    fleet.start("a");
+    until("a snapshot", || fleet.run("snapshot create web @a").status.success());
+    until("a copy for the new key", || {
+        let text = String::from_utf8_lossy_owned(fleet.run("fleet backup backup @a").stdout);
+        text.contains(&missing("b")) && text.matches("missing:").count() == 1
+    });
+    assert!(!fleet.says("doctor @a", 1, &[&missing("b")]).contains(&missing("a")));
+
+    fs::rename(fleet.path("old.key"), fleet.path("fleet/keys/recovery-1.key")).unwrap();
+    assert!(!String::from_utf8_lossy_owned(fleet.run("doctor @a").stdout).contains(&missing("b")));
+    fleet.ok("fleet backup backup @a");
+    fs::create_dir(fleet.path("tmp")).unwrap();
+    assert_eq!(fleet.json("fleet drill backup --scratch tmp")["passed"], true);
 }
 
 #[test]

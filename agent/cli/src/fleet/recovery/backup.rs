@@ -40,7 +40,7 @@ use super::orders;
 use crate::backups::{Place, backup_error, copy_error, temporary_folder, unlock};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, newest};
+use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey, Survey, named_owner, newest};
 use crate::daemon::Daemon;
 use crate::fleet::departures::expected_state;
 use crate::members::{Machine, describe_members, members_of};
@@ -94,6 +94,20 @@ pub(super) struct BackupReport {
     notes: Vec<String>,
     #[serde(skip)]
     is_unsent: bool,
+    /// The saved copies of state that is in use, and their owners.
+    #[serde(skip)]
+    current: Vec<(Head, Machine)>,
+}
+
+impl BackupReport {
+    /// Reports the copies that no key at hand decrypts. The backup does not record these gaps, since it is
+    /// complete for whoever has the keys.
+    fn check_keys(&mut self, recovery: &RecoveryKey<'_>) {
+        for (head, owner) in &self.current {
+            let Some(missing) = recovery.missing_for(head, &owner.to_string()) else { continue };
+            self.gaps.push(format!("{}: {}", missing.what, missing.remedy));
+        }
+    }
 }
 
 /// How the copies fare on each member that has answered.
@@ -121,7 +135,8 @@ pub(crate) fn run(args: &BackupArgs, context: &Context) -> Result<CommandOutput,
         )
         .into()),
         Place::Folder(path) => {
-            let report = make(&context.daemon()?, &context.directory, path, None, context.screen)?;
+            let mut report = make(&context.daemon()?, &context.directory, path, None, context.screen)?;
+            report.check_keys(&args.recovery.key(context));
             Ok(render(&report, &path.display().to_string(), context.screen))
         }
         Place::Bucket(address) if args.prune => {
@@ -163,9 +178,13 @@ fn send(
     }
 
     let work = temporary_folder(&std::env::temp_dir())?;
-    let key = unlock(&args.recovery.key(context))?;
+    let recovery = args.recovery.key(context);
+    let key = unlock(&recovery)?;
     let writer = open_writer(&key, key.public(), work.path())?;
-    make(&daemon, &context.directory, &work.path().join("documents"), Some(writer), context.screen)
+    let documents = work.path().join("documents");
+    let mut report = make(&daemon, &context.directory, &documents, Some(writer), context.screen)?;
+    report.check_keys(&recovery);
+    Ok(report)
 }
 
 fn render(report: &BackupReport, place: &str, screen: Screen) -> CommandOutput {
@@ -515,6 +534,7 @@ impl Backup<'_> {
         for head in &heads {
             if contents.is_in_use(head) {
                 contents.gaps.extend(self.describe_shortfall(head, &views, &contents.machines));
+                report.current.push((head.clone(), named_owner(head, &contents.machines)));
             }
         }
         self.report_unseen(&views, &heads, contents)?;
