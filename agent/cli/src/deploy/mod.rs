@@ -137,10 +137,15 @@ impl FleetArgs {
 }
 
 pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
-    if args.same_as.is_some() && args.fleet.audience.select().rings.is_empty() {
+    let Some(environment) = &args.same_as else { return deploy(args, context) };
+    if args.fleet.audience.select().rings.is_empty() {
         let why = "--same-as does not say where it should go";
         return Err(CliError::new(Code::Usage, UNDEPLOYED, why, "name that with --ring"));
     }
+    deploy(args, context).map_err(|error| same_as::with_way_through(error, environment))
+}
+
+fn deploy(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
     if args.is_compose_project() {
         return compose::run(args, context);
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_application::promotion::{NoOriginal, original_rollout};
+use groundswell_application::variables::environments_by_size;
 use groundswell_project::credentials;
 use groundswell_project::image::BUILT_PREFIX;
 use groundswell_protocol::facts::RolloutId;
@@ -15,8 +16,10 @@ use groundswell_release::build::PlatformTree;
 use groundswell_release::contents::credentials::unasked;
 use groundswell_release::definition::{Definition, ImageSource};
 use groundswell_release::problem::Problem;
+use groundswell_settings::variables::component_of;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_units::formatting::truncated_list;
 
 use super::code::cached_layers;
 use super::parts::Parts;
@@ -24,8 +27,11 @@ use super::session::Session;
 use super::{DeployArgs, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles};
+use crate::catalog::variables::Record;
 use crate::catalog::{definition_of, title_of};
 use crate::following::is_failing;
+
+const NAMES_SHOWN: usize = 20;
 
 /// The release that is done in the other environment.
 pub(super) struct Original<'a> {
@@ -57,6 +63,7 @@ impl<'a> Parts<'a> {
         self.refuse_built_in(manifest, environment, &trees, project)?;
         refuse_credentials(&trees, &definition, &args.folder, environment)?;
         self.add_project_settings(&definition, args)?;
+        self.name_lacking_variables(component, &definition, environment)?;
 
         let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };
         if code.digest() != manifest.tree {
@@ -72,6 +79,39 @@ impl<'a> Parts<'a> {
         Ok(())
     }
 
+    /// Warns of the variables that the application was tried with in `origin`, and would now run without.
+    fn name_lacking_variables(
+        &mut self,
+        application: &ComponentName,
+        definition: &Definition,
+        origin: &str,
+    ) -> Result<(), CliError> {
+        let session = self.session;
+        let Some(component) = component_of(application) else { return Ok(()) };
+        if !session.components().contains(&component) {
+            return Ok(());
+        }
+        let record = Record::read(&component, session.agent(), &session.fleet)?;
+        let tried = record.variables(&groundswell_application::environment(origin))?;
+
+        for target in environments_by_size(&session.model, &self.audience) {
+            let own = record.variables(&target)?;
+            let is_given =
+                |name: &String| own.contains_key(name) || definition.environment.contains_key(name);
+            let lacking: Vec<&String> = tried.keys().filter(|name| !is_given(name)).collect();
+            if lacking.is_empty() {
+                continue;
+            }
+            self.warnings.push(format!(
+                "{application} will run in {} without {} of {origin}: set what it needs with `swell env set {application}{}`",
+                target.rings.concat(),
+                truncated_list(&lacking, NAMES_SHOWN),
+                audiences::options(&target)
+            ));
+        }
+        Ok(())
+    }
+
     /// Finds the release that is done in `environment`, and adds a warning if a later one was stopped there.
     pub(super) fn find_original(
         &mut self,
@@ -79,8 +119,12 @@ impl<'a> Parts<'a> {
         environment: &str,
     ) -> Result<Original<'a>, CliError> {
         let session = self.session;
-        session.require_members(groundswell_application::environment(environment))?;
-        let there = Select { rings: vec![environment.to_owned()], ..self.audience.clone() };
+        let whole = groundswell_application::environment(environment);
+        session.require_members(whole.clone())?;
+        // The options choose where it goes, and the other environment need not have such machines.
+        let alike = Select { rings: whole.rings.clone(), ..self.audience.clone() };
+        let has_alike = audiences::members(&session.node, &alike).next().is_some();
+        let there = if has_alike { alike } else { whole };
         let rollout = original_rollout(&session.node, component, &there, is_failing)
             .map_err(|reason| no_original(reason, component, &there, environment))?;
         for newest in audiences::newest_for_members(&session.node, component, &there, |_| true) {
@@ -153,6 +197,15 @@ fn refuse_credentials(
         }
     }
     Ok(())
+}
+
+/// Completes a remedy that shows a line of a definition. A promotion does not read the project's.
+pub(super) fn with_way_through(mut error: CliError, environment: &str) -> CliError {
+    if error.code == Code::Refused && error.todo.contains(" = ") {
+        error.todo +=
+            &format!("; --same-as takes the definition of {environment}, so deploy a change there first");
+    }
+    error
 }
 
 fn no_original(reason: NoOriginal, component: &ComponentName, there: &Select, environment: &str) -> CliError {

@@ -40,6 +40,7 @@ impl Publication<'_> {
                 state::check_migration(release, self.what)?;
                 if !self.publisher.context.accepts(Risk::LostData) {
                     homes::check(release, agent, self.what)?;
+                    state::check_folders(release.manifest(), agent, self.publisher.fleet, self.what)?;
                 }
             }
         }

@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 
 use groundswell_api::calls::request;
 use groundswell_explain::Wording;
+use groundswell_project::compose::Mark;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Definition, StateTable};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_terminal::failure::{CliError, Code};
 
-use crate::catalog::{Agent, definition_of};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{Agent, definition_of, title_of};
 use crate::members::may_answer;
+use crate::risks::Risk;
 
 /// In a larger audience, some machines stand for all.
 const ASKED_MAX: usize = 256;
@@ -61,6 +65,37 @@ pub(super) fn check_built_release(manifest: &Manifest, agent: Agent<'_>, what: &
         return Ok(());
     }
     check_declared(&manifest.component, &definition, &manifest.select, agent, what)
+}
+
+/// Refuses a release whose `folders` leave out what is backed up today.
+pub(super) fn check_folders(
+    manifest: &Manifest,
+    agent: Agent<'_>,
+    fleet: &FleetBundle,
+    what: &str,
+) -> Result<(), CliError> {
+    // The folders of a Compose service follow its mounts, so it cannot write to one that is dropped.
+    let is_compose = manifest.definition.as_deref().and_then(Mark::parse).is_some();
+    if manifest.rolls_back || is_compose {
+        return Ok(());
+    }
+    let Some(state) = definition_of(manifest).and_then(|definition| definition.state) else { return Ok(()) };
+
+    for earlier in Predecessors::at(agent, &manifest.component, &manifest.select, fleet).in_force {
+        let saved = definition_of(&earlier.manifest).and_then(|definition| definition.state);
+        let Some(folder) = saved.and_then(|saved| saved.dropped_by(&state)) else { continue };
+        let why = format!(
+            "{} has all of \"{}\" in its backups, and this release would not",
+            title_of(&earlier.manifest),
+            folder.display()
+        );
+        let todo = format!(
+            "add that to `folders`, and name what may be lost in `exclude`; or add {}",
+            Risk::LostData
+        );
+        return Err(CliError::new(Code::Refused, what, why, todo));
+    }
+    Ok(())
 }
 
 /// Refuses a migration, which runs on one machine, if several have state of their own.

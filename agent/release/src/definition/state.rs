@@ -124,6 +124,21 @@ impl State {
         found
     }
 
+    /// Returns one of its folders that `next` does not have, or has only parts of. `.` is `$STATE_DIRECTORY`.
+    pub fn dropped_by(&self, next: &Self) -> Option<PathBuf> {
+        let kept = next.saved_folders();
+        let is_kept = |folder: &PathBuf| kept.iter().any(|outer| folder.starts_with(outer));
+        self.saved_folders().into_iter().find(|folder| !is_kept(folder))
+    }
+
+    /// Those in `$STATE_DIRECTORY` begin with `.`, so that they can be compared with absolute ones.
+    fn saved_folders(&self) -> Vec<PathBuf> {
+        if self.folders.is_empty() {
+            return vec![PathBuf::from(".")];
+        }
+        self.folders.iter().map(|folder| Path::new(".").join(without_dots(folder))).collect()
+    }
+
     fn saves(&self, path: &Path) -> bool {
         let path = without_dots(path);
         self.has_inside(&path)
@@ -160,6 +175,28 @@ mod tests {
         let released = Definition::parse(&text_for_new_release(text)).unwrap();
         assert_eq!(released, written.for_new_release());
         released
+    }
+
+    #[test]
+    fn a_folder_is_dropped_unless_it_lies_in_one_of_the_next_version() {
+        let state = |folders: &str| {
+            Definition::parse(&format!("run = 's'\nstate.folders = [{folders}]")).unwrap().state.unwrap()
+        };
+        for (before, after, dropped) in [
+            ("", "'data'", Some(".")),
+            ("", "'.', '/srv/a'", None),
+            ("'data'", "", None),
+            ("'./data/a/'", "'data'", None),
+            ("'data'", "'data/a'", Some("./data")),
+            ("'/srv/a'", "", Some("/srv/a")),
+            ("'/srv/a'", "'/srv'", None),
+        ] {
+            assert_eq!(
+                state(before).dropped_by(&state(after)),
+                dropped.map(PathBuf::from),
+                "{before} {after}"
+            );
+        }
     }
 
     #[test]

@@ -114,6 +114,24 @@ fn what_a_build_has_taken_from_one_environment_reaches_no_other() {
 }
 
 #[test]
+fn a_promotion_reaches_a_class_that_staging_lacks_and_names_the_variables_that_stay_behind() {
+    let fleet = begin(2);
+    let within = |machine: usize, ring: &str, class: &str| Enrolment {
+        ring: ring.to_owned(),
+        class: class.to_owned(),
+        ..enrolment(fleet.machine(machine).node())
+    };
+    fleet.enrol(&[within(0, "staging", "small"), within(1, "production", "large")]);
+    fleet.ok("env set web --ring staging DOOR=1234");
+    fleet.write("web/text", "1");
+    fleet.ok(&format!("{DEPLOY} --ring staging"));
+
+    let promote = format!("{DEPLOY} --ring production --class large --same-as staging");
+    fleet.says(&promote, 0, &["in production without DOOR of staging"]);
+    assert_eq!(fleet.get(1, "/").unwrap(), "1");
+}
+
+#[test]
 fn a_file_may_refer_to_its_own_lines_and_what_holds_a_secret_is_one() {
     let fleet = begin(1);
     fleet.write(".env", "SITE=shop\nPASSWORD=sesame\nASSETS=${SITE}/assets\nLOGIN=\"$SITE $PASSWORD\"\n");

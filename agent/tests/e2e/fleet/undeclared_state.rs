@@ -51,4 +51,10 @@ fn files_that_are_there_stay_in_use_and_fail_backups_until_they_are_declared() {
     fleet.ok(&format!("{DEPLOY} --release-version 2"));
     assert_eq!(read(fleet.data("state/web/notes")), "old\n1\n2\n");
     until("a complete backup", || fleet.run("fleet backup backup @a").status.success());
+
+    write_project(&fleet, WRITES, "state.folders = ['data']");
+    fleet.says(&format!("{DEPLOY} --force"), 6, &["in its backups", "--accept lost-data"]);
+    fleet.ok(&format!("{DEPLOY} --accept lost-data --dry-run"));
+    write_project(&fleet, WRITES, "state.folders = ['.', 'data']");
+    fleet.ok(&format!("{DEPLOY} --dry-run"));
 }
