@@ -10,6 +10,7 @@ use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_join;
@@ -64,6 +65,17 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
                 )
             });
         }
+        if views.is_none() {
+            continue;
+        }
+        for removal in kept_by_removals(&member.enrolment, &fleet, daemon) {
+            let component = removal.component();
+            let options = audiences::options(removal.audience());
+            holdings.push(format!("{name} has the data that the removal of {component} has kept"));
+            remedies.push(format!(
+                "`swell rollback {component}{options}` and `swell component move {component} --from {name} --to MACHINE`"
+            ));
+        }
     }
     if holdings.is_empty() {
         return Ok(());
@@ -82,6 +94,27 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
     let why =
         format!("{}, and a retired machine hands nothing over", truncated_join(&holdings, ", ", NAMED_MAX));
     Err(CliError::new(Code::Refused, "no machine was retired", why, todo))
+}
+
+/// Returns the removals that have left state on a machine. Its copies end before its last writes.
+fn kept_by_removals<'a>(machine: &Enrolment, fleet: &'a Fleet, daemon: &Daemon) -> Vec<&'a Release> {
+    let mut removals = Vec::new();
+    for component in fleet.components() {
+        let releases = fleet.present(component, &Select::default());
+        let own = releases.into_iter().find(|release| release.audience().selects(machine));
+        let Some(removal) = own.filter(|release| release.is_removal()) else { continue };
+
+        let has_files = daemon.ask(machine.node, &request::HasFiles { component: component.clone() });
+        if matches!(has_files, Ok(false)) {
+            continue;
+        }
+        // Files without any snapshot were disposable.
+        let snapshots = daemon.ask(machine.node, &request::Snapshots { component: component.clone() });
+        if !snapshots.is_ok_and(|snapshots| snapshots.is_empty()) {
+            removals.push(removal);
+        }
+    }
+    removals
 }
 
 fn is_saved(bundle: &FleetBundle, context: &Context) -> bool {

@@ -288,6 +288,19 @@ fn a_drill_ignores_the_age_of_what_a_move_or_a_removal_has_left() {
 }
 
 #[test]
+fn a_machine_is_not_retired_with_the_data_that_a_removal_has_kept() {
+    let fleet = fleet_with_copied_state();
+    fleet.ok("component remove web --yes --plan plan.toml @a");
+    fleet.says("fleet retire b @a", 6, &["removal of web", "swell rollback web", "--from b"]);
+
+    fleet.ok("rollback web --yes @a");
+    fleet.ok("rollout wait web @a");
+    fleet.ok("component move web --from b --to a --yes @a");
+    until("its state", || found_on(&fleet, "a") == "[one]");
+    fleet.ok("fleet retire b @a");
+}
+
+#[test]
 fn a_move_takes_along_the_last_write_of_a_replica_that_shares_the_state() {
     let mut fleet = Fleet::founded();
     fleet.join("a", "--component web-jobs");
