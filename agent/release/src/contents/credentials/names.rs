@@ -21,15 +21,19 @@ const PACKAGE_ARCHIVES: [&str; 9] = ["apk", "crate", "deb", "gem", "jar", "nupkg
 const TEST_FOLDERS: [&str; 8] =
     ["__fixtures__", "__tests__", "cypress", "e2e", "spec", "test", "testdata", "tests"];
 const ENV_NAMES: [&str; 3] = [".env", ".envrc", ".dev.vars"];
-const SEPARATORS: [char; 4] = ['.', '-', '_', '~'];
+/// The usual endings of a `.env` file that has lost its dot. Others, as in `env.js`, mark code.
+const ENV_ENDINGS: [&str; 6] = ["dev", "development", "local", "prod", "production", "staging"];
+const SEPARATORS: [char; 5] = ['.', '-', '_', '~', ' '];
 const SSH_KEYS: [&str; 4] = ["id_dsa", "id_ecdsa", "id_ed25519", "id_rsa"];
-const PATH_ENDS: [&str; 15] = [
+const PATH_ENDS: [&str; 17] = [
     ".aws/credentials",
     ".cargo/credentials.toml",
     ".docker/config.json",
     ".gem/credentials",
     ".git-credentials",
     ".kube/config",
+    ".my.cnf",
+    ".mylogin.cnf",
     ".netrc",
     ".pgpass",
     ".pypirc",
@@ -134,7 +138,8 @@ pub fn is_credentials_file(path: &Path, read: impl FnOnce() -> String) -> bool {
     // Programs load these, so they are more than samples.
     let is_defaults = [".env.dist", ".env.defaults"].contains(&name.as_str());
     let is_in_envs = path.ancestors().take(3).any(|folder| folder.ends_with(".envs"));
-    let has_variables = (name.ends_with(".env") || is_in_envs) && !is_sample(&name);
+    let lacks_dot = name.strip_prefix("env.").is_some_and(|ending| ENV_ENDINGS.contains(&ending));
+    let has_variables = (name.ends_with(".env") || is_in_envs || lacks_dot) && !is_sample(&name);
     (is_defaults || has_variables) && values::sets_password(&read())
 }
 

@@ -59,6 +59,14 @@ fn a_private_key_is_found_under_any_name_and_in_any_form() {
 }
 
 #[test]
+fn a_copy_of_a_customary_file_is_one_too() {
+    for name in [".env copy", ".env (1)", "env.production", ".my.cnf"] {
+        assert_eq!(judge(name, "DB_PASSWORD=Zq8hunter2"), Some(Credential::Customary), "{name}");
+    }
+    assert_eq!(judge("env.py", "DB_PASSWORD=read()"), None);
+}
+
+#[test]
 fn what_is_public_is_no_credential() {
     let pem = pem();
     let harmless: [(&str, Vec<u8>); 9] = [
