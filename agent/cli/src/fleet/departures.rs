@@ -12,6 +12,7 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_settings::variables;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_join;
 
@@ -65,6 +66,12 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
                 )
             });
         }
+        for component in last_variables(&member.enrolment, &fleet, &staying, &status) {
+            holdings.push(format!("no machine that stays has {component}"));
+            remedies.push(format!(
+                "`swell fleet admit` of another machine with the labels of {name}, while that is on"
+            ));
+        }
         if views.is_none() {
             continue;
         }
@@ -94,6 +101,27 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
     let why =
         format!("{}, and a retired machine hands nothing over", truncated_join(&holdings, ", ", NAMED_MAX));
     Err(CliError::new(Code::Refused, "no machine was retired", why, todo))
+}
+
+/// Returns the variables of a machine that none of those `staying` has. They are stored nowhere else.
+fn last_variables<'a>(
+    machine: &Enrolment,
+    fleet: &'a Fleet,
+    staying: &[NodeId],
+    status: &Status,
+) -> Vec<&'a ComponentName> {
+    let mut components = Vec::new();
+    for component in fleet.components().filter(|component| variables::application_of(component).is_some()) {
+        let releases = fleet.done(component, &Select::default());
+        let own = releases.into_iter().find(|release| release.audience().selects(machine));
+        let Some(release) = own.filter(|release| !release.is_removal()) else { continue };
+
+        let mut others = status.members.iter().filter(|member| staying.contains(&member.enrolment.node));
+        if !others.any(|member| release.audience().selects(&member.enrolment)) {
+            components.push(component);
+        }
+    }
+    components
 }
 
 /// Returns the removals that have left state on a machine. Its copies end before its last writes.

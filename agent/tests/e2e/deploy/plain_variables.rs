@@ -114,6 +114,15 @@ fn what_a_build_has_taken_from_one_environment_reaches_no_other() {
 }
 
 #[test]
+fn the_last_machine_that_has_them_is_not_retired_in_passing() {
+    let fleet = two_environments();
+    fleet.ok("env set web --ring production DOOR=1234");
+    let retire = format!("fleet retire {} @n01", fleet.machine(1).node());
+    fleet.says(&retire, 6, &["no machine that stays has web.variables"]);
+    fleet.ok(&format!("{retire} --accept lost-data"));
+}
+
+#[test]
 fn a_promotion_reaches_a_class_that_staging_lacks_and_names_the_variables_that_stay_behind() {
     let fleet = begin(2);
     let within = |machine: usize, ring: &str, class: &str| Enrolment {

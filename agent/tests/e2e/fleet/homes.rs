@@ -295,6 +295,7 @@ fn a_machine_is_not_retired_with_the_data_that_a_removal_has_kept() {
 
     fleet.ok("rollback web --yes @a");
     fleet.ok("rollout wait web @a");
+    fleet.ok("fleet enrol a --labels class=db @a");
     fleet.ok("component move web --from b --to a --yes @a");
     until("its state", || found_on(&fleet, "a") == "[one]");
     fleet.ok("fleet retire b @a");
