@@ -13,7 +13,7 @@ pub enum Risk {
     LostOrders,
     /// Settings that somebody else has published are replaced
     LostSettings,
-    /// Files that were encrypted are published in clear
+    /// Files that were encrypted, or plain variables, are published in clear
     Unencrypted,
     /// Weights are shorter than their header says
     TruncatedWeights,

@@ -22,6 +22,7 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_release::rollback::PastRelease;
+use groundswell_settings::variables::application_of;
 
 use super::Agent;
 use crate::daemon::Daemon;
@@ -101,6 +102,10 @@ impl<'a> Holders<'a> {
 
 /// An encrypted tree has at most three files, so a large index need not be fetched.
 fn may_be_encrypted(manifest: &Manifest) -> bool {
+    // Variables are sealed one by one.
+    if application_of(&manifest.component).is_some() {
+        return false;
+    }
     let of_chunks = manifest.bytes / CHUNK_BYTES_MIN as u64 * CHUNK_ENTRY_BYTES;
     !manifest.needs_agent.is_first() && manifest.index_bytes <= ENCRYPTED_NAMES_BYTES + of_chunks
 }

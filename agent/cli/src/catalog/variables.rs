@@ -15,6 +15,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use super::plain_values::Opener;
 use super::released_files::Holders;
 use super::{Agent, is_removal, rollouts_of, title_of};
+use crate::risks::Risk;
 
 /// The releases of an application's variables that have completed.
 pub(crate) struct Record<'a> {
@@ -112,7 +113,11 @@ pub(crate) fn fetch_folder(release: &PastRelease, agent: Agent<'_>) -> Option<Fo
 }
 
 fn unavailable(title: &str) -> CliError {
-    let todo = "start one that runs the application, or ask another agent with --agent";
+    let todo = format!(
+        "start one that runs the application, or ask another agent with --agent; if all are lost, run \
+         `swell fleet restore`, or set every variable again with `swell env set {}`",
+        Risk::LostSettings
+    );
     CliError::new(Code::Unreachable, format!("cannot read {title}"), "no machine that answers has it", todo)
 }
 

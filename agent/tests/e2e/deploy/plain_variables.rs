@@ -114,12 +114,24 @@ fn what_a_build_has_taken_from_one_environment_reaches_no_other() {
 }
 
 #[test]
-fn the_last_machine_that_has_them_is_not_retired_in_passing() {
-    let fleet = two_environments();
-    fleet.ok("env set web --ring production DOOR=1234");
-    let retire = format!("fleet retire {} @n01", fleet.machine(1).node());
+fn the_last_machine_that_has_them_is_not_retired_in_passing_and_they_can_be_set_again() {
+    let mut fleet = begin(3);
+    let nodes = [0, 1, 2].map(|machine| fleet.machine(machine).node());
+    let within =
+        |machine: usize, ring: &str| Enrolment { ring: ring.to_owned(), ..enrolment(nodes[machine]) };
+    fleet.enrol(&[within(0, "staging"), within(1, "production"), within(2, "staging")]);
+    until("its environment", || fleet.run("env set web --ring production DOOR=1234 @n02").status.success());
+
+    let retire = format!("fleet retire {} @n01", nodes[1]);
     fleet.says(&retire, 6, &["no machine that stays has web.variables"]);
+    fleet.kill(1);
     fleet.ok(&format!("{retire} --accept lost-data"));
+
+    fleet.enrol(&[within(2, "production")]);
+    let set = "env set web --ring production DOOR=5678 --plan quick.toml";
+    fleet.says(set, 5, &["--accept lost-settings"]);
+    fleet.ok(&format!("{set} --accept lost-settings"));
+    fleet.says("env list web --ring production", 0, &["5678"]);
 }
 
 #[test]

@@ -135,7 +135,14 @@ impl<'a> Releaser<'a> {
         }
 
         let opener = Opener::new(agent, fleet, &self.args.secrets_key, context)?;
-        let (variables, before) = record.open(current, &opener)?;
+        let starts_over = matches!(goal, Goal::Change { .. }) && context.accepts(Risk::LostSettings);
+        let (variables, before) = match record.open(current, &opener) {
+            Err(error) if starts_over && error.code == Code::Unreachable => {
+                self.say(format!("{target} starts over: no machine that answers has its variables\n"))?;
+                Default::default()
+            }
+            opened => opened?,
+        };
         if storage != Storage::Sealed
             && let Some(name) = first_closed(&variables)
         {
