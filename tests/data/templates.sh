@@ -38,8 +38,8 @@ deploy_template() {
 
     swell init db --use "$1" --for shop
     sed -i "s|^image = \"|&$registry/|" db/component.toml
-    set_password
     deploy_to_db db --plan plan.toml
+    set_password
     swell deploy client --yes --plan plan.toml
 }
 

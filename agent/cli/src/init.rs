@@ -67,8 +67,8 @@ struct Draft {
     notes: Vec<String>,
     choices: Vec<String>,
     companions: Vec<Companion>,
-    /// A command of `swell` that must precede the first deployment.
-    preparation: Option<String>,
+    /// A command of `swell` that must follow the first deployment.
+    sequel: Option<String>,
 }
 
 /// A project that has its definition already.
@@ -132,7 +132,7 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
             "add --name",
         )
     })?;
-    let Draft { what, text, notes, choices, companions, preparation } = match database {
+    let Draft { what, text, notes, choices, companions, sequel } = match database {
         Some((programs, client)) => {
             let port = args.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
             let variable = free_variable_beside(&folder, &name, client);
@@ -148,7 +148,8 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     let mut lines = format!("found   {what}\nwrote   {}\n", file.trim_prefix(".").display());
     lines += &write_companions(&args.folder, companions)?;
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
-    lines.extend(preparation.map(|command| context.next(&command)));
+    lines += &next;
+    lines.extend(sequel.map(|command| context.next(&command)));
     let report = serde_json::json!({
         "file": file.to_string_lossy(),
         "name": name,
@@ -157,7 +158,7 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         "notes": notes,
         "candidates": choices,
     });
-    Ok(CommandOutput::new(lines + &next, &report))
+    Ok(CommandOutput::new(lines, &report))
 }
 
 /// Writes those that are missing, and returns a line for each.
@@ -241,7 +242,8 @@ fn draft_database(database: &Postgres<'_>, folder: &Path) -> Result<Draft, CliEr
         notes,
         choices: Vec::new(),
         companions: database.companions(),
-        preparation: Some(set_url(database, folder)),
+        // An application that runs already restarts with the URL, so the database must be there by then.
+        sequel: Some(set_url(database, folder)),
     })
 }
 
@@ -276,7 +278,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
             companions: found.companions(name),
             notes: found.notes,
             choices: found.choices,
-            preparation: None,
+            sequel: None,
         });
     }
 
@@ -294,7 +296,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
         notes: vec![note],
         choices: Vec::new(),
         companions: Vec::new(),
-        preparation: None,
+        sequel: None,
     })
 }
 

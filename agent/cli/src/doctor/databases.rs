@@ -34,6 +34,11 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
             let Some(client) = postgres::client_of(&release.definition) else { continue };
             let Some(component) = component_of(name) else { continue };
             let variables = Record::read(&component, agent, &bundle)?.variables(&environment)?;
+            let is_url = |variable: &String| variable.starts_with(postgres::VARIABLE);
+            if !variables.keys().chain(release.definition.environment.keys()).any(is_url) {
+                // It admits no client until it has a URL.
+                continue;
+            }
             let named = audiences::as_named(node, &environment);
             let deployed_to = audiences::as_named(node, release.audience());
             check_database(findings, name, client, &named, &deployed_to, &variables);

@@ -32,7 +32,8 @@ create_cluster() {
         --auth-local trust --auth-host scram-sha-256 --no-instructions
     echo 'hostssl all all all scram-sha-256' >>"$PGDATA.new/pg_hba.conf"
     echo "include 'release.conf'" >>"$PGDATA.new/postgresql.conf"
-    sync "$PGDATA.new/pg_hba.conf" "$PGDATA.new/postgresql.conf"
+    touch "$PGDATA.new/awaits-url"
+    sync "$PGDATA.new/pg_hba.conf" "$PGDATA.new/postgresql.conf" "$PGDATA.new"
     mv "$PGDATA.new" "$PGDATA"
     sync "$PGDATA/.."
 }
@@ -81,10 +82,17 @@ client_rules() {
 # Each start sets the password, so that it also holds for restored data.
 admit_client() {
     password=$(echo "$url" | sed -n 's|^[a-z]*://[^:]*:\([A-Za-z0-9._~-]*\)@.*|\1|p')
-    [ -n "$password" ] || fail "it has no URL with a password of letters and digits: set one as component.toml says"
+    if [ -z "$url" ] && [ -e "$PGDATA/awaits-url" ]; then
+        # A new database runs before its application is sent to it. Until then, nobody can log in over the network.
+        literal=null
+    else
+        [ -n "$password" ] || fail "it has no URL with a password of letters and digits: set one as component.toml says"
+        literal="'$password'"
+        rm -f "$PGDATA/awaits-url"
+    fi
     answers=$(run_alone <<END
 do 'begin if to_regrole(''"$PGDATABASE"'') is null then create role "$PGDATABASE" login; end if; end'
-alter role "$PGDATABASE" password '$password'
+alter role "$PGDATABASE" password $literal
 select 'has its database' from pg_database where datname = '$PGDATABASE'
 END
     )
@@ -105,7 +113,7 @@ serve() {
     prepare_cluster
     find_url
     admit_client
-    install_certificate
+    if [ -n "$url" ]; then install_certificate; else echo 'ssl = off' >>"$PGDATA/release.conf"; fi
     client_rules >"$PGDATA/release_hba.conf"
     # The socket asks for no password, so only the server's own user may open it.
     postgres -k "$PGHOST" -c unix_socket_permissions=0700 -c hba_file="$PGDATA/release_hba.conf" &

@@ -70,7 +70,11 @@ fn a_second_database_takes_the_url_of_the_first_only_with_consent() {
 fn init_gives_a_second_database_its_own_variable_and_replaces_a_deleted_script() {
     let workspace = Workspace::new();
     let second = "init reports --use postgres --for shop";
-    workspace.says("init db --use postgres --for shop", 0, &["env set db,shop DATABASE_URL --"]);
+    workspace.says(
+        "init db --use postgres --for shop",
+        0,
+        &["deploy db next: swell env set db,shop DATABASE_URL --"],
+    );
     workspace.says(second, 0, &["env set reports,shop DATABASE_URL_REPORTS --"]);
     workspace.says("init posts --use postgres --for blog", 0, &["env set posts,blog DATABASE_URL --"]);
 
