@@ -75,7 +75,7 @@ impl RootFiles {
     pub(crate) fn generate(&self, key: &dyn KeySource) -> Result<Stored, Problem> {
         let pem =
             own_root::make(&self.scope, unix_seconds()).map_err(|error| self.unusable(error.to_string()))?;
-        Ok(Stored::new(pem.into_bytes(), about(None, false)?, key)?)
+        Stored::new(pem.into_bytes(), about(None, false)?, key)
     }
 
     /// Fails if another command has made a root meanwhile.

@@ -267,7 +267,7 @@ fn check_spare(findings: &mut Findings, context: &Context) {
     }
     match context.safeguard_keys() {
         Ok(Some(spare)) => {
-            findings.ok_unless_found("spare keys", format!("{} outlasts `git clean`", spare.display()))
+            findings.ok_unless_found("spare keys", format!("{} outlasts `git clean`", spare.display()));
         }
         Ok(None) => {}
         Err(problem) => {

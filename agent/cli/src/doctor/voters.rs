@@ -107,7 +107,7 @@ fn check_quorum(
             findings.add("quorum", Level::Problem, what, remedy);
         }
         Some(0) => {
-            findings.add("quorum", Level::Warning, format!("there is none to spare{scope}: {state}"), remedy)
+            findings.add("quorum", Level::Warning, format!("there is none to spare{scope}: {state}"), remedy);
         }
         Some(spare) => return Some(format!("{spare} to spare{scope}: {state}")),
     }

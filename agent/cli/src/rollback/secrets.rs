@@ -230,6 +230,10 @@ impl<'a> Reader<'a> {
     pub(super) fn read(&mut self, release: &PastRelease) -> Result<Folder, Problem> {
         let title = title_of(&release.manifest);
         let missing = || {
+            if self.args.old_secrets {
+                let why = format!("no machine that answers has the files of {title}");
+                return Problem::not_found(UNSIGNED, why, "start one that has them");
+            }
             let why = format!(
                 "the newest secrets cannot be kept, since no machine that answers has the files of {title}"
             );

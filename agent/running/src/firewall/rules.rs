@@ -222,7 +222,7 @@ impl Rule {
             let verdict = format!("counter name c{number} drop");
             match source {
                 Source::Addresses(addresses) => {
-                    by_address.extend(with_addresses("saddr", addresses, &verdict))
+                    by_address.extend(with_addresses("saddr", addresses, &verdict));
                 }
                 Source::AnyGuest => rest = verdict,
                 Source::User(_) | Source::AnyUser => {}

@@ -182,7 +182,7 @@ fn an_unfit_agent_is_refused_while_the_present_one_runs() {
             "4",
             "swell",
             "#!/bin/sh\necho '{\"version\": \"0.4.0\", \"readable_by\": \"0.2.0\"}'",
-            &format!("0.4.0 cannot read this machine's data: release {} or later", OWN_VOTERS_SINCE),
+            &format!("0.4.0 cannot read this machine's data: release {OWN_VOTERS_SINCE} or later"),
         ),
     ] {
         fleet.add_files("swell", version, &[(file, text)]);
