@@ -527,7 +527,7 @@ impl<'a> Deployment<'a> {
             if !definition.config.is_empty() {
                 parts.add_values(&service.values, &translated.values)?;
             }
-            parts.add_same(&service.component, environment, self.args)?;
+            parts.add_same(&service.component, environment, None, self.args)?;
         }
         Ok(())
     }

@@ -173,7 +173,7 @@ fn deploy(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
 
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, audience);
     if let Some(environment) = &args.same_as {
-        parts.add_same(&name, environment, args)?;
+        parts.add_same(&name, environment, project.as_ref().map(|project| &project.definition), args)?;
     } else if let Some(project) = &mut project {
         args.add_project(&mut parts, &name, project)?;
     }

@@ -14,7 +14,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::build::PlatformTree;
 use groundswell_release::contents::credentials::unasked;
-use groundswell_release::definition::{Definition, ImageSource};
+use groundswell_release::definition::{Definition, ImageSource, keep_closed};
 use groundswell_release::problem::Problem;
 use groundswell_settings::variables::component_of;
 use groundswell_terminal::failure::{CliError, Code};
@@ -41,11 +41,13 @@ pub(super) struct Original<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Adds the component as it is done in `environment`, with the settings that the project has now.
+    /// Adds the component as it is done in `environment`, with the settings that the project has now. `written` is the
+    /// project's definition.
     pub(super) fn add_same(
         &mut self,
         component: &ComponentName,
         environment: &str,
+        written: Option<&Definition>,
         args: &DeployArgs,
     ) -> Result<(), CliError> {
         let original = self.find_original(component, environment)?;
@@ -59,6 +61,9 @@ impl<'a> Parts<'a> {
             ));
         }
         self.refuse_taken(component, &definition)?;
+        if let Some(written) = written {
+            refuse_wider_ports(manifest, written, environment)?;
+        }
         let project = args.has_definition_file().then_some(args.folder.as_path());
         self.refuse_built_in(manifest, environment, &trees, project)?;
         refuse_credentials(&trees, &definition, &args.folder, environment)?;
@@ -177,6 +182,21 @@ impl<'a> Original<'a> {
         }
         Ok(trees)
     }
+}
+
+/// Refuses a release that admits clients which the project has closed its ports to since.
+fn refuse_wider_ports(original: &Manifest, written: &Definition, environment: &str) -> Result<(), CliError> {
+    let Some(text) = &original.definition else { return Ok(()) };
+    let closed = keep_closed(text, &[written.clone().for_new_release()]);
+    let (Ok(promoted), Ok(closed)) = (Definition::parse(text), Definition::parse(&closed)) else {
+        return Ok(());
+    };
+    if closed.describe_narrowing(&promoted).is_some_and(|changes| changes.is_empty()) {
+        return Ok(());
+    }
+    let why =
+        format!("{} in {environment} admits more clients than the project does now", title_of(original));
+    Err(refused(why, &format!("deploy the project to {environment} first")))
 }
 
 /// Refuses files with a credential that the project in `folder` does not ask for. None can be left out of a promotion.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use groundswell_api::calls::request;
 use groundswell_application::homes::is_bound_elsewhere;
-use groundswell_application::{Fleet, Release};
+use groundswell_application::{Fleet, Release, environment};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_protocol::trust::census::Enrolment;
@@ -53,12 +53,14 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
         let views = reply.and_then(|(_, views)| views.as_ref().ok());
         let reported = views.map(|views| views.iter().map(|view| view.component.clone()).collect());
         let name = wording.names.argument(&node);
+        let own = audiences::as_named(&status, &environment(&member.enrolment.ring));
+        let to_other = format!("--from {name} --to MACHINE{}", audiences::options(&own));
         for component in current_data(member, reported, &fleet, &status) {
             holdings.push(format!("{name} has the data of {component}"));
             remedies.push(if views.is_none() {
                 format!("`swell fleet replace {name}`")
             } else if bound_to(&status, &node).contains(&component) {
-                format!("`swell component move {component} --from {name} --to MACHINE`")
+                format!("`swell component move {component} {to_other}`")
             } else {
                 format!(
                     "`swell snapshot export {component} FILE.tar --machine {name}` and then {}",
@@ -80,7 +82,7 @@ pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) ->
             let options = audiences::options(removal.audience());
             holdings.push(format!("{name} has the data that the removal of {component} has kept"));
             remedies.push(format!(
-                "`swell rollback {component}{options}` and `swell component move {component} --from {name} --to MACHINE`"
+                "`swell rollback {component}{options}` and `swell component move {component} {to_other}`"
             ));
         }
     }

@@ -150,6 +150,9 @@ fn a_promotion_reaches_a_class_that_staging_lacks_and_names_the_variables_that_s
     let promote = format!("{DEPLOY} --ring production --class large --same-as staging");
     fleet.says(&promote, 0, &["in production without DOOR of staging"]);
     assert_eq!(fleet.get(1, "/").unwrap(), "1");
+
+    fleet.write("web/component.toml", SERVER.replace("opened_by", "from = 'blog', opened_by"));
+    fleet.says(&promote, 6, &["admits more clients", "to staging first"]);
 }
 
 #[test]
