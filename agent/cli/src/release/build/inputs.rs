@@ -196,14 +196,15 @@ fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Pla
     Ok(())
 }
 
-/// A release that is built by hand is open-ended unless it names rings. Nobody who has only the unnamed
-/// environment would think of naming that.
+/// A release that is built by hand is open-ended unless it names rings. Nobody would think of naming the unnamed
+/// environment, or the fleet's only one.
 fn keep_environment(select: &mut Select, component: &ComponentName, node: &Status) {
     let before = audiences::present(node, component, select);
-    if !select.rings.is_empty() || before.is_empty() {
+    let Some([ring]) = before.first().map(|rollout| rollout.select.rings.as_slice()) else { return };
+    if !select.rings.is_empty() || before.iter().any(|rollout| rollout.select.rings != [ring.as_str()]) {
         return;
     }
-    if before.iter().all(|rollout| rollout.select.rings == [UNNAMED]) {
-        select.rings.push(UNNAMED.to_owned());
+    if ring == UNNAMED || node.members.iter().all(|member| member.enrolment.ring == *ring) {
+        select.rings.push(ring.clone());
     }
 }
