@@ -1,19 +1,23 @@
-//! The check of `swell doctor` for variables that every member can read.
+//! The check of `swell doctor` for variables that every member can read, or that `secrets.key` does not open.
 
 use groundswell_application::Role;
 use groundswell_application::variables::environments_by_size;
+use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_release::audiences;
+use groundswell_release::rollback::PastRelease;
+use groundswell_release::{audiences, keys};
+use groundswell_settings::secrets;
 use groundswell_settings::variables::Value;
 use groundswell_settings::variables::plain::Storage;
 use groundswell_terminal::failure::CliError;
 use groundswell_units::formatting::truncated_list;
 
 use super::{Findings, Level};
-use crate::catalog::variables::Record;
+use crate::catalog::variables::{Record, fetch_folder};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
+use crate::secrets_key;
 
 const CHECK: &str = "variables";
 const NAMES_SHOWN: usize = 8;
@@ -36,11 +40,20 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
         let record = Record::read(component, agent, &bundle)?;
 
         for environment in environments_by_size(&fleet, &Select::default()) {
-            let current = record.current(&environment);
-            if current.is_none_or(|release| Storage::of(&release.manifest) == Storage::Sealed) {
+            let Some(current) = record.current(&environment) else { continue };
+            let title = format!("{application}{}", audiences::suffix(&environment));
+            if let Some(key) = other_key(current, agent, context) {
+                let what = format!("a restore of the variables of {title} needs the key {}", key.short());
+                let remedy = format!(
+                    "put that in the place of secrets.key; or set all their secrets again with \
+                     `swell env set {application} --force{}`",
+                    audiences::options(&environment)
+                );
+                findings.add(CHECK, Level::Problem, what, remedy);
+            }
+            if Storage::of(&current.manifest) == Storage::Sealed {
                 continue;
             }
-            let title = format!("{application}{}", audiences::suffix(&environment));
             let mut variables = match record.variables(&environment) {
                 Ok(variables) => variables,
                 Err(error) => {
@@ -68,4 +81,13 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
         }
     }
     Ok(())
+}
+
+/// Returns a key for which the values are encrypted, if there is a `secrets.key` here and it is another.
+fn other_key(release: &PastRelease, agent: Agent<'_>, context: &Context) -> Option<PublicKey> {
+    let own = keys::public_of_copy(&secrets_key::usual_file(context)?)?;
+    let folder = fetch_folder(release, agent)?;
+    let mut keepers =
+        secrets::bindings(&folder).filter_map(|(_, binding)| binding.header.kept?.by.parse().ok());
+    keepers.find(|key| *key != own)
 }

@@ -135,6 +135,20 @@ fn the_last_machine_that_has_them_is_not_retired_in_passing_and_they_can_be_set_
 }
 
 #[test]
+fn doctor_names_the_variables_that_need_a_replaced_key_until_they_are_set_again() {
+    let fleet = begin(1);
+    let set = "env set web TOKEN --generate --force --plan quick.toml";
+    fleet.ok(set);
+    fleet.ok("fleet key --new new.key");
+    fs::rename(fleet.path("new.key"), fleet.path("fleet/keys/secrets.key")).unwrap();
+    fleet.says("doctor", 1, &["a restore of the variables of web"]);
+
+    fleet.ok(set);
+    let report = fleet.run("doctor");
+    assert!(!String::from_utf8_lossy(&report.stdout).contains("a restore of"), "{report:?}");
+}
+
+#[test]
 fn a_promotion_reaches_a_class_that_staging_lacks_and_names_the_variables_that_stay_behind() {
     let fleet = begin(2);
     let within = |machine: usize, ring: &str, class: &str| Enrolment {
