@@ -70,13 +70,17 @@ fn introduce(peer: &TestPeer, other: &TestPeer) {
     peer.link.learn_addresses(other.link.own_node(), &other.link.own_addresses());
 }
 
-async fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + SOON;
+async fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    wait_within(SOON, what, poll).await
+}
+
+async fn wait_within<T>(limit: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + limit;
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "{what} did not happen within {SOON:?}");
+        assert!(Instant::now() < deadline, "{what} did not happen within {limit:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

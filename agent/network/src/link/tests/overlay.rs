@@ -9,6 +9,9 @@ use super::*;
 use crate::streams::{LinkStreams, opened_by_peers};
 use crate::transfer::{self, Streams as _};
 
+/// A machine that the first queries have missed is found by a later one, and those are 30 s apart.
+const DISCOVERY: Duration = Duration::from_secs(120);
+
 fn seed_of(number: usize) -> [u8; 32] {
     *blake3::hash(&number.to_le_bytes()).as_bytes()
 }
@@ -53,7 +56,10 @@ async fn start_ring(plan: &[LinkSettings]) -> Vec<TestPeer> {
     let mut peers = launch(plan).await;
     peers.sort_by_key(|peer| peer.link.own_node());
     for (peer, next) in peers.iter().zip(peers.iter().cycle().skip(1)) {
-        wait_for("the ring", || peer.link.connected().contains(&next.link.own_node()).then_some(())).await;
+        wait_within(DISCOVERY, "the ring", || {
+            peer.link.connected().contains(&next.link.own_node()).then_some(())
+        })
+        .await;
     }
     peers
 }
@@ -161,7 +167,7 @@ async fn a_bootstrap_peer_with_four_links_lets_everybody_in() {
     plan[0].links_max = Some(4);
     let mut peers = launch(&plan).await;
     for peer in &peers[1..] {
-        wait_for("the mesh", || (peer.link.connected().len() >= 6).then_some(())).await;
+        wait_within(DISCOVERY, "the mesh", || (peer.link.connected().len() >= 6).then_some(())).await;
     }
     exchange_frames(&mut peers).await;
     assert!(peers[0].link.connected().len() <= 4);
