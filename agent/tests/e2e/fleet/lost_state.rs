@@ -203,7 +203,7 @@ fn a_deployment_goes_to_where_the_data_of_a_retired_owner_was_restored() {
     deploy_replica_on_b(&fleet);
     write_and_wait_for_copy(&fleet, "one");
     fleet.ok("component remove web --yes --plan plan.toml --class db @a");
-    fleet.ok("fleet retire b @a");
+    fleet.ok("fleet retire b --accept lost-data @a");
     fleet.destroy("b");
     for machine in ["c", "d"] {
         fleet.ok(&format!("fleet enrol {machine} --labels class=db @a"));

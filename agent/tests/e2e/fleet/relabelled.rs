@@ -130,7 +130,7 @@ fn a_version_without_state_does_not_start_on_the_former_environments_data() {
 #[test]
 #[ignore = "long"]
 fn an_agent_of_another_environment_finds_the_files_of_an_older_version() {
-    let fleet = begin("");
+    let fleet = begin(DISPOSABLE);
     for version in ["1", "2", "3"] {
         fleet.write("web/version", version);
         fleet.ok(&format!("deploy web --yes --plan plan.toml --ring staging --release-version {version} @b"));
