@@ -65,9 +65,11 @@ impl Schedule {
 
     /// Schedules a clean-up if the event may have left garbage.
     pub(crate) fn observe(&mut self, event: &Event) {
+        // A clean-up also begins to fetch what this machine keeps of a done release, whose own machine may fail soon.
         if matches!(
             event,
-            Event::Stopped { .. }
+            Event::Done { .. }
+                | Event::Stopped { .. }
                 | Event::Stage {
                     to: Stage::Failed | Stage::Reverted | Stage::Skipped | Stage::Confirmed,
                     ..
