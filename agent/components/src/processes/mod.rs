@@ -149,10 +149,12 @@ impl Processes {
         self.leaving.child_token()
     }
 
-    /// Returns whether this version can start while the current one still runs.
+    /// Returns whether a switch to this version can leave the current one running meanwhile.
     pub(crate) async fn can_overlap(&self, drivers: &Drivers, version: &Version) -> bool {
         match drivers.service(version).await {
-            Ok(Some(service)) => self.supervisor.can_overlap(&service),
+            Ok(Some(service)) => {
+                self.supervisor.still_serves(&service) || self.supervisor.can_overlap(&service)
+            }
             Ok(None) | Err(_) => false,
         }
     }

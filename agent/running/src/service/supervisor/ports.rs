@@ -81,6 +81,13 @@ impl Supervisor {
             && !service.ports.iter().any(changes_address)
     }
 
+    /// Whether `service` has gone on running beside another version. Going back to it then starts nothing, so it does not
+    /// matter that a kept container cannot overlap with itself.
+    pub fn still_serves(&self, service: &Service) -> bool {
+        let is_running = self.current() == Some(service) || self.previous() == Some(service);
+        is_running && service.switch_mode == SwitchMode::Overlap
+    }
+
     /// The current version's ports, with real numbers.
     pub fn ports(&self) -> Vec<Port> {
         let Some(current) = &self.current else { return Vec::new() };
