@@ -262,6 +262,8 @@ pub const DOUBT_BACKOFF: Span = Span::seconds(60);
 pub const RETRY_PAUSE_DOWN_MAX: Span = Span::seconds(5 * 60);
 /// The same while the old version is well, since each trial disturbs it.
 pub const RETRY_PAUSE_MAX: Span = Span::seconds(3600);
+/// The first and the longest pause for a service that is down, and that no other machine can run (L12).
+pub const RETRY_PAUSES_IN_PLACE: (Span, Span) = (Span::seconds(5), Span::seconds(30));
 /// The first and the longest pause where a trial restarts the agent or the machine.
 pub const RETRY_PAUSES_OF_RESTARTS: (Span, Span) = (Span::seconds(15 * 60), Span::seconds(24 * 3600));
 /// The least extension of a trial whose probes fail, but not yet often enough for a verdict.

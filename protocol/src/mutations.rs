@@ -168,6 +168,8 @@ mutations! {
     SeatsNeverEnd: ["L7"];
     /// Replicas are moved as if they were failing.
     HealthyMoved: ["L8"];
+    /// A done release is put on trial on the machine that it has moved to.
+    MovedReleaseOnTrial: ["L12"];
     /// New grantors give an exclusive seat while the earlier ones still may.
     PredecessorsIgnored: ["S27"];
     /// An environment's committees are drawn from all voters of the fleet.
@@ -232,6 +234,8 @@ mutations! {
     DeafOwnerRenews: ["L10"];
     /// An owner starts again although all who could know of its successor were reinstalled.
     LostVotesIgnored: ["S26"];
+    /// A standby that has no room for newer copies renews no lease.
+    FullStandbyRefuses: ["L13"];
 }
 
 #[cfg(feature = "mutations")]

@@ -36,6 +36,8 @@ pub struct Release {
     pub manifest: Option<Box<Manifest>>,
     /// The release has yet to pass its trial. Otherwise it is installed already.
     pub is_trial: bool,
+    /// It is done in the fleet, and this machine has no version to go back to. So a start that fails is repeated.
+    pub is_supervised: bool,
     /// It depends on the signature of a limited key.
     pub is_limited: bool,
     /// If these are settings on trial, the components that get them only with their next version.

@@ -69,16 +69,20 @@ impl<'a> Switch<'a> {
 
         let rolls_back = manifest.is_some_and(|manifest| manifest.rolls_back);
         let direction = if rolls_back { Direction::Back } else { Direction::Forward };
-        if replaces_at_any_rate(&version.definition, manifest) {
-            return self.switch_and_keep_starting(version).await;
+        if release.is_supervised || replaces_at_any_rate(&version.definition, manifest) {
+            return self.switch_and_keep_starting(version, direction).await;
         }
         self.switch_or_go_back(version, direction).await
     }
 
-    /// Rolls back to the version. If only its start fails, it stays and is started again, and its probes tell the core.
-    async fn switch_and_keep_starting(&mut self, version: &Version) -> Result<(), WorkError> {
+    /// Switches to the version. If only its start fails, it stays and is started again, and its probes tell the core.
+    async fn switch_and_keep_starting(
+        &mut self,
+        version: &Version,
+        direction: Direction,
+    ) -> Result<(), WorkError> {
         let before = self.installed.current();
-        match self.switch_to(version, Direction::Back).await {
+        match self.switch_to(version, direction).await {
             Err(WorkError::Service(ServiceError::EndedEarly { .. } | ServiceError::NotReady { .. })) => {
                 if self.processes.supervisor().previous().is_some() {
                     self.processes.pause().await;

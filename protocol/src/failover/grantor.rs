@@ -38,6 +38,7 @@ impl Participant {
 
     fn renew(&mut self, situation: &Situation<'_>, asker: Incarnation, question: &Question) -> bool {
         let Some(record) = self.record() else { return false };
+        swappable!(renew(record, self.me().node, situation.held));
         if record.owner != asker || self.has_voted_after(record) {
             return false;
         }

@@ -2,6 +2,7 @@
 
 use super::{Mutation, PLANTED};
 use crate::facts::{BallotValue, Fact, Statement};
+use crate::failover::{CopyId, Record};
 use crate::identity::NodeId;
 use crate::lease::Answer;
 use crate::node::event::Hold;
@@ -100,6 +101,7 @@ twins! {
     check_capacity<T>() -> Result<(), T> { CapacityIgnored => Ok(()) }
     expire_seats() -> Option<Time> { SeatsNeverEnd => None }
     must_move() -> bool { HealthyMoved => true }
+    supervises() -> bool { MovedReleaseOnTrial => false }
 
     // Committees
     awaited_predecessors() -> Vec<NodeId> { PredecessorsIgnored => Vec::new() }
@@ -129,6 +131,9 @@ twins! {
     last_write(renewed_at: Time) -> Time { LastWritesUncounted => renewed_at }
     can_get_lease() -> bool { DeafOwnerRenews => true }
     needs_operator() -> bool { LostVotesIgnored => false }
+    renew(record: &Record, me: NodeId, held: Option<CopyId>) -> bool {
+        FullStandbyRefuses if held.is_some() && record.standbys.contains(&me) && !record.ready.contains(&me) => false,
+    }
 
     // Large fleets
     was_accepted() -> bool { LetterReplayed => false }

@@ -168,6 +168,26 @@ fn a_new_machine_says_why_it_runs_nothing_and_keeps_trying() {
 }
 
 #[test]
+fn a_done_release_with_data_needs_no_operator_where_it_is_the_first() {
+    for changes in [Changes::ByItself, Changes::ByHooks] {
+        let mut fleet = fleet(4, 0);
+        fleet.crash(0);
+        let release = Manifest { changes, ..fleet.manifest_of("web", 1, quick()) };
+        let rollout = complete(&mut fleet, release);
+        fleet.unstartable.insert((0, Digest::of(b"web-1")));
+        fleet.start(0);
+        fleet.advance(MINUTE.times(5));
+        fleet.unstartable.clear();
+        fleet.set_unhealthy(0, "web-1", true);
+        assert!(fleet.run_until(MINUTE, |fleet| fleet.runs(0, "web-1")), "{changes:?}");
+        await_stage(&mut fleet, rollout, Stage::Failed);
+        assert!(fleet.runs(0, "web-1"));
+        fleet.set_unhealthy(0, "web-1", false);
+        await_stage(&mut fleet, rollout, Stage::Confirmed);
+    }
+}
+
+#[test]
 fn a_machine_that_is_off_is_behind_only_on_releases_for_it() {
     let mut fleet = fleet(4, 1);
     fleet.crash(0);

@@ -3,6 +3,8 @@
 use std::assert_matches;
 use std::sync::Arc;
 
+use groundswell_protocol::bounds::RETRY_PAUSES_IN_PLACE;
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::event::{Event, Stage};
 use groundswell_protocol::node::record::Ending;
@@ -14,7 +16,7 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::directive::{Demand, Directive};
-use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
+use groundswell_protocol::trust::manifest::{Changes, ComponentKind, Manifest};
 use groundswell_protocol::trust::placement::{Autoscaling, Placement, Replicas};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
@@ -98,9 +100,32 @@ impl Fleet {
         assert_eq!(self.submit(0, fact.signed), InputVerdict::Accepted);
     }
 
+    /// Releases `web` with state, which is bound to this machine.
+    fn bind(&mut self, sequence: u64, kept: &[usize], added: &[usize]) -> RolloutId {
+        let manifest = self.manifest_of("web", sequence, Plan { trial_s: 60, ..plan() });
+        let manifest = Manifest { changes: Changes::ByItself, ..manifest };
+        let replicas = Replicas { has_state: true, ..exactly(1) };
+        let rollout = self.publish_manifest(self.with_replicas(manifest, replicas, kept, added));
+        self.await_done(rollout);
+        self.advance(Span::seconds(5));
+        rollout
+    }
+
+    fn move_web_to(&mut self, node: usize) {
+        let group = self.group("web").unwrap();
+        let machines = vec![self.machines[node].id];
+        self.direct(Demand::Move { group: group.id, component: web(), order: group.order, machines });
+    }
+
+    #[track_caller]
+    fn await_stage_on(&mut self, node: usize, rollout: RolloutId, stage: Stage, limit: Span) {
+        let has_come = self.run_until(limit, |fleet| fleet.stage(node, rollout) == Some(stage));
+        assert!(has_come, "{:?}", self.stage(node, rollout));
+    }
+
     /// The machines that run this version.
     fn holders(&self, version: &str) -> Vec<usize> {
-        let tree = groundswell_protocol::digest::Digest::of(version.as_bytes());
+        let tree = Digest::of(version.as_bytes());
         self.running().filter(|node| self.machines[*node].runs.values().any(|own| *own == tree)).collect()
     }
 
@@ -384,4 +409,63 @@ fn a_replica_is_replaced_for_an_upgrade_and_stays_to_judge_it() {
     fleet.input(0, Input::Upgrading(UpgradePhase::None));
     fleet.advance(MINUTE);
     assert_eq!(fleet.holders("web-1").len(), 2);
+}
+
+#[test]
+fn a_service_that_has_moved_is_confirmed_as_soon_as_it_is_healthy() {
+    let mut fleet = fleet(3);
+    let rollout = fleet.bind(1, &[], &[1]);
+    fleet.move_web_to(2);
+    fleet.await_stage_on(2, rollout, Stage::Confirmed, Span::seconds(20));
+}
+
+#[test]
+fn a_service_that_fails_just_after_a_move_stays_until_it_recovers() {
+    for is_restarted in [false, true] {
+        let mut fleet = fleet(3);
+        let rollout = fleet.bind(1, &[], &[1]);
+        fleet.set_unhealthy(2, "web-1", true);
+        fleet.move_web_to(2);
+        fleet.await_stage_on(2, rollout, Stage::Failed, MINUTE);
+        if is_restarted {
+            fleet.advance(Span::seconds(1));
+            fleet.crash(2);
+            fleet.start(2);
+        }
+        fleet.advance(MINUTE.times(10));
+        assert_eq!((fleet.holders("web-1"), fleet.entered(rollout, Stage::Reverting)), (vec![2], vec![]));
+        fleet.set_unhealthy(2, "web-1", false);
+        fleet.await_stage_on(2, rollout, Stage::Confirmed, Span::seconds(1));
+    }
+}
+
+#[test]
+fn a_first_start_after_a_move_is_repeated_until_its_obstacle_has_gone() {
+    let mut fleet = fleet(3);
+    let rollout = fleet.bind(1, &[], &[1]);
+    fleet.unstartable.insert((2, Digest::of(b"web-1")));
+    fleet.move_web_to(2);
+    fleet.advance(MINUTE.times(10));
+    assert_eq!(fleet.holders("web-1").len(), 0);
+    fleet.unstartable.clear();
+    fleet.await_stage_on(2, rollout, Stage::Confirmed, Span(RETRY_PAUSES_IN_PLACE.1.0 + 10_000));
+}
+
+#[test]
+fn a_former_owner_never_goes_back_to_its_old_version_on_newer_data() {
+    let mut fleet = fleet(4);
+    fleet.bind(1, &[], &[1]);
+    fleet.crash(1);
+    fleet.move_web_to(2);
+    assert!(fleet.run_until(MINUTE.times(2), |fleet| fleet.holders("web-1") == [2]));
+    let second = fleet.bind(2, &[2], &[]);
+    fleet.start(1);
+    fleet.input(1, Input::Capacity(Capacity::default()));
+    fleet.advance(MINUTE);
+
+    fleet.set_unhealthy(1, "web-2", true);
+    fleet.move_web_to(1);
+    fleet.await_stage_on(1, second, Stage::Failed, MINUTE);
+    fleet.advance(MINUTE);
+    assert_eq!((fleet.holders("web-1"), fleet.holders("web-2")), (vec![], vec![1]));
 }

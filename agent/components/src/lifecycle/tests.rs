@@ -161,6 +161,7 @@ impl Bench {
                 version: name.to_owned(),
                 manifest: None,
                 is_trial: true,
+                is_supervised: false,
                 is_limited: false,
                 keepers,
                 needs_reader: false,

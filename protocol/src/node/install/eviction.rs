@@ -71,7 +71,7 @@ impl Node {
         })
     }
 
-    fn manifest_in(&self, slot: &SlotRecord) -> Option<&Manifest> {
+    pub(super) fn manifest_in(&self, slot: &SlotRecord) -> Option<&Manifest> {
         match self.rollouts.get(slot.rollout) {
             Some(rollout) => Some(&rollout.manifest),
             None => self.tombstones.find(slot.rollout)?.manifest.as_deref(),

@@ -1,6 +1,7 @@
-//! Keeps a part of a [rollback](crate::node::rollbacks) in place although it fails here.
+//! Keeps a release in place although it fails here: a [supervised](super::supervising) one, or a part of a
+//! [rollback](crate::node::rollbacks).
 //!
-//! Reverting a worker whose broker is down would have the bad version take the jobs once the broker is back. So the part
+//! Reverting a worker whose broker is down would have the bad version take the jobs once the broker is back. So the release
 //! becomes the active version and stays `Failed`, while the driver keeps starting it.
 
 use super::Installer;
@@ -17,6 +18,9 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn may_keep(&self) -> bool {
+        if self.is_supervised() {
+            return true;
+        }
         let rollout = self.rollout();
         rollout.manifest.rolls_back
             && !rollout.is_stopped()
@@ -31,7 +35,12 @@ impl<O: Outbox> Installer<'_, O> {
         let state = self.state_mut();
         state.failure = Failure::Doubt;
         state.note = note;
-        self.enter(Stage::Failed, None, "it stays, since the rest of its bundle has rolled back");
+        let why = if self.is_supervised() {
+            "it stays and is started again, since it is done in the fleet"
+        } else {
+            "it stays, since the rest of its bundle has rolled back"
+        };
+        self.enter(Stage::Failed, None, why);
     }
 
     pub(super) fn watch_kept(&mut self) {
@@ -53,5 +62,6 @@ impl<O: Outbox> Installer<'_, O> {
         state.numbers = report.numbers;
         state.note = report.note;
         self.enter(Stage::Healthy, None, "it has recovered");
+        self.retry_its_users();
     }
 }

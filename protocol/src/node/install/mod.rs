@@ -15,7 +15,8 @@
 //! | `sharing`, `pairing` | decides which trials may run at once; ties a service to its settings |
 //! | `busy`, `retry` | puts a switch off; times further trials |
 //! | `eviction` | stops what does not belong in this machine's new environment |
-//! | `keeping` | leaves a failing part of a rollback in place |
+//! | `supervising` | spares a done release its trial where there is nothing to go back to |
+//! | `keeping` | leaves such a release, or a part of a rollback, in place while it fails |
 //! | `device` | what differs on one |
 
 mod announce;
@@ -36,6 +37,7 @@ mod revert;
 mod sharing;
 mod sources;
 mod staging;
+mod supervising;
 mod trial;
 
 use self::canvass::Canvass;

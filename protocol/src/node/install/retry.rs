@@ -2,7 +2,7 @@
 //!
 //! Before it is done, only a doubtful failure is retried, as often as votes can count. A done release is what the
 //! machine should run, so it is retried for ever. One that may have changed data waits for an operator in either case,
-//! unless an outage has clearly been the cause.
+//! unless an outage has clearly been the cause, or it is [supervised](super::supervising).
 
 use super::{Install, Installer, Node};
 use crate::bounds::{
@@ -73,7 +73,8 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn pause_after_failure(&self) -> Option<Span> {
         let rollout = self.rollout();
         let Install { attempt, failure, .. } = self.state();
-        if rollout.may_have_changed_data() {
+        let is_supervised = self.is_supervised();
+        if rollout.may_have_changed_data() && !is_supervised {
             return None;
         }
         let is_soon_done =
@@ -85,6 +86,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let (first, longest) = match failure {
             _ if self.node.replaces_own_software(&rollout.manifest) => RETRY_PAUSES_OF_RESTARTS,
+            _ if is_supervised => self.pauses_under_supervision(),
             Failure::Recovered => (DOUBT_BACKOFF, RETRY_PAUSE_MAX),
             // Once the outage is over, the bad version serves until the next trial.
             _ if rollout.manifest.rolls_back => (JUDGE_AGAIN, DOUBT_BACKOFF),
@@ -99,6 +101,10 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// An outage explains the failure only if it has ended without a restore.
     fn may_retry_unasked(&self) -> bool {
+        // No other version uses the data between two starts.
+        if self.is_supervised() {
+            return true;
+        }
         !self.rollout().may_have_changed_data() || self.was_outage() && !self.state().retrying.is_restored
     }
 
@@ -121,7 +127,7 @@ impl<O: Outbox> Installer<'_, O> {
             && state.failure == Failure::Doubt
             && self.has_trials_left()
             && self.active_slot().is_some();
-        if state.retrying.is_asked_for || !follows_old {
+        if state.retrying.is_asked_for || !follows_old || self.is_supervised() {
             return state.is_due(now);
         }
         let report = self.component().and_then(|component| component.report.as_ref());
@@ -149,7 +155,7 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn consider_another_trial(&mut self) {
         // Repeated until the vote is durable.
         self.ensure_vote(VoteState::Failed(self.state().failure));
-        if self.rollout().manifest.rolls_back && self.is_active() {
+        if self.is_active() && (self.rollout().manifest.rolls_back || self.is_supervised()) {
             return self.watch_kept();
         }
         let now = self.now;

@@ -12,6 +12,7 @@ use crate::node::event::{Event, Stage};
 use crate::node::input::DriverError;
 use crate::node::outbox::Outbox;
 use crate::node::record::{Ending, SlotRecord};
+use crate::node::rollout::Rollout;
 use crate::time::Span;
 use crate::trust::manifest::Changes;
 use crate::trust::names::ComponentName;
@@ -86,11 +87,9 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    /// The first of the active, previous and anchor slots that is not this release, stopped, or another environment's.
     pub(super) fn revert_target(&self) -> Option<SlotRecord> {
         swappable!(revert_target(&self.component()?.installed));
-        let mut others = self.component()?.slots().filter(|slot| slot.rollout != self.rollout().id);
-        others.find(|slot| !self.node.was_stopped(slot.rollout) && !self.node.is_foreign(slot)).cloned()
+        self.node.way_back_from(self.rollout()).cloned()
     }
 
     fn request_revert(&mut self, note: &str) {
@@ -248,6 +247,13 @@ impl<O: Outbox> Installer<'_, O> {
 }
 
 impl Node {
+    /// The first of the active, previous and anchor slots that is not this release, stopped, or another environment's.
+    pub(super) fn way_back_from(&self, rollout: &Rollout) -> Option<&SlotRecord> {
+        let component = self.components.get(&rollout.manifest.component)?;
+        let mut others = component.slots().filter(|slot| slot.rollout != rollout.id);
+        others.find(|slot| !self.was_stopped(slot.rollout) && !self.is_foreign(slot))
+    }
+
     /// Covers retired rollouts too.
     pub(super) fn was_stopped(&self, id: RolloutId) -> bool {
         self.rollouts.is_stopped(id) || self.tombstones.find(id).is_some_and(|t| t.ending == Ending::Stopped)

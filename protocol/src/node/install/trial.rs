@@ -79,6 +79,9 @@ impl<O: Outbox> Installer<'_, O> {
         {
             return self.pass(report);
         }
+        if self.is_supervised() {
+            return self.await_first_verdict();
+        }
         if self.fail_by_rule() {
             return;
         }
@@ -94,20 +97,25 @@ impl<O: Outbox> Installer<'_, O> {
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
             Some(report) if report.health == Health::Healthy && self.has_served_enough() => self.pass(report),
-            _ if !self.trial_is_over() => {}
-            Some(report) if report.health == Health::Healthy => self.pass(report),
-            report => {
-                // No data is never a pass. The extension counts from now, as the machine may have been suspended.
-                let is_failing = report.as_ref().is_some_and(|report| report.numbers.failed_in_a_row > 0);
-                let least = if is_failing { VERDICT_EXTENSION_MIN } else { Span(0) };
-                let extended = self.now + self.rollout().manifest.plan.trial_time().max(least);
-                let deadline = *self.state_mut().verdict_by.get_or_insert(extended);
-                if self.now >= deadline {
-                    self.fail(report, "the probes gave no verdict in twice the trial time");
-                } else {
-                    self.enter(Stage::Trial, Some(deadline), "");
-                }
-            }
+            Some(report) if report.health == Health::Healthy && self.trial_is_over() => self.pass(report),
+            report => self.wait_for_verdict(report),
+        }
+    }
+
+    /// No data is never a pass, so the trial is extended once, and then fails.
+    pub(super) fn wait_for_verdict(&mut self, report: Option<HealthReport>) {
+        if !self.trial_is_over() {
+            return;
+        }
+        // The extension counts from now, as the machine may have been suspended.
+        let is_failing = report.as_ref().is_some_and(|report| report.numbers.failed_in_a_row > 0);
+        let least = if is_failing { VERDICT_EXTENSION_MIN } else { Span(0) };
+        let extended = self.now + self.rollout().manifest.plan.trial_time().max(least);
+        let deadline = *self.state_mut().verdict_by.get_or_insert(extended);
+        if self.now >= deadline {
+            self.fail(report, "the probes gave no verdict in twice the trial time");
+        } else {
+            self.enter(Stage::Trial, Some(deadline), "");
         }
     }
 
@@ -120,7 +128,7 @@ impl<O: Outbox> Installer<'_, O> {
         });
     }
 
-    fn pass(&mut self, report: HealthReport) {
+    pub(super) fn pass(&mut self, report: HealthReport) {
         if !self.has_checked_in_on_trial() {
             return;
         }
@@ -129,8 +137,17 @@ impl<O: Outbox> Installer<'_, O> {
         state.numbers = report.numbers;
         state.note = report.note;
         state.healthy_since = None;
-        self.enter(Stage::Healthy, None, "passed its trial");
-        // It may be what they lacked.
+        let why = if self.is_supervised() {
+            "it is done in the fleet, and healthy here"
+        } else {
+            "passed its trial"
+        };
+        self.enter(Stage::Healthy, None, why);
+        self.retry_its_users();
+    }
+
+    /// This release may be what they lacked.
+    pub(super) fn retry_its_users(&mut self) {
         let name = self.rollout().manifest.component.clone();
         self.node.end_pauses(self.now, |other| other.manifest.uses.contains(&name));
     }
