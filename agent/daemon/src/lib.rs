@@ -75,6 +75,7 @@
 //! | `inspection` | tries what a deployment will need of this machine, such as open ports |
 //! | `stopped_processes` | new processes that end when their application goes back |
 //! | `environment` | stops what cannot come along when this machine moves to another environment |
+//! | `reserve` | keeps disk space set aside for votes and leases |
 //! | `homes`, `retirement` | keep files for the successor of a machine with state; find out whether this one was retired |
 //! | `imports` | releases that come from a file |
 //! | [`maintenance`] | routine jobs, and warnings before something runs out |
@@ -202,6 +203,7 @@ mod platform;
 mod process;
 mod replicas;
 mod reporting;
+mod reserve;
 mod retention;
 mod retirement;
 mod schedules;

@@ -81,7 +81,7 @@ impl Migrations {
         mailbox: Mailbox,
     ) -> (Self, MigrationRunner) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let grantor = Arc::new(Grantor::open(data.join("migrations.json")));
+        let grantor = Arc::new(Grantor::open(data, "migrations.json"));
         let migrations = Self { grantor, membership: Arc::clone(&membership), commands: sender };
         let runner =
             MigrationRunner { commands: receiver, attempts: BTreeMap::new(), membership, peers, mailbox };

@@ -18,11 +18,11 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_storage::access;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_storage::slots::SlotError;
 use groundswell_storage::store::blobs::StoreError;
 use groundswell_storage::store::journal::{Journal, JournalError};
+use groundswell_storage::{access, reserve};
 
 use crate::control::server::{BindError, Server};
 use crate::discovery::DnsListener;
@@ -110,7 +110,7 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     async fn bind(config: &Config, options: AgentOptions<'_>) -> Result<Self, BindError> {
-        let control = Server::bind(&config.socket, config.metrics).await?;
+        let control = bind_control(config).await?;
         let flags = match config.flags {
             Some(address) => {
                 Some(flags::server::bind(address).map_err(|error| BindError::Flags(address, error))?)
@@ -122,6 +122,18 @@ impl Listeners {
             _ => None,
         };
         Ok(Self { control, flags, dns })
+    }
+}
+
+/// A socket needs a new inode at each start, which a full disk may not have.
+async fn bind_control(config: &Config) -> Result<Server, BindError> {
+    loop {
+        let bound = Server::bind(&config.socket, config.metrics).await;
+        let Err(BindError::Local { error, .. }) = &bound else { return bound };
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        if !is_full || !config.socket.starts_with(&config.data) || !reserve::free_inode(&config.data) {
+            return bound;
+        }
     }
 }
 

@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 5] = ["state", "cache", "logs", "snapshots", "datasets"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 43] = [
+const OF_MEMBERSHIP: [&str; 45] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -35,6 +35,7 @@ const OF_MEMBERSHIP: [&str; 43] = [
     "egress.json",
     "engine",
     "environment.json",
+    "failover",
     "firewall.json",
     "firewall.nft",
     "fleet",
@@ -54,6 +55,7 @@ const OF_MEMBERSHIP: [&str; 43] = [
     "neighbours",
     "notifications.json",
     "releases",
+    "reserve",
     "retired.json",
     "schedules",
     "services",

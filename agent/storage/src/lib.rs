@@ -6,6 +6,7 @@
 //! | `visitors` | which users may enter a component's directories |
 //! | [`beneath`] | reaches paths where a service, a container or an import can have put a symbolic link |
 //! | [`store`] | content-addressed blobs, and the journal of the core's records |
+//! | [`reserve`] | space that is set aside, so that votes and leases are recorded on a full disk |
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`archive`] | the signed manifests of past releases |
 //! | [`listing`] | lists directories |
@@ -18,6 +19,7 @@
 //!   beside them, and are never served.
 //! - **A file has hard links only in slots whose programs cannot write to it** (`slots/sharing.rs`).
 //! - **Where others can write, the agent works only through a [`beneath::Handle`]**, and never uses the path again.
+//! - **Whatever a vote or a lease must record goes into the journal, or through [`reserve`].**
 //! - **Every new entry of the data directory must be listed in `leaving.rs`**, so that `swell leave` removes it.
 
 pub mod access;
@@ -26,6 +28,7 @@ pub mod beneath;
 pub mod join_record;
 pub mod leaving;
 pub mod listing;
+pub mod reserve;
 pub mod slots;
 pub mod store;
 pub mod visitors;

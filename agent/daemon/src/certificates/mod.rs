@@ -76,6 +76,7 @@ pub(crate) struct Held {
 struct Machine {
     peers: Peers,
     identity: KeyPair,
+    data: PathBuf,
     folder: PathBuf,
     held: watch::Sender<BTreeMap<String, Held>>,
     /// Names with the same fronts get the same account, since authorities also limit new accounts.
@@ -100,6 +101,7 @@ impl Certificates {
         let machine = Arc::new(Machine {
             peers,
             identity,
+            data: data.to_owned(),
             folder: data.join("certificates"),
             held: watch::Sender::default(),
             accounts: Mutex::default(),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use groundswell_protocol::certificates::{Certificate, Failure, Record};
 use groundswell_protocol::identity::NodeId;
-use groundswell_release::disk::write_atomic;
+use groundswell_storage::reserve;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -174,15 +174,13 @@ impl Name {
             return Ok(());
         }
 
-        let Machine { identity, folder, .. } = &*self.machine;
+        let Machine { identity, data, folder, .. } = &*self.machine;
         let path = folder.join(&self.host);
         if stored == Stored::default() {
             std::fs::remove_file(&path).map_err(|error| error.to_string())?;
         } else {
-            let text =
-                sealed::seal(&stored, &self.host, identity, &identity.public()).ok_or("sealing failed")?;
-            groundswell_storage::access::create_private(folder).map_err(|error| error.to_string())?;
-            write_atomic(&path, text.as_bytes(), 0o600).map_err(|problem| problem.why)?;
+            let text = sealed::seal_for_disk(&stored, &self.host, identity).ok_or("sealing failed")?;
+            reserve::write_exact(data, &path, text.as_bytes()).map_err(|error| error.to_string())?;
         }
         *on_disk = stored;
         Ok(())

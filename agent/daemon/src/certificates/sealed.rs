@@ -11,14 +11,26 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 const PURPOSE: &str = "groundswell certificates 1";
+/// What is kept is padded to a multiple of this, so that a renewal fits into the space of the record before.
+const STEP_BYTES: usize = 12 << 10;
 
 /// Returns a sealed secret and what it encrypts, both in base64, with a dot between. It opens only for `subject`.
 pub(super) fn seal(value: &impl Serialize, subject: &str, from: &KeyPair, to: &NodeId) -> Option<String> {
-    let json = serde_json::to_vec(value).ok()?;
-    let signature = from.sign(&statement(subject, to, &json));
+    seal_json(&serde_json::to_vec(value).ok()?, subject, from, to)
+}
+
+/// Seals a value for the machine itself.
+pub(super) fn seal_for_disk(value: &impl Serialize, subject: &str, own: &KeyPair) -> Option<String> {
+    let mut json = serde_json::to_vec(value).ok()?;
+    json.resize(json.len().next_multiple_of(STEP_BYTES), b' ');
+    seal_json(&json, subject, own, &own.public())
+}
+
+fn seal_json(json: &[u8], subject: &str, from: &KeyPair, to: &NodeId) -> Option<String> {
+    let signature = from.sign(&statement(subject, to, json));
     let mut secret = [0; 32];
     getrandom::fill(&mut secret).ok()?;
-    let body = data_key(&secret).encrypt(&[], [&signature.0[..], &json[..]].concat());
+    let body = data_key(&secret).encrypt(&[], [&signature.0[..], json].concat());
     Some(format!("{}.{}", BASE64.encode(&sealing::seal(&secret, to)?), BASE64.encode(&body)))
 }
 
@@ -47,6 +59,15 @@ fn data_key(secret: &[u8; 32]) -> DataKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_kept_has_the_same_length_as_it_grows() {
+        let own = KeyPair::from_seed(&[1; 32]);
+        let [short, long] =
+            [1, 9_000].map(|length| seal_for_disk(&"k".repeat(length), "shop", &own).unwrap());
+        assert_eq!(short.len(), long.len());
+        assert_eq!(open::<String>(&short, "shop", &own.public(), &own).as_deref(), Some("k"));
+    }
 
     #[test]
     fn it_opens_only_with_its_subject_its_sender_and_its_receiver() {

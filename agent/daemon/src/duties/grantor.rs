@@ -1,17 +1,19 @@
 //! This machine as a grantor of one kind of duty: the core's book, kept in a file.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use groundswell_protocol::lease::duty::{Book, Duty, Holder, Standing, Step, Stored};
 use groundswell_protocol::time::Time;
-use groundswell_release::disk::{read_json, write_json};
+use groundswell_release::disk::read_json;
+use groundswell_storage::reserve;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(crate) struct Grantor<D: Duty> {
+    data: PathBuf,
     path: PathBuf,
     book: Mutex<Book<D>>,
     /// The origin of the book's clock.
@@ -22,20 +24,20 @@ impl<D: Duty> Grantor<D>
 where
     Stored<D>: Serialize + DeserializeOwned,
 {
-    pub(crate) fn open(path: PathBuf) -> Self {
+    pub(crate) fn open(data: &Path, file: &str) -> Self {
+        let path = data.join(file);
         let book = match read_json::<Stored<D>>(&path) {
             Ok(stored) => Book::restore(Time(0), stored.unwrap_or_default()),
             Err(_) => Book::after_loss(Time(0)),
         };
-        Self { path, book: Mutex::new(book), opened: Instant::now() }
+        Self { data: data.to_owned(), path, book: Mutex::new(book), opened: Instant::now() }
     }
 
     /// Answers a member. It blocks until any change is on the disk.
     pub(crate) fn answer(&self, asker: Holder, duty: D, step: Step) -> io::Result<Standing> {
         let mut book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Time(u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX));
-        let answer = book.answer(now, asker, duty, step, |stored| write_json(&self.path, &stored, 0o600));
-        answer.map_err(|problem| io::Error::other(problem.why))
+        book.answer(now, asker, duty, step, |stored| reserve::write_json(&self.data, &self.path, &stored))
     }
 }
 
@@ -58,7 +60,9 @@ mod tests {
         let rollout = RolloutId(Digest([1; 32]));
         let ask_after_restart = |token, ring: &str, step| {
             let migration = Migration { component: web(), rollout, ring: ring.to_owned() };
-            Grantor::<Migration>::open(path.clone()).answer(Holder { node, token }, migration, step).unwrap()
+            Grantor::<Migration>::open(folder.path(), "migrations.json")
+                .answer(Holder { node, token }, migration, step)
+                .unwrap()
         };
 
         ask_after_restart(1, "staging", Step::End(Ok(())));

@@ -55,6 +55,7 @@ use crate::orders::Orders;
 use crate::process::Process;
 use crate::replicas::MachineCapacity;
 use crate::reporting::{Outputs, Reporting};
+use crate::reserve;
 use crate::retention::Retention;
 use crate::retirement::Retirement;
 use crate::schedules::Schedules;
@@ -362,6 +363,7 @@ impl Spawner<'_> {
             notify_of_troubles(exchange, notifier, claims, || backend.status()).await;
         });
 
+        self.keep("reserve", reserve::keep_filled(config.data.clone()));
         self.keep("migrations", migration_runner.run());
         self.keep("backups", Arc::clone(&shared.backups).run());
         self.keep("copies", Arc::clone(&shared.copies).keep_sending());

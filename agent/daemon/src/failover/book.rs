@@ -9,10 +9,10 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::disk::{read_json, sync_directory, write_json};
+use groundswell_release::disk::read_json;
 use groundswell_state::snapshots::Snapshot;
-use groundswell_storage::access::create_private;
 use groundswell_storage::listing::paths_in;
+use groundswell_storage::reserve;
 use groundswell_units::clock::unix_ms;
 
 use super::fences::{Fence, Fences};
@@ -311,9 +311,6 @@ impl Entry {
 }
 
 fn store(data: &Path, stored: &Stored) -> bool {
-    let folder = data.join(FOLDER);
-    if !folder.exists() && create_private(&folder).and_then(|()| sync_directory(data)).is_err() {
-        return false;
-    }
-    write_json(&folder.join(format!("{}.json", stored.group.0)), stored, 0o600).is_ok()
+    let path = data.join(FOLDER).join(format!("{}.json", stored.group.0));
+    reserve::write_json(data, &path, stored).is_ok()
 }

@@ -1,15 +1,14 @@
 //! This machine as a grantor of scheduled runs: the core's ledger, kept in a file.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::lease::scheduled::{Answer, Grantors, Ledger, Question, Stored, TaskId};
 use groundswell_protocol::trust::census::Census;
-use groundswell_release::disk::{read_json, write_json};
-use groundswell_storage::access::create_private;
-use groundswell_storage::blocking;
+use groundswell_release::disk::read_json;
+use groundswell_storage::{blocking, reserve};
 use groundswell_units::clock::unix_seconds;
 
 use crate::duties::now;
@@ -18,21 +17,23 @@ use crate::peers::Peers;
 const FILE: &str = "ledger.json";
 
 pub(crate) struct RunGrantor {
-    folder: PathBuf,
+    data: PathBuf,
+    path: PathBuf,
     ledger: Mutex<Ledger>,
     peers: Peers,
 }
 
 impl RunGrantor {
-    pub(super) fn open(folder: PathBuf, peers: Peers) -> Self {
-        let ledger = match read_json::<Stored>(&folder.join(FILE)) {
+    pub(super) fn open(data: &Path, folder: &Path, peers: Peers) -> Self {
+        let path = folder.join(FILE);
+        let ledger = match read_json::<Stored>(&path) {
             Ok(stored) => Ledger::restore(now(), stored.unwrap_or_default()),
             Err(problem) => {
                 tracing::warn!("The ledger of scheduled runs is recreated, since {}.", problem.why);
                 Ledger::after_loss(now(), unix_seconds())
             }
         };
-        Self { folder, ledger: Mutex::new(ledger), peers }
+        Self { data: data.to_owned(), path, ledger: Mutex::new(ledger), peers }
     }
 
     /// Answers a member, once any change is on the disk.
@@ -56,7 +57,7 @@ impl RunGrantor {
         let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let grantors = grantors_of(task, self.peers.own_node(), self.peers.census().as_deref())?;
         ledger.answer(now(), unix_seconds(), &grantors, caller, task, question, |stored| {
-            create_private(&self.folder).is_ok() && write_json(&self.folder.join(FILE), stored, 0o600).is_ok()
+            reserve::write_json(&self.data, &self.path, stored).is_ok()
         })
     }
 }

@@ -42,7 +42,7 @@ impl Schedules {
     pub(crate) fn open(data: &Path, membership: Arc<Membership>, peers: Peers, mailbox: Mailbox) -> Self {
         let folder = data.join("schedules");
         Self {
-            grantor: Arc::new(RunGrantor::open(folder.clone(), peers.clone())),
+            grantor: Arc::new(RunGrantor::open(data, &folder, peers.clone())),
             drivers: BTreeMap::new(),
             membership,
             surroundings: Surroundings { data: data.to_owned(), folder, peers, mailbox },

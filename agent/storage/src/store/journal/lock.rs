@@ -6,8 +6,9 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError};
+
+use super::backend::ReservedFile;
 
 #[derive(Debug)]
 pub(super) struct LockedDatabase {
@@ -20,7 +21,7 @@ impl LockedDatabase {
     pub(super) fn open(builder: &Builder, path: &Path) -> Result<Self, DatabaseError> {
         let file = File::options().read(true).write(true).open(path)?;
         // Both locks are on one open file, since NFS turns `flock` into a byte range, and they would conflict.
-        let database = builder.create_with_backend(FileBackend::new(file.try_clone()?))?;
+        let database = builder.create_with_backend(ReservedFile::new(&file)?)?;
         // This comes second, since redb refuses a file that has such a lock. Only Linux keeps the two kinds apart.
         if cfg!(target_os = "linux") && matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
             return Err(DatabaseError::DatabaseAlreadyOpen);

@@ -12,6 +12,7 @@
 //!
 //! A damaged journal is rejected, never repaired: a node must not guess what it has signed.
 
+mod backend;
 mod error;
 mod lock;
 mod writer;
