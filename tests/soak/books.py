@@ -1,10 +1,13 @@
 """The books of db: every write that it has acknowledged, and what became of it. Nothing here asks the fleet."""
+import itertools
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
-PRESENT, SET_ASIDE, TOLD, LOST = "present", "set aside", "in told windows", "lost"
+PRESENT, SET_ASIDE, UNDONE, TOLD, LOST = "present", "set aside", "undone", "in told windows", "lost"
 # A copy's time may be taken a little after the instant whose files it has.
 SLACK_S = 2
+# A busy host may keep a client waiting for so long. A lease lasts twice as long.
+PAUSE_MAX_S = 10
 
 
 @dataclass(frozen=True)
@@ -49,15 +52,21 @@ def overlaps(writes: list[Write]) -> list[tuple[Write, Write]]:
     ]
 
 
+def longest_pause_s(writes: list[Write], since: float, until: float) -> float:
+    times = [since, *(write.answered for write in writes if since < write.answered < until), until]
+    return max(later - earlier for earlier, later in itertools.pairwise(times))
+
+
 class Books:
     def __init__(self) -> None:
         # Clients append to it at any time, so a check works on a copy that it makes before it reads the database.
         self.writes: list[Write] = []
         # Of the writes that were once found absent.
         self.fates: dict[int, str] = {}
-        # These two count only until the books are closed. A snapshot also has writes that are still present, and must
+        # These three count only until the books are closed. A snapshot also has writes that are still present, and must
         # not excuse their later loss.
         self.set_aside: set[int] = set()
+        self.undone: set[int] = set()
         self.windows: list[Window] = []
         self._totals: Counter[str] = Counter()
 
@@ -66,6 +75,8 @@ class Books:
             return PRESENT
         if write.number in self.fates:
             return self.fates[write.number]
+        if write.number in self.undone:
+            return UNDONE
         if write.number in self.set_aside:
             return SET_ASIDE
         return TOLD if any(window.covers(write) for window in self.windows) else LOST
@@ -74,15 +85,22 @@ class Books:
         """The writes that have met this fate since the books were closed."""
         return [one for one in writes if one.number not in self.fates and self.fate_of(one, present) == fate]
 
+    def undo(self, writes: list[Write], present: set[int]) -> list[Write]:
+        """Returns the writes that a restore has just taken away. They must stay away, whatever befalls its machine."""
+        undone = self.newly(LOST, writes, present)
+        self.undone |= {write.number for write in undone}
+        return undone
+
     def close(self, writes: list[Write], present: set[int]) -> None:
         fates = {write.number: self.fate_of(write, present) for write in writes}
         self.fates |= {number: fate for number, fate in fates.items() if fate != PRESENT}
         self._totals = Counter(fates.values())
         self.set_aside.clear()
+        self.undone.clear()
         self.windows.clear()
 
     def totals(self) -> str:
         """As of the last closing."""
         checked = self._totals.total()
-        parts = [f"{self._totals[fate]} {fate}" for fate in (PRESENT, SET_ASIDE, TOLD, LOST)]
+        parts = [f"{self._totals[fate]} {fate}" for fate in (PRESENT, SET_ASIDE, UNDONE, TOLD, LOST)]
         return f"{len(self.writes)} acknowledged: {', '.join(parts)}, {len(self.writes) - checked} after the last check"

@@ -1,7 +1,8 @@
 """The client of db, and the checks that none of its writes is lost silently.
 
 The client writes to every machine all the time, wherever the service should be. After each round, every write that was
-acknowledged must be present, in a snapshot that is set aside, or later than the copy that a command said it would use.
+acknowledged must be present, in a snapshot that is set aside, undone by a restore, or later than the copy that a
+command said it would use.
 """
 import itertools
 import json
@@ -124,6 +125,8 @@ class DatabaseChecks:
 
         if lost := books.newly(LOST, writes, present):
             fleet.report("violation", "writes are lost", f"{describe(lost)}; told were {books.windows}")
+        if returned := books.undone & present:
+            fleet.report("violation", "undone writes are back", f"{len(returned)} of {len(books.undone)}")
         if (displaced := books.newly(SET_ASIDE, writes, present)) and not self.may_displace():
             fleet.report("violation", "writes are set aside for nothing", describe(displaced))
         told = books.newly(TOLD, writes, present)

@@ -11,7 +11,8 @@ from collections.abc import Callable
 
 import clocks
 import database
-from books import SLACK_S, Window, describe
+import faults
+from books import PAUSE_MAX_S, SLACK_S, Window, describe, longest_pause_s
 from harness.checks import Json
 from harness.machines import NetworkMachine
 from harness.waiting import poll
@@ -24,6 +25,9 @@ PATIENCE_S = 240
 RECOVERY_S = 30
 # Less than the minute after which a machine that reaches nobody may start.
 RETURN_S = 25
+# Several intervals of the copies, and two leases.
+CROWDED_S = 45
+RESTARTED_WITHIN_S = 60
 NOT_FOUND = 4
 REMEDIES = ("swell snapshot restore db --at now", "swell component start db --as-is")
 
@@ -34,6 +38,38 @@ class DatabaseOperations(Operations):
         for _ in range(int(times)):
             if home := self._home():
                 self._move_to(self._other_than(home))
+
+    def stumble(self) -> None:
+        """Moves it, and kills it as soon as it has taken a write on its new machine."""
+        fleet = self._fleet
+        home = self._home()
+        if not home:
+            return
+        target = self._other_than(home)
+
+        def crash() -> None:
+            if not poll(PATIENCE_S, lambda: fleet.books.writes[-1].machine == target.number, pause_s=0.1):
+                return
+            life = fleet.books.writes[-1].life
+            faults.inject(fleet, "crash", str(target.number), "0")
+            fleet.counts["fault"]["crash"] += 1
+            is_back = poll(RESTARTED_WITHIN_S, lambda: fleet.books.writes[-1].life != life)
+            if not is_back and not self._has_faults():
+                fleet.report("violation", "successor stays down", target.name)
+
+        fleet.together([lambda: self._move_to(target), crash])
+
+    def crowd(self) -> None:
+        """The disks of all other machines are full, which its clients must not notice."""
+        fleet = self._fleet
+        home = self._home()
+        if not home:
+            return
+        began = time.time()
+        faults.fill_disks(fleet, [one for one in fleet.all() if one is not home], CROWDED_S)
+        pause_s = longest_pause_s(list(fleet.books.writes), began, time.time())
+        if pause_s > PAUSE_MAX_S and not self._has_faults():
+            fleet.report("violation", "healthy service was stopped", f"for {pause_s:.0f} s")
 
     def strand(self) -> None:
         """Moves it away from a machine that is cut off, and that takes writes until it learns of that."""
@@ -51,24 +87,38 @@ class DatabaseOperations(Operations):
             home.ignore([])
             fleet.disturbed_at = time.time()
 
-    def restore(self, age: str) -> None:
-        """Goes back by so many seconds."""
+    def restore(self, age: str) -> bool:
+        """Goes back by so many seconds. Returns whether there was such a point."""
         fleet = self._fleet
         if not self._home() or not fleet.books.writes:
-            return
+            return False
         # Before its first write there may be a snapshot without a database.
         age_s = min(int(age), int(time.time() - fleet.books.writes[0].answered) - 3 * database.EVERY_S)
         if age_s < 1:
-            return
+            return False
         began = time.time()
         # No point may be old enough after wrong clocks and full disks, or after the loss of a former machine.
         answer = self._insist("restore", "snapshot", "restore", "db", "--at", f"{age_s}s ago", "--yes", final=NOT_FOUND)
         if answer is None:
-            return
+            return False
         unix_ms = answer["point"]["unix_ms"]
         if unix_ms / 1000 > time.time() - age_s:
             fleet.report("violation", "restore is too recent", f"{age_s} s were asked for: {answer}")
         self._check_undone(clocks.true_time(unix_ms), began)
+        return True
+
+    def undo(self, age: str, by: str) -> None:
+        """Restores it, and its machine dies at once. The heir must have the restored data."""
+        books = self._fleet.books
+        home = self._home()
+        if not home or not self.restore(age):
+            return
+        writes = list(books.writes)
+        present = database.read(home)
+        if present is None:
+            return
+        books.undo(writes, present)
+        self._replace(home, by, "stays", was_healthy=not self._has_faults())
 
     def revive(self, how: str) -> None:
         """Removes it, and brings it back."""
@@ -108,38 +158,9 @@ class DatabaseOperations(Operations):
 
     def replace(self, by: str, then: str) -> None:
         """Its machine dies, and a `new` one or a `member` takes over. Then the old one `stays` off, or `returns`."""
-        fleet = self._fleet
         home = self._home()
-        if not home or not self._has_copy(home):
-            return
-        was_healthy = self._are_copies_healthy()
-        with home.turn:
-            del fleet.machines[home.number]
-            window = self._lose(home, was_healthy)
-        heir = self._plug_in() if by == "new" else self._other_than(home)
-        if by == "new":
-            fleet.marks[heir.number] |= fleet.all_marks
-            # Until it waits to be admitted, the command is right to fail.
-            poll(30, lambda: f'"{heir.name}"' in fleet.call("fleet", "admit", "--json", via=self._via(heir))[1])
-
-        def is_retired() -> bool:
-            return f'"{home.name}"' not in fleet.call("fleet", "show", "--json")[1]
-
-        words = ["fleet", "replace", home.name, heir.name, "--yes"]
-        answer = self._insist("replace", *words, avoiding=heir, is_done=is_retired)
-        if answer:
-            copies = [copy for copy in answer["replaced"][0]["state"] if copy["component"] == "db"]
-            if copies:
-                self._tell(window, copies[0]["unix_ms"])
-        elif is_retired():
-            fleet.report("note", "replacement has not named its copy", home.name)
-            window.since = clocks.BEGAN
-            self._insist("sync", "fleet", "sync", "--yes", avoiding=heir)
-
-        if then == "returns" and is_retired():
-            self._let_return(home)
-        if by == "member":
-            self.add()
+        if home and self._has_copy(home):
+            self._replace(home, by, then, self._are_copies_healthy())
 
     def rotate(self, how: str) -> None:
         """Signs the `same` keys again, or replaces the operator's key, `online` or `offline`."""
@@ -206,6 +227,36 @@ class DatabaseOperations(Operations):
             if is_wrong or code == final or is_done():
                 return None
             time.sleep(5)
+
+    def _replace(self, home: NetworkMachine, by: str, then: str, was_healthy: bool) -> None:
+        fleet = self._fleet
+        with home.turn:
+            del fleet.machines[home.number]
+            window = self._lose(home, was_healthy)
+        heir = self.plug_in() if by == "new" else self._other_than(home)
+        if by == "new":
+            fleet.marks[heir.number] |= fleet.all_marks
+            # Until it waits to be admitted, the command is right to fail.
+            poll(30, lambda: f'"{heir.name}"' in fleet.call("fleet", "admit", "--json", via=self._via(heir))[1])
+
+        def is_retired() -> bool:
+            return f'"{home.name}"' not in fleet.call("fleet", "show", "--json")[1]
+
+        words = ["fleet", "replace", home.name, heir.name, "--yes"]
+        answer = self._insist("replace", *words, avoiding=heir, is_done=is_retired)
+        if answer:
+            copies = [copy for copy in answer["replaced"][0]["state"] if copy["component"] == "db"]
+            if copies:
+                self._tell(window, copies[0]["unix_ms"])
+        elif is_retired():
+            fleet.report("note", "replacement has not named its copy", home.name)
+            window.since = clocks.BEGAN
+            self._insist("sync", "fleet", "sync", "--yes", avoiding=heir)
+
+        if then == "returns" and is_retired():
+            self._let_return(home)
+        if by == "member":
+            self.add()
 
     def _move_to(self, target: NetworkMachine, avoiding: NetworkMachine | None = None) -> None:
         def is_placed() -> bool:

@@ -4,17 +4,20 @@ A round has one step, VERB:SERVICE:ARGUMENTS, and begins when all standbys are r
 which is the other service's owner or standby.
 """
 import argparse
+import json
 import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from random import Random
 
 import faults
-from books import Window
+import total_loss
+from books import PAUSE_MAX_S, SLACK_S, Window, describe, longest_pause_s
 from checks import Checks, watch_agent
 from database_operations import PATIENCE_S
 from failover_checks import NOTHING, REHEARSAL, RESTART, TAKEOVER, Allowed, FailoverChecks
@@ -36,6 +39,8 @@ ELECTED_WITHIN_S = 20
 LINGERS_S = 12
 # After an update or a restart, the record may still call standbys ready for a moment.
 STEADY_S = 6
+# A restore goes back by so much, to a time after the first snapshot of the present owner.
+UNDONE_S = 10
 
 
 class FailoverOperations(Operations):
@@ -74,6 +79,57 @@ class FailoverOperations(Operations):
 
         assert poll(PATIENCE_S, hold_agent, pause_s=0.005), "no freeze was seen"
         self.lose(service, kind)
+
+    def stumble(self, service: Service) -> None:
+        """The successor's service is killed just after its first write, while the former owner is still off."""
+        owner = service.owner()
+        owned = self._allow(owner, TAKEOVER)
+        began = time.time()
+
+        def crash_successor() -> None:
+            limit_s = 2 * service.terms.after_s + RESUMES_WITHIN_S
+            if not poll(limit_s, lambda: service.owner() is not owner, pause_s=0.1):
+                return
+            life = service.books.writes[-1].life
+            say(f"  crash {service.name} on {service.owner().name}")
+            self._fleet.counts["fault"]["crash"] += 1
+            service.kill(service.owner())
+            if not poll(RESUMES_WITHIN_S, lambda: service.books.writes[-1].life != life):
+                self._fleet.report("violation", "successor stays down", service.name)
+
+        jobs = [crash_successor, partial(self._until_taken_over, owner, owned, began)]
+        self._harm(owner, "power", partial(self._fleet.together, jobs))
+
+    def crowd(self, service: Service) -> None:
+        """The disks of its standbys are full for longer than any copy stays ready. Its clients must not notice."""
+        standbys = [one for one in self._fleet.all() if one is not service.owner()]
+        for machine in standbys:
+            self._allow(machine, TAKEOVER)
+        began = time.time()
+        faults.fill_disks(self._fleet, standbys, service.terms.lose_at_most_s + service.terms.after_s)
+        pause_s = longest_pause_s(list(service.books.writes), began, time.time())
+        if pause_s > PAUSE_MAX_S:
+            self._fleet.report("violation", "healthy service was stopped", f"{service.name} for {pause_s:.0f} s")
+
+    def undo(self, service: Service) -> None:
+        """The owner is lost as soon as a restore is done. The successor must have the restored data."""
+        fleet = self._fleet
+        self.allowed[service] = RESTART
+        time.sleep(service.terms.lose_at_most_s / 2)
+        asked = int(time.time()) - UNDONE_S
+        moment = datetime.fromtimestamp(asked, UTC).isoformat()
+        code, output = fleet.call("snapshot", "restore", service.name, "--at", moment, "--yes", "--json")
+        if code != 0:
+            fleet.report("violation", "a command fails", f"the restore of {service.name} exits with {code}")
+            return
+
+        writes = list(service.books.writes)
+        undone = service.books.undo(writes, service.read())
+        reached = asked if service.has_log else json.loads(output)["point"]["unix_ms"] / 1000
+        if not undone or not reached - SLACK_S < undone[0].answered or undone[0].sent > asked + PAUSE_MAX_S / 2:
+            details = f"{service.name} at {asked}: {describe(undone) if undone else 'nothing'} undone, {undone[:1]}"
+            fleet.report("violation", "data is not of the requested time", details)
+        self.lose(service, "power")
 
     def disturb(self, service: Service, kind: str, seconds: str) -> None:
         """The fault may heal at any stage of a takeover."""
@@ -198,6 +254,7 @@ class FailoverSoak:
         for service in self.services:
             service.create_project()
             operations.update(service)
+            service.admit_clients()
             self.start_clients(service)
 
         by_name = {service.name: service for service in self.services}
@@ -214,6 +271,8 @@ class FailoverSoak:
             fleet.together([partial(getattr(operations, verb), by_name[name], *arguments)])
             if not self.end_round(checks, operations.allowed, options.patience):
                 break
+        else:
+            self.end(operations)
 
         Checks(fleet, options.patience).audit_logs()
         for service in self.services:
@@ -221,11 +280,14 @@ class FailoverSoak:
             if not options.play and not fleet.counts["takeover"][service.name]:
                 fleet.report("violation", "no takeover was seen", service.name)
 
+    def end(self, operations: Operations) -> None:
+        total_loss.lose_and_recover(self.fleet, operations, {one.name: one.find for one in self.services})
+
     def steps(self, options: argparse.Namespace) -> Iterator[str]:
         """An hour has few rounds, so no step is repeated before all have had their turn."""
         dice = Random(options.seed)
         end = time.time() + options.minutes * 60
-        yield from ("lose:db:cut", "catch:notes:freeze")
+        yield from ("lose:db:cut", "catch:notes:freeze", "stumble:db", "crowd:db", "undo:db")
         while True:
             steps = [f"lose:%s:{kind}" for kind in (*PARTITIONS, *CRASHES)]
             steps += [f"catch:%s:{kind}" for kind in CRASHES]
@@ -233,6 +295,7 @@ class FailoverSoak:
                 steps.append(f"disturb:%s:{kind}:{dice.randrange(1, 2 * TERMS.after_s + 10)}")
             steps += ["starve:%s", "blackout:%s", "reinstall:%s", "maintain:%s:stop", "maintain:%s:reboot"]
             steps += ["rehearse:%s"] * 3 + ["update:%s", "revert:%s", "spoil:%s"]
+            steps += ["stumble:%s", "crowd:%s", "undo:%s"]
             dice.shuffle(steps)
             for step in steps:
                 if time.time() > end:

@@ -64,7 +64,10 @@ class FailoverChecks:
         except OSError as error:
             self.violation("cannot be read", repr(error))
             return
-        missing = [write for write in writes if write.number not in present and write.number not in books.fates]
+        if returned := books.undone & present:
+            self.violation("undone writes are back", f"{len(returned)} of {len(books.undone)}")
+        accounted = present | books.undone | set(books.fates)
+        missing = [write for write in writes if write.number not in accounted]
         for last, first in moves[:2]:
             pause_s = first.answered - last.answered
             say(f"  {self.service.name}: m{last.machine} to m{first.machine}, {pause_s:.1f} s without a write, "

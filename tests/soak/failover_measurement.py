@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from failover import FailoverSoak
 from harness.checks import say, shell
 from harness.machines import SystemdMachine
+from operations import Operations
 from soak_fleet import SoakFleet
 from sql_services import Postgres, Service, Session, Terms, postgres_programs
 
@@ -57,6 +58,9 @@ class FailoverMeasurement(FailoverSoak):
         super().start_clients(service)
         # For so long, a standby may be ready with a copy from before the table was filled.
         time.sleep(TERMS.lose_at_most_s)
+
+    def end(self, operations: Operations) -> None:
+        """A recovery is not among its figures."""
 
     def steps(self, options: argparse.Namespace) -> Iterator[str]:
         # A power cut during a snapshot loses a whole interval. The rehearsal before it ends the doubled patience.

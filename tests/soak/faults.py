@@ -7,6 +7,7 @@ from pathlib import Path
 
 import clocks
 from clocks import SKEWS_S
+from harness.checks import say
 from harness.machines import NetworkMachine, send
 from harness.waiting import poll
 from operations import PYTHON
@@ -97,6 +98,12 @@ def harm(fleet: SoakFleet, kind: str, machine: NetworkMachine, last: Callable[[]
                 last()
                 machine.boot()
                 machine.start_agent()
+
+
+def fill_disks(fleet: SoakFleet, machines: list[NetworkMachine], seconds: int) -> None:
+    say(f"  full {' '.join(machine.name for machine in machines)} for {seconds} s")
+    fleet.counts["fault"]["full"] += 1
+    inject(fleet, "full", ",".join(str(machine.number) for machine in machines), str(seconds))
 
 
 def kill_services(machine: NetworkMachine) -> None:

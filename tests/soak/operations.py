@@ -118,7 +118,7 @@ class Operations:
         Path("upgrade.toml").write_text('trial = "5 s"\nbake = "0 s"\nstage = "90 s"\n')
 
     def found(self, machines: str) -> None:
-        for machine in [self._plug_in() for _ in range(int(machines))]:
+        for machine in [self.plug_in() for _ in range(int(machines))]:
             self._admit(machine, [self._fleet.machines[1]])
         self._write_settings(is_good=True, has_new_secret=True)
 
@@ -245,7 +245,7 @@ class Operations:
 
     def add(self) -> None:
         members = self._fleet.all()
-        self._admit(self._plug_in(), members)
+        self._admit(self.plug_in(), members)
 
     def retire(self, number: str) -> None:
         fleet = self._fleet
@@ -261,9 +261,11 @@ class Operations:
                 del fleet.machines[machine.number]
                 machine.cut_power()
 
-    def _plug_in(self) -> NetworkMachine:
+    def plug_in(self) -> NetworkMachine:
+        """A new machine asks to join."""
         fleet = self._fleet
-        machine = fleet.kind(next(fleet.machine_numbers), fleet.program)
+        fleet.last_number += 1
+        machine = fleet.kind(fleet.last_number, fleet.program)
         if fleet.has_only_database:
             clocks.install(machine)
         if fleet.has_upgrades:

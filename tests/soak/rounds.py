@@ -67,14 +67,15 @@ def draw_faults(dice: Random, fleet: SoakFleet, favourite: int | None) -> list[s
 
 
 def of_database(dice: Random) -> list[str]:
-    moves = ["move:1", "move:1", "move:2", "strand", "strand"]
+    moves = ["move:1", "move:1", "move:2", "strand", "strand", "stumble", "stumble"]
     losses = ["reinstall:all", "reinstall:disk"]
     losses += [f"replace:{by}:{dice.choice(['stays', 'returns'])}" for by in ("new", "member")]
     restores = [f"restore:{dice.choice([20, 30, 60, 180])}"] * 3
+    restores += [f"undo:{dice.choice([20, 30, 60])}:{by}" for by in ("new", "member")]
     releases = ["deploy:db:good", "deploy:db:crash", "deploy:db:errors", "rollback:db"]
     removals = ["revive:rollback", "revive:deploy"]
     rotations = ["rotate:same", "rotate:online", "rotate:offline"]
-    return moves + losses + restores + releases + removals + rotations
+    return moves + losses + restores + releases + removals + rotations + ["crowd", "crowd"]
 
 
 def of_component(dice: Random, members: list[int], name: str) -> list[str]:

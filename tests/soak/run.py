@@ -10,7 +10,8 @@
     tests/soak/run.py target/debug/swell --play '0:deploy:web:good 2:power:3:10; 0:rollback:web'
 
 The steps of a round, SECOND:VERB:ARGUMENTS, overlap. Then all faults have healed, and the fleet must settle. A seed
-fixes the steps, but not how they interleave. Everything runs in namespaces that end with this program.
+fixes the steps, but not how they interleave. `--only state` and `--only failover` end with the loss of all machines,
+and a recovery from a backup. Everything runs in namespaces that end with this program.
 Needs root, iproute2 and nftables, for --only state also cc, and for --only failover PostgreSQL. Exits with 1 on a
 violation, and with 2 if the test itself fails.
 """
@@ -31,6 +32,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 import faults
 import minutes
 import rounds
+import total_loss
 from checks import Checks, be_client, be_client_of_front, watch_agent
 from database import be_client_of_database
 from database_operations import DatabaseOperations
@@ -99,6 +101,9 @@ class Soak:
             if not self.play(text) and not self.play(everything):
                 say("New releases did not mend it.")
                 break
+        else:
+            if self.fleet.has_only_database:
+                total_loss.lose_and_recover(self.fleet, self.operations, {"db": self.checks.database.find})
         if not self.fleet.books.writes:
             self.fleet.report("violation", "database takes no writes", "none was acknowledged")
         if not self.fleet.has_only_database:

@@ -1,5 +1,4 @@
 """The fleet under test, what it should be doing, and what was found."""
-import itertools
 import os
 import random
 import ssl
@@ -22,7 +21,7 @@ from harness.machines import NetworkMachine, SystemdMachine
 
 # The name of api. Every machine is a front of it, and only some have a replica.
 HOST = "api.test"
-COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db,model"
+COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db,db.variables,model"
 PORTS = {
     "web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085, "db": 8086, "model": 8087,
 }
@@ -32,7 +31,7 @@ FAULTS = {
     "blackout": 1, "outage": 2, "ahead": 3, "behind": 3,
 }
 # These steps take a machine or its links away, as a fault does.
-LOSSES = ("retire", "replace", "reinstall", "strand")
+LOSSES = ("retire", "replace", "reinstall", "strand", "undo")
 
 
 @dataclass
@@ -109,7 +108,7 @@ class SoakFleet(Fleet):
         unfit = ["outage"] if has_only_database else list(SKEWS_S)
         self.faults = {kind: weight for kind, weight in FAULTS.items() if kind not in unfit}
         self.machines: dict[int, NetworkMachine] = {}
-        self.machine_numbers = itertools.count(1)
+        self.last_number = 0
         self.round = Round(0, [])
         self.counts: dict[str, Counter[str]] = defaultdict(Counter)
         # None after a command whose effect is not known.

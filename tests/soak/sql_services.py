@@ -3,6 +3,7 @@ import itertools
 import json
 import re
 import shutil
+import signal
 import socket
 import sqlite3
 import subprocess
@@ -17,7 +18,7 @@ from typing import IO
 
 from books import Books, Write
 from harness.checks import Json, shell
-from harness.machines import NetworkMachine
+from harness.machines import NetworkMachine, send
 from operations import PYTHON
 from policies import CLIENT
 from soak_fleet import SoakFleet
@@ -62,6 +63,10 @@ class Service(ABC):
     # This expression tells the starts of the service apart.
     life: str
     select_all: str
+    # The command lines of its processes begin with this pattern.
+    command: str
+    # A restore reaches any second, and not only a snapshot.
+    has_log: bool
 
     def __init__(self, fleet: SoakFleet, terms: Terms) -> None:
         self.fleet = fleet
@@ -71,6 +76,9 @@ class Service(ABC):
 
     @abstractmethod
     def create_project(self) -> None: ...
+
+    def admit_clients(self) -> None:
+        """Follows its first deployment."""
 
     @abstractmethod
     def session(self, machine: NetworkMachine) -> AbstractContextManager[Session]: ...
@@ -96,6 +104,19 @@ class Service(ABC):
         with self.session(self.owner()) as session:
             return set(map(int, session(self.select_all).split()))
 
+    def find(self) -> set[int] | None:
+        """Returns the writes of whichever machine serves it, if one does."""
+        for machine in self.fleet.all():
+            with suppress(OSError), self.session(machine) as session:
+                return set(map(int, session(self.select_all).split()))
+        return None
+
+    def kill(self, machine: NetworkMachine) -> None:
+        pids = [pid for pid, line in machine.processes().items() if re.match(self.command, line)]
+        assert pids, f"{machine.name} does not run {self.name}"
+        for pid in pids:
+            send(pid, signal.SIGKILL)
+
     def owner(self) -> NetworkMachine:
         """Returns the machine that has acknowledged the last write, whatever the agents say."""
         return self.fleet.machines[self.books.writes[-1].machine]
@@ -116,6 +137,8 @@ class Postgres(Service):
     port = 5433
     life = "pg_postmaster_start_time()"
     select_all = "select string_agg(number::text, ' ') from writes"
+    command = r"\S*postgres\b"
+    has_log = True
 
     def url(self, host: str) -> str:
         return f"postgresql://shop:soak@{host}:{self.port}/shop"
@@ -128,7 +151,6 @@ class Postgres(Service):
             # A bare machine cannot create a user.
             'user = "swell-db"': 'user = "nobody"',
             'from = ["shop"]': f'from = ["{CLIENT}"]',
-            "\nPGUSER": f'\nDATABASE_URL = "{self.url("db")}"\nPGUSER',
             "[hooks]\n": f"[hooks]\n{BACKUP_HOOK}\n",
             "[state]\n": f"[state]\n{self.terms.line()}",
         }
@@ -136,6 +158,9 @@ class Postgres(Service):
             assert old in text, f"the template has no {old}"
             text = text.replace(old, new)
         file.write_text(text)
+
+    def admit_clients(self) -> None:
+        self.fleet.must("env", "set", "db", f"DATABASE_URL={self.url('db')}", "--secret", "--plan", "plan.toml")
 
     @contextmanager
     def session(self, machine: NetworkMachine) -> Iterator[Session]:
@@ -168,6 +193,8 @@ class Sqlite(Service):
     port = 8085
     life = "life()"
     select_all = "select number from writes"
+    command = rf"{PYTHON} -IS sqlite_app\.py"
+    has_log = False
 
     def create_project(self) -> None:
         shutil.copy(Path(__file__).with_name("sqlite_app.py"), self.name)
