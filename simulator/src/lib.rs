@@ -11,12 +11,12 @@
 //! - `costs` is what machines spend on links.
 //! - `checkers` detects property violations; `report` produces logs and HTML pages.
 //! - `world` holds the event queue, links and gossip layer.
+//! - `datasets` plays a database that is moved, replaced and restored while disks and machines fail.
+//! - `failover` plays a service whose standbys take over.
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
 //! - `health` measures how well rules judge releases; `devices` plays a rollout to machines that come and go.
 //! - `schedules` plays a scheduled task under faults, while its grantors change.
-//! - `datasets` plays a database that is moved, replaced and restored while disks and machines fail.
-//! - `failover` plays a service whose standbys take over.
 //!
 //! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
 //! `report::page` writes a file, after the run.

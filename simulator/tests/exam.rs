@@ -6,11 +6,11 @@ use groundswell_protocol::marks::Mark;
 use groundswell_protocol::mutations::{Mutation, with};
 use groundswell_simulator::exam::coverage::{SEEDS, measure_coverage, unreached};
 use groundswell_simulator::exam::{
-    ExamOptions, Finding, OF_DATASETS, OF_FAILOVER, OF_SCHEDULES, SEEDS_MAX, large_fleets, of_scenarios,
-    play, run_exam, scenario_for, scenarios, table,
+    ExamOptions, Finding, OF_SCHEDULES, SEEDS_MAX, catch_in, large_fleets, of_scenarios, play, run_exam,
+    scenario_for, scenarios, table, world_for,
 };
+use groundswell_simulator::schedules;
 use groundswell_simulator::swarm::{self, Extras, RunResult, SeedBatch};
-use groundswell_simulator::{datasets, failover, schedules};
 
 #[test]
 fn a_mutation_applies_only_within_its_scope() {
@@ -82,26 +82,10 @@ fn every_mutation_of_schedules_is_caught() {
 }
 
 #[test]
-fn every_mutation_of_datasets_is_caught_by_an_expected_property() {
-    for mutation in OF_DATASETS {
-        let is_expected =
-            |violation: &datasets::Violation| mutation.caught_by().contains(&violation.property);
-        let is_caught = |seed: &u64| with(Some(mutation), || datasets::play(*seed)).iter().any(is_expected);
-        let seed = (1..=SEEDS_MAX).find(is_caught);
-        println!("{mutation:?} is caught by seed {seed:?}");
-        assert!(seed.is_some(), "{mutation:?}");
-    }
-}
-
-#[test]
-fn every_mutation_of_failover_is_caught_by_an_expected_property() {
-    for mutation in OF_FAILOVER {
-        let is_expected =
-            |violation: &failover::Violation| mutation.caught_by().contains(&violation.property);
-        let is_caught = |seed: &u64| with(Some(mutation), || failover::play(*seed)).iter().any(is_expected);
-        let seed = (1..=SEEDS_MAX).find(is_caught);
-        println!("{mutation:?} is caught by seed {seed:?}");
-        assert!(seed.is_some(), "{mutation:?}");
+fn every_mutation_of_datasets_and_failover_is_caught_by_an_expected_property() {
+    for &mutation in Mutation::ALL {
+        let Some(world) = world_for(mutation) else { continue };
+        assert!(catch_in(world, mutation, SEEDS_MAX).is_some(), "{mutation:?}");
     }
 }
 
@@ -191,6 +175,7 @@ fn every_property_holds(first: u64, seeds: u64, (from, to): (u32, u32)) {
         seeds,
         sizes: from..=to,
         extras: Extras::default(),
+        small_world: None,
         twice: true,
         keep_going: true,
         threads: 2,

@@ -132,7 +132,7 @@ twins! {
     can_get_lease() -> bool { DeafOwnerRenews => true }
     needs_operator() -> bool { LostVotesIgnored => false }
     renew(record: &Record, me: NodeId, held: Option<CopyId>) -> bool {
-        FullStandbyRefuses if held.is_some() && record.standbys.contains(&me) && !record.ready.contains(&me) => false,
+        FullStandbyRefuses if held.is_none() && record.standbys.contains(&me) => false,
     }
 
     // Large fleets

@@ -9,7 +9,8 @@ use clap::Parser;
 use groundswell_protocol::mutations::Mutation;
 use groundswell_simulator::exam::coverage::{measure_coverage, unreached};
 use groundswell_simulator::exam::{
-    ExamOptions, Finding, SEEDS_MAX, fault_count, of_scenarios, run_exam, scenarios, table,
+    ExamOptions, Finding, SEEDS_MAX, catch_in, fault_count, of_scenarios, run_exam, scenarios, table,
+    world_for,
 };
 use groundswell_simulator::world::World;
 
@@ -50,6 +51,11 @@ fn main() -> ExitCode {
         return print_marks(seeds);
     }
     let wanted = |m: &&Mutation| cli.only.is_empty() || cli.only.iter().any(|name| name == m.name());
+    let missed_in_small_worlds = Mutation::ALL
+        .iter()
+        .filter(wanted)
+        .filter(|mutation| is_missed_in_small_world(**mutation, cli.seeds))
+        .count();
     let mutations: Vec<Mutation> = of_scenarios().filter(wanted).copied().collect();
     let nodes = (cli.nodes[0].max(1), cli.nodes[1].max(cli.nodes[0]));
     let options = ExamOptions { seeds: cli.seeds, shrink: cli.shrink.map(Duration::from_secs), nodes };
@@ -61,11 +67,23 @@ fn main() -> ExitCode {
         eprintln!("error: {TABLE_PATH} cannot be written: {error}");
         return ExitCode::from(2);
     }
-    if findings.iter().all(|finding| finding.detection.is_some()) {
+    if missed_in_small_worlds == 0 && findings.iter().all(|finding| finding.detection.is_some()) {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     }
+}
+
+/// Prints the result for a mutation that has such a world. The table has no row for it.
+fn is_missed_in_small_world(mutation: Mutation, seeds: u64) -> bool {
+    let Some(world) = world_for(mutation) else { return false };
+    let name = mutation.name();
+    let Some((seed, violation)) = catch_in(world, mutation, seeds) else {
+        eprintln!("{name}: NOT FOUND");
+        return true;
+    };
+    eprintln!("{name}: seed {seed}: {:?}: {}", violation.property, violation.what);
+    false
 }
 
 fn print_marks(seeds: u64) -> ExitCode {

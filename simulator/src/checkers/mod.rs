@@ -65,7 +65,7 @@ use crate::machine::reader::CachingReader;
 use crate::scenario::Group;
 use crate::time::Moment;
 use freshness::JurorContact;
-pub use property::{Property, Violation};
+pub use property::{Play, Property, Violation};
 use release::ReleaseModel;
 use rotation::KeyRotation;
 use shadow::ShadowLog;

@@ -24,7 +24,12 @@ pub enum Property {
     S17,
     S18,
     S19,
+    S21,
+    S22,
+    S23,
     S24,
+    S25,
+    S26,
     S27,
     L1,
     L2,
@@ -34,11 +39,16 @@ pub enum Property {
     L6,
     L7,
     L8,
+    L9,
+    L10,
     L11,
+    L12,
+    L13,
 }
 
 impl Property {
-    pub const ALL: [Self; 30] = [
+    /// Those that scenarios check. The others belong to the worlds of datasets and failover.
+    pub const OF_SCENARIOS: [Self; 31] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -69,6 +79,7 @@ impl Property {
         Self::L7,
         Self::L8,
         Self::L11,
+        Self::L12,
     ];
 
     pub fn is_safety(self) -> bool {
@@ -85,4 +96,16 @@ pub struct Violation {
     pub machine: Option<u32>,
     /// A description for the user.
     pub what: String,
+}
+
+/// How one seed has gone in the world of datasets or of failover.
+#[derive(Clone, Debug)]
+pub struct Play {
+    pub violations: Vec<Violation>,
+    pub nodes: u32,
+    /// How many have arrived.
+    pub messages: u64,
+    pub virtual_ms: u64,
+    /// The next random number after the run, which differs if any choice has.
+    pub fingerprint: u64,
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use clap::Args;
-use groundswell_simulator::swarm::{self, SeedBatch, SeedRun};
+use groundswell_simulator::swarm::{self, SeedBatch, SeedRun, SmallWorld};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::extras::ExtrasArgs;
@@ -31,6 +31,12 @@ pub(crate) struct Swarm {
     from: Option<String>,
     #[command(flatten)]
     extras: ExtrasArgs,
+    /// Instead, plays a database that is moved, replaced and restored while disks and machines fail.
+    #[arg(long, conflicts_with_all = ["nodes", "ExtrasArgs", "failover"])]
+    state: bool,
+    /// Instead, plays a service whose standbys take over, with full disks and successors that crash.
+    #[arg(long, conflicts_with_all = ["nodes", "ExtrasArgs"])]
+    failover: bool,
     /// Continues after a failure.
     #[arg(long)]
     keep_going: bool,
@@ -57,6 +63,7 @@ impl Swarm {
             seeds: self.seeds,
             sizes: self.nodes.clone(),
             extras: self.extras.into(),
+            small_world: self.small_world(),
             twice: self.twice,
             keep_going: self.keep_going,
             threads: self.threads.unwrap_or(cores),
@@ -68,7 +75,7 @@ impl Swarm {
             if run.end.exit_code() != 0 {
                 failed += 1;
                 if !self.json {
-                    bar.suspend(|| print_line(&describe_failure(run, &self.nodes, self.extras.into())));
+                    bar.suspend(|| print_line(&describe_failure(run, &batch)));
                 }
                 bar.set_message(format!("{failed} failed"));
             }
@@ -78,40 +85,47 @@ impl Swarm {
         let real_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let code = swarm::worst_exit_code(&runs);
         if self.json {
-            print_json(&self.as_json(first, &runs, real_ms));
+            print_json(&as_json(&batch, &runs, real_ms));
         } else {
             print_line(&summary(&runs, real_ms, first));
         }
         Ok(code)
     }
 
-    fn as_json(&self, first: u64, runs: &[SeedRun], real_ms: u64) -> serde_json::Value {
-        let failures: Vec<_> = runs
-            .iter()
-            .filter(|run| run.end.exit_code() != 0)
-            .map(|run| {
-                serde_json::json!({
-                    "seed": run.seed, "nodes": run.nodes, "end": run.end,
-                    "again": swarm::command(run.seed, &self.nodes, self.extras.into()),
-                })
-            })
-            .collect();
-        let impossible: Vec<_> = runs
-            .iter()
-            .filter_map(|run| Some(serde_json::json!({ "seed": run.seed, "why": run.impossible.as_ref()? })))
-            .collect();
-        serde_json::json!({
-            "ok": failures.is_empty(),
-            "first": first,
-            "played": runs.len(),
-            "failures": failures,
-            "impossible": impossible,
-            "events": runs.iter().map(|run| run.events).sum::<u64>(),
-            "virtual_ms": runs.iter().map(|run| run.virtual_ms).sum::<u64>(),
-            "real_ms": real_ms,
-            "code": swarm::worst_exit_code(runs),
-        })
+    fn small_world(&self) -> Option<SmallWorld> {
+        if self.state {
+            return Some(SmallWorld::State);
+        }
+        self.failover.then_some(SmallWorld::Failover)
     }
+}
+
+fn as_json(batch: &SeedBatch, runs: &[SeedRun], real_ms: u64) -> serde_json::Value {
+    let failures: Vec<_> = runs
+        .iter()
+        .filter(|run| run.end.exit_code() != 0)
+        .map(|run| {
+            serde_json::json!({
+                "seed": run.seed, "nodes": run.nodes, "end": run.end,
+                "again": batch.command(run.seed),
+            })
+        })
+        .collect();
+    let impossible: Vec<_> = runs
+        .iter()
+        .filter_map(|run| Some(serde_json::json!({ "seed": run.seed, "why": run.impossible.as_ref()? })))
+        .collect();
+    serde_json::json!({
+        "ok": failures.is_empty(),
+        "first": batch.first,
+        "played": runs.len(),
+        "failures": failures,
+        "impossible": impossible,
+        "events": runs.iter().map(|run| run.events).sum::<u64>(),
+        "virtual_ms": runs.iter().map(|run| run.virtual_ms).sum::<u64>(),
+        "real_ms": real_ms,
+        "code": swarm::worst_exit_code(runs),
+    })
 }
 
 fn bar(seeds: u64, json: bool) -> ProgressBar {
@@ -124,8 +138,8 @@ fn bar(seeds: u64, json: bool) -> ProgressBar {
     ProgressBar::with_draw_target(Some(seeds), ProgressDrawTarget::stderr()).with_style(style)
 }
 
-fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>, extras: swarm::Extras) -> String {
-    let again = swarm::command(run.seed, sizes, extras);
+fn describe_failure(run: &SeedRun, batch: &SeedBatch) -> String {
+    let again = batch.command(run.seed);
     format!("seed {} ({} machines): {}\n  again: {again}", run.seed, run.nodes, run.end)
 }
 

@@ -8,6 +8,7 @@ use groundswell_protocol::state::{Claim, DatasetId};
 use super::checker::{FactId, Inquiry};
 use super::machine::{Asking, Snapshot, keep};
 use super::{MACHINES, World, node};
+use crate::checkers::Property;
 
 const ROUND_S: u64 = 5;
 const ANNOUNCE_S: u64 = 90;
@@ -70,6 +71,8 @@ impl World {
         if self.machines[index].is_running {
             match self.consult(index, |situation| situation.decide()) {
                 Verdict::Hold(_) => self.machines[index].stop(),
+                // What runs already gets its record at a later look.
+                Verdict::Start(_) if self.is_full(index) => self.machines[index].has_news = true,
                 Verdict::Start(claim) if self.machines[index].disk.holding.claim.is_none() => {
                     self.record(index, claim, None);
                 }
@@ -119,11 +122,13 @@ impl World {
             Verdict::Wait => {}
             Verdict::Hold(obstacle) => {
                 if !self.has_data_faults && self.view.placed == Some(index) {
-                    self.checker.report("L9", format!("machine {index} is held for no reason: {obstacle:?}"));
+                    self.checker
+                        .report(Property::L9, format!("machine {index} is held for no reason: {obstacle:?}"));
                 }
                 self.machines[index].asking = None;
                 self.machines[index].held = Some(obstacle);
             }
+            Verdict::Start(_) if self.is_full(index) => self.machines[index].asking = None,
             Verdict::Start(claim) => self.start(index, claim, last_owner),
         }
     }
@@ -139,10 +144,14 @@ impl World {
         self.record(index, claim, Some(&asking.inquiry));
         if is_new_tenure {
             self.begin_asking(index, Some(last_owner));
+            self.disturb_successor(index);
             return;
         }
         self.checker.note_running(&self.machines[index].disk, &asking.inquiry);
         self.machines[index].is_running = true;
+        if asking.former_owner.is_some() {
+            self.disturb_successor(index);
+        }
     }
 
     /// Writes a claim and the mark, uses up the consent, and announces the claim.
@@ -158,6 +167,9 @@ impl World {
     }
 
     pub(super) fn take_snapshot(&mut self, index: usize) -> Option<Snapshot> {
+        if self.is_full(index) {
+            return None;
+        }
         let claim = self.machines[index].disk.holding.claim.as_ref()?.advanced();
         let fact = self.record(index, claim.clone(), None);
         let machine = &mut self.machines[index];
@@ -168,7 +180,8 @@ impl World {
         let members = machine.disk.view.members;
         let others = (1..MACHINES).map(|step| (index + step) % MACHINES);
         for holder in others.filter(|other| members[*other]).take(HOLDERS) {
-            if self.gets_through(index, holder) && self.machines[holder].disk.view.members[index] {
+            let takes_it = self.machines[holder].disk.view.members[index] && !self.is_full(holder);
+            if self.gets_through(index, holder) && takes_it {
                 keep(&mut self.machines[holder].disk.copies, snapshot.clone());
             }
         }
@@ -177,6 +190,9 @@ impl World {
 
     /// Takes back an update that has failed, together with what it wrote.
     pub(super) fn roll_back(&mut self, index: usize) {
+        if self.is_full(index) {
+            return;
+        }
         let machine = &mut self.machines[index];
         let Some(own) = machine.disk.holding.claim.clone().filter(|_| machine.is_running) else { return };
         let is_before_update = |snapshot: &&Snapshot| {

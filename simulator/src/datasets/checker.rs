@@ -10,14 +10,7 @@ use groundswell_protocol::state::{Claim, DatasetId};
 use super::MACHINES;
 use super::machine::{Disk, Machine, View};
 use super::writes::{Data, Writes};
-
-#[derive(Debug)]
-pub struct Violation {
-    /// Its name in `protocol/PROPERTIES.md`.
-    pub property: &'static str,
-    pub at_s: u64,
-    pub what: String,
-}
+use crate::checkers::{Property, Violation};
 
 /// Facts are numbered in the order in which they happen.
 pub(super) type FactId = usize;
@@ -78,8 +71,8 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    pub(super) fn report(&mut self, property: &'static str, what: String) {
-        self.violations.push(Violation { property, at_s: self.now_s, what });
+    pub(super) fn report(&mut self, property: Property, what: String) {
+        self.violations.push(Violation { property, at_ms: self.now_s * 1_000, machine: None, what });
     }
 
     pub(super) fn note_lost_disk(&mut self, machine: usize) {
@@ -130,7 +123,7 @@ impl Checker {
     pub(super) fn check_start(&mut self, machine: usize, disk: &Disk, claim: &Claim, inquiry: &Inquiry) {
         let data = disk.directory.data;
         if !self.writes.includes(data, disk.provenance.data) {
-            self.report("S21", format!("machine {machine} starts on less than it has recorded"));
+            self.report(Property::S21, format!("machine {machine} starts on less than it has recorded"));
         }
         self.check_no_second_dataset(machine, claim, inquiry);
         if self.forked.contains(&claim.dataset) {
@@ -143,14 +136,17 @@ impl Checker {
         {
             self.check_line(machine, line, data, inquiry);
         } else if self.lines.iter().any(|line| line.dataset == claim.dataset) {
-            self.report("S21", format!("machine {machine} takes a dataset over without consent"));
+            self.report(Property::S21, format!("machine {machine} takes a dataset over without consent"));
         }
     }
 
     pub(super) fn check_no_second_dataset(&mut self, machine: usize, claim: &Claim, inquiry: &Inquiry) {
         let is_new = self.lines.iter().all(|line| line.dataset != claim.dataset);
         if is_new && self.lodged(inquiry).any(|(_, fact)| !self.is_purged(fact.claim.dataset)) {
-            self.report("S21", format!("machine {machine} begins a dataset, although the fleet has one"));
+            self.report(
+                Property::S21,
+                format!("machine {machine} begins a dataset, although the fleet has one"),
+            );
         }
     }
 
@@ -162,7 +158,7 @@ impl Checker {
         };
         if self.lodged(inquiry).any(is_news) {
             self.report(
-                "S21",
+                Property::S21,
                 format!("machine {machine} uses a consent, although the data has been in use since"),
             );
         }
@@ -170,14 +166,14 @@ impl Checker {
 
     fn check_line(&mut self, machine: usize, line: LineId, data: Data, inquiry: &Inquiry) {
         if self.lines[line].machine != machine {
-            self.report("S21", format!("machine {machine} starts on a clone without consent"));
+            self.report(Property::S21, format!("machine {machine} starts on a clone without consent"));
         }
         if self.lodged(inquiry).any(|(_, fact)| fact.line == line && !self.writes.includes(data, fact.data)) {
-            self.report("S21", format!("machine {machine} starts on an earlier state of its data"));
+            self.report(Property::S21, format!("machine {machine} starts on an earlier state of its data"));
         }
         if self.lodged(inquiry).any(|(_, fact)| self.lines[fact.line].succeeds.contains(&line)) {
             self.report(
-                "S22",
+                Property::S22,
                 format!("machine {machine} starts, although the witnesses know its successor"),
             );
         }
@@ -188,7 +184,7 @@ impl Checker {
             later.succeeds.contains(&line) && later.announced.is_some_and(is_announced) && is_remembered
         };
         if self.lines.iter().any(has_taken_over) {
-            self.report("S22", format!("machine {machine} starts, although its successor has run"));
+            self.report(Property::S22, format!("machine {machine} starts, although its successor has run"));
         }
     }
 
@@ -252,7 +248,10 @@ impl Checker {
             }
         }
         if is_misplaced {
-            self.report("S22", format!("machine {machine} makes a claim out of order: {:?}", claim.position));
+            self.report(
+                Property::S22,
+                format!("machine {machine} makes a claim out of order: {:?}", claim.position),
+            );
         }
         if is_fork {
             self.forked.insert(claim.dataset);
@@ -263,10 +262,10 @@ impl Checker {
     pub(super) fn check_end(&mut self, machines: &[Machine], view: &View) {
         let running = Vec::from_iter((0..MACHINES).filter(|index| machines[*index].is_running));
         if let Some(retired) = running.iter().find(|index| !view.members[**index]) {
-            self.report("S23", format!("the retired machine {retired} still runs"));
+            self.report(Property::S23, format!("the retired machine {retired} still runs"));
         }
         let &[runner] = running.as_slice() else {
-            self.report("L9", format!("these machines run in the end: {running:?}"));
+            self.report(Property::L9, format!("these machines run in the end: {running:?}"));
             return;
         };
 
@@ -276,7 +275,7 @@ impl Checker {
             known.map(|claim| claim.owner) == current.map(|claim| claim.owner)
         };
         if !view.witnesses().iter().all(is_informed) {
-            self.report("L9", format!("a witness does not know that machine {runner} is the owner"));
+            self.report(Property::L9, format!("a witness does not know that machine {runner} is the owner"));
         }
 
         // Nothing supersedes the data of another dataset, and a retired machine learns of no successor.
@@ -287,7 +286,10 @@ impl Checker {
         let in_place = (0..MACHINES).filter(is_left_alone).map(|index| machines[index].disk.directory.data);
         let lost = self.writes.count_outside(in_place.chain(self.accounted_for.iter().copied()));
         if lost > 0 {
-            self.report("S22", format!("{lost} writes are neither in the current data nor set aside"));
+            self.report(
+                Property::S22,
+                format!("{lost} writes are neither in the current data nor set aside"),
+            );
         }
     }
 }

@@ -16,31 +16,67 @@ impl World {
             return;
         }
         let lasts_s = self.draw.between(1, 120);
-        match self.draw.below(18) {
+        match self.draw.below(20) {
             0..=2 => self.cut_power(victim, lasts_s / 2),
             3 | 4 => self.machines[victim].cut_until_s = self.now_s + lasts_s,
             5 => self.split(lasts_s),
             6 | 7 => self.machines[victim].clock_ahead_s = JUMPS_S[self.draw.index(JUMPS_S.len())],
             8 => self.roll_back(victim),
+            9 | 10 => self.fill_disk(victim, lasts_s),
             _ if !self.has_data_faults => {}
-            9..=11 => self.machines[victim].image = Some(self.machines[victim].disk.clone()),
-            12 => self.unmount(victim),
-            13 => self.replace_disk(victim, Disk::new(self.machines[victim].disk.view)),
-            14 => self.restore_directory(victim),
-            15 => {
+            11..=13 => self.machines[victim].image = Some(self.machines[victim].disk.clone()),
+            14 => self.unmount(victim),
+            15 => self.replace_disk(victim, Disk::new(self.machines[victim].disk.view)),
+            16 => self.restore_directory(victim),
+            17 => {
                 if let Some(image) = self.machines[victim].image.clone() {
                     self.replace_disk(victim, image);
                 }
             }
-            16 => self.clone_owner(victim),
+            18 => self.clone_owner(victim),
             _ => self.mount_again(victim),
         }
     }
 
+    /// Called when a machine has recorded a takeover, and again when its service first runs.
+    pub(super) fn disturb_successor(&mut self, index: usize) {
+        if !self.is_faulty() || !self.draw.chance(250) {
+            return;
+        }
+        let lasts_s = self.draw.between(1, 60);
+        match self.draw.below(3) {
+            // The service crashes, or the agent does. The next start asks the witnesses again.
+            0 => self.machines[index].stop(),
+            1 => self.cut_power(index, lasts_s),
+            _ => self.fill_disk(index, lasts_s),
+        }
+    }
+
+    fn fill_disk(&mut self, index: usize, lasts_s: u64) {
+        if self.is_full(index) {
+            return;
+        }
+        let machine = &mut self.machines[index];
+        machine.full_until_s = self.now_s + lasts_s;
+        machine.saved_ledger = machine.disk.ledger.clone();
+    }
+
     pub(super) fn cut_power(&mut self, index: usize, lasts_s: u64) {
+        if self.is_full(index) {
+            self.forget_unsaved_claims(index);
+        }
         let machine = &mut self.machines[index];
         machine.stop();
         machine.off_until_s = machine.off_until_s.max(self.now_s + lasts_s);
+    }
+
+    /// To the fleet, that is as if the witness had lost its disk.
+    fn forget_unsaved_claims(&mut self, index: usize) {
+        let machine = &mut self.machines[index];
+        if !machine.disk.ledger.entries().eq(machine.saved_ledger.entries()) {
+            machine.disk.ledger = machine.saved_ledger.clone();
+            self.checker.note_lost_disk(index);
+        }
     }
 
     fn split(&mut self, lasts_s: u64) {
@@ -92,5 +128,6 @@ impl World {
             disk.directory = self.machines[index].disk.directory;
         }
         self.machines[index].disk = disk;
+        self.machines[index].full_until_s = 0;
     }
 }

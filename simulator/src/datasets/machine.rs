@@ -143,6 +143,9 @@ pub(super) struct Machine {
     pub(super) off_until_s: u64,
     /// It reaches only the others that are cut off.
     pub(super) cut_until_s: u64,
+    pub(super) full_until_s: u64,
+    /// What was on its disk when that last filled up. Later claims are only in its memory.
+    pub(super) saved_ledger: Ledger<FactId>,
     pub(super) clock_ahead_s: i64,
     /// The data disk, while it is not mounted.
     pub(super) unmounted: Option<Directory>,
@@ -159,6 +162,8 @@ impl Machine {
             has_news: true,
             off_until_s: if has_joined { 0 } else { u64::MAX },
             cut_until_s: 0,
+            full_until_s: 0,
+            saved_ledger: Ledger::default(),
             clock_ahead_s: 0,
             unmounted: None,
             image: None,

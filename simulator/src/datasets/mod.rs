@@ -17,10 +17,10 @@ use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::trust::names::ComponentName;
 
 use self::checker::Checker;
-pub use self::checker::Violation;
 use self::machine::{Machine, View};
 use self::network::Message;
 use self::operator::Task;
+use crate::checkers::{Play, Property};
 use crate::generator::Generator;
 
 const MACHINES: usize = 7;
@@ -28,14 +28,19 @@ const FAULTS_END_S: u64 = 900;
 /// This leaves time for the last fault to end, and for a few remedies.
 const END_S: u64 = 1_320;
 
-/// Returns what has gone wrong with this seed.
-pub fn play(seed: u64) -> Vec<Violation> {
+pub fn play(seed: u64) -> Play {
     let mut world = World::new(seed);
     while world.now_s < END_S {
         world.step();
     }
     world.checker.check_end(&world.machines, &world.view);
-    world.checker.violations
+    Play {
+        violations: world.checker.violations,
+        nodes: world.has_joined.into_iter().map(u32::from).sum(),
+        messages: world.arrived,
+        virtual_ms: END_S * 1_000,
+        fingerprint: world.draw.draw(),
+    }
 }
 
 struct World {
@@ -53,6 +58,7 @@ struct World {
     machines: Vec<Machine>,
     /// By the second of their arrival.
     messages: BTreeMap<u64, Vec<Message>>,
+    arrived: u64,
     checker: Checker,
 }
 
@@ -91,6 +97,7 @@ impl World {
             task: Task::None,
             machines,
             messages: BTreeMap::new(),
+            arrived: 0,
             checker,
         }
     }
@@ -99,6 +106,7 @@ impl World {
         self.now_s += 1;
         self.checker.now_s = self.now_s;
         for message in self.messages.remove(&self.now_s).unwrap_or_default() {
+            self.arrived += 1;
             self.deliver(message);
         }
         for index in 0..MACHINES {
@@ -120,7 +128,8 @@ impl World {
             return;
         }
         if !machine.disk.view.members[index] {
-            self.checker.report("S23", format!("machine {index} runs on, and knows that it is retired"));
+            self.checker
+                .report(Property::S23, format!("machine {index} runs on, and knows that it is retired"));
         }
         if self.draw.chance(300) {
             machine.disk.directory.data = self.checker.writes.append(machine.disk.directory.data);
@@ -135,6 +144,11 @@ impl World {
         self.now_s >= self.machines[index].off_until_s
     }
 
+    /// Its service still runs, but nothing can be saved, fetched or started there.
+    fn is_full(&self, index: usize) -> bool {
+        self.now_s < self.machines[index].full_until_s
+    }
+
     fn is_cut_off(&self, index: usize) -> bool {
         self.now_s < self.machines[index].cut_until_s
     }
@@ -143,8 +157,9 @@ impl World {
 #[cfg(test)]
 mod tests {
     fn assert_holds(seeds: std::ops::RangeInclusive<u64>) {
-        let failed =
-            Vec::from_iter(seeds.filter_map(|seed| Some((seed, super::play(seed).into_iter().next()?))));
+        let failed = Vec::from_iter(
+            seeds.filter_map(|seed| Some((seed, super::play(seed).violations.into_iter().next()?))),
+        );
         let lines =
             Vec::from_iter(failed.iter().take(40).map(|(seed, first)| format!("seed {seed}: {first:?}")));
         assert!(failed.is_empty(), "{} seeds fail:\n{}", failed.len(), lines.join("\n"));

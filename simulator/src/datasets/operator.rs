@@ -24,7 +24,7 @@ impl World {
         let fails = self.is_faulty() && self.draw.chance(200);
         match std::mem::replace(&mut self.task, Task::None) {
             Task::Fetch { source, target, snapshot } => {
-                if !fails && self.is_in_reach(source) && self.is_in_reach(target) {
+                if !fails && self.is_in_reach(source) && self.can_take_data(target) {
                     self.put_data(target, Some(&snapshot));
                     self.task = Task::Place { target };
                 }
@@ -40,6 +40,11 @@ impl World {
 
     pub(super) fn is_in_reach(&self, index: usize) -> bool {
         self.view.members[index] && self.is_on(index) && !self.is_cut_off(index)
+    }
+
+    /// A command that would write to a full disk fails, and changes nothing.
+    fn can_take_data(&self, index: usize) -> bool {
+        self.is_in_reach(index) && !self.is_full(index)
     }
 
     fn begin_command(&mut self) {
@@ -76,7 +81,7 @@ impl World {
         if self.view.placed.is_none() {
             self.place(Some(home));
         }
-        if !self.is_in_reach(home) {
+        if !self.can_take_data(home) {
             return;
         }
         self.machines[home].disk.is_stopped = false;
@@ -105,7 +110,7 @@ impl World {
 
     fn other_in_reach(&mut self) -> Option<usize> {
         let others =
-            Vec::from_iter((0..MACHINES).filter(|index| *index != self.home && self.is_in_reach(*index)));
+            Vec::from_iter((0..MACHINES).filter(|index| *index != self.home && self.can_take_data(*index)));
         others.get(self.draw.index(others.len())).copied()
     }
 
@@ -132,14 +137,14 @@ impl World {
     fn restore_in_place(&mut self, index: usize) {
         let snapshots = &self.machines[index].disk.snapshots;
         let Some(snapshot) = snapshots.get(self.draw.index(snapshots.len())).cloned() else { return };
-        if self.is_in_reach(index) && self.machines[index].is_running {
+        if self.can_take_data(index) && self.machines[index].is_running {
             self.put_data(index, Some(&snapshot));
         }
     }
 
     fn import(&mut self) {
         let index = self.draw.index(MACHINES);
-        if self.is_in_reach(index) {
+        if self.can_take_data(index) {
             self.put_data(index, None);
         }
     }
@@ -205,7 +210,7 @@ impl World {
 
     fn purge(&mut self) {
         let home = self.home;
-        if !self.is_in_reach(home) || !self.machines[home].is_running {
+        if !self.can_take_data(home) || !self.machines[home].is_running {
             return;
         }
         let Some(own) = self.machines[home].disk.holding.claim.clone() else { return };

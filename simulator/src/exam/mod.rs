@@ -23,7 +23,7 @@ use crate::checkers::Violation;
 use crate::report::Outcome;
 use crate::scenario::{Act, Scenario};
 use crate::shrink::{Failing, Settings, shrink_with};
-use crate::swarm::{self, RunResult, pool};
+use crate::swarm::{self, RunResult, SmallWorld, pool};
 
 pub use table::table;
 
@@ -45,7 +45,7 @@ pub const OF_DATASETS: [Mutation; 7] = [
 ];
 
 /// The mutations that [`crate::failover`] must catch.
-pub const OF_FAILOVER: [Mutation; 7] = [
+pub const OF_FAILOVER: [Mutation; 8] = [
     Mutation::LostVotesIgnored,
     Mutation::LeaseNotAwaited,
     Mutation::VoteForgotten,
@@ -53,6 +53,7 @@ pub const OF_FAILOVER: [Mutation; 7] = [
     Mutation::StandbysIgnored,
     Mutation::LastWritesUncounted,
     Mutation::DeafOwnerRenews,
+    Mutation::FullStandbyRefuses,
 ];
 
 /// The mutations that scenarios must catch.
@@ -61,6 +62,27 @@ pub fn of_scenarios() -> impl Iterator<Item = &'static Mutation> {
         .iter()
         .filter(|mutation| !OF_SCHEDULES.contains(*mutation) && !OF_DATASETS.contains(*mutation))
         .filter(|mutation| !OF_FAILOVER.contains(*mutation))
+}
+
+/// The small world that must catch a mutation, if scenarios cannot.
+pub fn world_for(mutation: Mutation) -> Option<SmallWorld> {
+    if OF_DATASETS.contains(&mutation) {
+        return Some(SmallWorld::State);
+    }
+    OF_FAILOVER.contains(&mutation).then_some(SmallWorld::Failover)
+}
+
+/// The first of so many seeds with which a small world catches the mutation by an expected property.
+pub fn catch_in(world: SmallWorld, mutation: Mutation, seeds: u64) -> Option<(u64, Violation)> {
+    (1..=seeds).find_map(|seed| {
+        let play = mutations::with(Some(mutation), || world.play(seed));
+        let violation = play.violations.into_iter().find(|violation| is_expected(mutation, violation))?;
+        Some((seed, violation))
+    })
+}
+
+fn is_expected(mutation: Mutation, violation: &Violation) -> bool {
+    mutation.caught_by().contains(&format!("{:?}", violation.property).as_str())
 }
 
 /// The result for one mutation.
@@ -134,8 +156,6 @@ pub fn fault_count(scenario: &Scenario) -> usize {
 
 /// Tries seeds in order until an expected property is violated.
 fn examine(mutation: Mutation, options: ExamOptions, threads: usize) -> Finding {
-    let is_expected =
-        |violation: &&Violation| mutation.caught_by().contains(&format!("{:?}", violation.property).as_str());
     let mut first_sign = None;
     let detection = (1..=options.seeds).find_map(|seed| {
         let scenario = scenario_for(mutation, seed, options.nodes);
@@ -143,7 +163,7 @@ fn examine(mutation: Mutation, options: ExamOptions, threads: usize) -> Finding 
         if end != RunResult::Held {
             first_sign.get_or_insert(seed);
         }
-        let violation = outcome?.violations.iter().find(is_expected)?.clone();
+        let violation = outcome?.violations.into_iter().find(|violation| is_expected(mutation, violation))?;
         Some(Detection { seed, scenario, violation })
     });
     let shrunk = |(detection, budget)| shrink_detection(mutation, detection, Settings { budget, threads });

@@ -8,12 +8,13 @@ use crate::scenario::{Scenario, catalogue};
 use crate::swarm::{self, Extras};
 
 /// Those that need these scenarios.
-pub(super) const MUTATIONS: RangeInclusive<Mutation> = Mutation::SeatGivenTwice..=Mutation::HealthyMoved;
+pub(super) const MUTATIONS: RangeInclusive<Mutation> =
+    Mutation::SeatGivenTwice..=Mutation::MovedReleaseOnTrial;
 
 /// The first seeds play shipped scenarios, and the others are generated.
 pub(super) fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     match (1..)
-        .zip([("exclusive", 7), ("replicas", 12), ("replicas-lose-a-zone", 12)])
+        .zip([("exclusive", 7), ("replicas", 12), ("replicas-lose-a-zone", 12), ("false-start", 7)])
         .find(|(one, _)| *one == seed)
     {
         Some((_, (name, nodes))) => catalogue::named(name, nodes).expect("BUG: it is shipped"),

@@ -4,12 +4,7 @@ use groundswell_protocol::failover::Terms;
 use groundswell_protocol::time::Time;
 
 use super::machine::Machine;
-
-#[derive(Debug)]
-pub struct Violation {
-    pub property: &'static str,
-    pub what: String,
-}
+use crate::checkers::{Property, Violation};
 
 pub(super) struct Checker {
     terms: Terms,
@@ -27,21 +22,22 @@ impl Checker {
         let former = std::mem::replace(&mut self.last_writer, index);
         let last_write = std::mem::replace(&mut self.last_write, now);
         if last_write == now {
-            self.report("S25", format!("at {now:?} machine {index} writes beside machine {former}"));
+            self.report(now, Property::S25, format!("machine {index} writes beside machine {former}"));
         }
         let lost = last_write.since(machine.data.unwrap_or_default());
         if lost > self.terms.lose_at_most && !machine.is_restored {
             self.report(
-                "S26",
-                format!("at {now:?} machine {index} lacks {lost:?} of what machine {former} wrote"),
+                now,
+                Property::S26,
+                format!("machine {index} lacks {lost:?} of what machine {former} wrote"),
             );
         }
     }
 
     /// Keeps the first violation of each property.
-    pub(super) fn report(&mut self, property: &'static str, what: String) {
+    pub(super) fn report(&mut self, now: Time, property: Property, what: String) {
         if self.violations.iter().all(|known| known.property != property) {
-            self.violations.push(Violation { property, what });
+            self.violations.push(Violation { property, at_ms: now.0, machine: None, what });
         }
     }
 }

@@ -18,7 +18,7 @@ impl World {
             self.draw.index(self.machines.len())
         };
         let machine = &mut self.machines[victim];
-        match self.draw.below(14) {
+        match self.draw.below(17) {
             0 | 1 => machine.cut_power(until),
             2 => machine.kill_agent(until),
             3 => machine.silent_until = machine.silent_until.max(until),
@@ -35,6 +35,9 @@ impl World {
                     self.machines[other].reinstall(until, &mut self.draw);
                 }
             }
+            13 => machine.unwritable_until = until,
+            14 => machine.down_until = until,
+            15 => self.fill_disks(|index| index != victim, until),
             _ => self.retire(victim),
         }
     }
@@ -42,11 +45,42 @@ impl World {
     /// The former owner comes back just when the winner has told nobody yet.
     pub(super) fn disturb_election(&mut self, winner: usize) {
         if !self.draw.chance(400) {
-            return;
+            return self.disturb_successor(winner);
         }
         self.cuts.clear();
         let until = self.now + Span::seconds(self.draw.between(1, 60));
         self.isolate(&[winner], until);
+    }
+
+    /// Called when a machine has won an election, and again at its first write.
+    pub(super) fn disturb_successor(&mut self, index: usize) {
+        if !self.draw.chance(400) {
+            return;
+        }
+        let until = self.now + Span::seconds(self.draw.between(1, 90));
+        if self.draw.chance(250) {
+            self.machines[index].full_until = until;
+        } else {
+            self.crash_somehow(index, until);
+        }
+    }
+
+    /// The service, the agent or the whole machine is gone until then.
+    pub(super) fn crash_somehow(&mut self, index: usize, until: Time) {
+        let machine = &mut self.machines[index];
+        match self.draw.below(3) {
+            0 => machine.down_until = until,
+            1 => machine.kill_agent(until),
+            _ => machine.cut_power(until),
+        }
+    }
+
+    pub(super) fn fill_disks(&mut self, is_meant: impl Fn(usize) -> bool, until: Time) {
+        for (index, machine) in self.machines.iter_mut().enumerate() {
+            if is_meant(index) {
+                machine.full_until = until;
+            }
+        }
     }
 
     pub(super) fn reboot(&mut self, index: usize, until: Time) {

@@ -2,13 +2,15 @@
 
 use std::cell::RefCell;
 
-use groundswell_protocol::failover::{Binding, CopyId, Participant, Situation, Stored, Terms};
+use groundswell_protocol::failover::{Binding, CopyId, LEASE, Participant, Situation, Stored, Terms};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::{GROUP, SNAPSHOT_EVERY};
 use crate::generator::Generator;
+
+const GIVE_WAY_MARGIN: Span = Span::seconds(5);
 
 /// What operators have signed. Each machine learns it in its own time.
 #[derive(Clone)]
@@ -41,7 +43,12 @@ pub(super) struct Machine {
     pub(super) is_leaving: bool,
     /// Its agent is dead or frozen.
     pub(super) silent_until: Time,
+    /// Its service has crashed, and is being started again.
+    pub(super) down_until: Time,
+    /// Only the participant's record is written, whose space is reserved.
     pub(super) full_until: Time,
+    /// Not even that is, as on a file system that cannot overwrite in place.
+    pub(super) unwritable_until: Time,
 }
 
 pub(super) fn key(index: usize) -> KeyPair {
@@ -73,7 +80,9 @@ impl Machine {
             snapshot_at: Time(0),
             is_leaving: false,
             silent_until: Time(0),
+            down_until: Time(0),
             full_until: Time(0),
+            unwritable_until: Time(0),
         }
     }
 
@@ -86,7 +95,22 @@ impl Machine {
     }
 
     pub(super) fn is_writing(&self, now: Time) -> bool {
-        self.data.is_some() && self.clock(now) < self.lease_until
+        self.data.is_some() && self.clock(now) < self.lease_until && now >= self.down_until
+    }
+
+    /// Whether it can make, fetch and restore copies.
+    pub(super) fn has_room(&self, now: Time) -> bool {
+        now >= self.full_until.max(self.unwritable_until)
+    }
+
+    /// An owner with a full disk falls silent just before its standbys stop being ready, so that one takes over.
+    pub(super) fn gives_way(&self, now: Time) -> bool {
+        let has_successor = self.participant.is_owner()
+            && self.participant.record().is_some_and(|record| !record.ready.is_empty());
+        let is_last_chance = self.copies.last().is_none_or(|(_, made)| {
+            self.clock(now) + LEASE + GIVE_WAY_MARGIN > *made + self.documents.terms.lose_at_most
+        });
+        now < self.full_until && has_successor && is_last_chance
     }
 
     /// Gives the participant an input, and then keeps the guard's deadline as an agent does.
@@ -98,15 +122,17 @@ impl Machine {
         let documents = &self.documents;
         let mut candidates = documents.environment.clone();
         candidates.retain(|node| *node != self.node);
+        // A standby that could not restore its copy does not offer it.
+        let held = self.held.filter(|_| self.has_room(now));
         let situation = Situation {
             now: self.clock(now),
             unix_ms: now.0,
             store: &|stored| {
-                let has_room = now >= self.full_until;
-                if has_room {
+                let is_writable = now >= self.unwritable_until;
+                if is_writable {
                     self.disk.replace(stored.clone());
                 }
-                has_room
+                is_writable
             },
             terms: Some(documents.terms),
             signed: Some((documents.home, documents.binding)),
@@ -117,11 +143,12 @@ impl Machine {
             voters: &documents.members,
             look_every: Span::seconds(5),
             copies: &self.copies,
-            held: self.held,
+            held,
             is_verified: true,
             is_unfit: false,
             is_data_accepted: self.is_restored,
-            is_stopped: !self.is_writing(now),
+            // A service that has crashed comes back without asking.
+            is_stopped: self.data.is_none() || self.clock(now) >= self.lease_until,
             is_leaving: self.is_leaving,
         };
         let output = input(&mut self.participant, &situation);
@@ -135,7 +162,7 @@ impl Machine {
     }
 
     pub(super) fn snapshot_if_due(&mut self, now: Time) {
-        if !self.is_writing(now) || now < self.snapshot_at.max(self.full_until) {
+        if !self.is_writing(now) || now < self.snapshot_at || !self.has_room(now) {
             return;
         }
         self.snapshot_at = now + SNAPSHOT_EVERY;
@@ -143,7 +170,7 @@ impl Machine {
     }
 
     pub(super) fn restore_if_due(&mut self, now: Time) {
-        if self.participant.may_restore() {
+        if self.participant.may_restore() && self.has_room(now) {
             self.data = self.held.map(|copy| Time(copy.unix_ms));
             self.is_restored = false;
             self.drive(now, Participant::note_restored);

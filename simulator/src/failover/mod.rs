@@ -1,4 +1,4 @@
-//! Plays a service with failover on the core's participants, and checks S25, S26 and L10.
+//! Plays a service with failover on the core's participants, and checks S25, S26, L10 and L13.
 //!
 //! It has a small world of its own, in which the data is just the time of its latest write. After the random faults,
 //! each play ends with the same drills, which show what must and must not cause a failover.
@@ -16,8 +16,8 @@ use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 
 use self::checker::Checker;
-pub use self::checker::Violation;
 use self::machine::{Documents, Machine};
+use crate::checkers::Play;
 use crate::generator::Generator;
 
 const GROUP: GroupId = GroupId(1);
@@ -25,8 +25,7 @@ const STEP: Span = Span::milliseconds(250);
 const SNAPSHOT_EVERY: Span = Span::seconds(15);
 const FAULTS_S: u64 = 20 * 60;
 
-/// Returns what has gone wrong with this seed.
-pub fn play(seed: u64) -> Vec<Violation> {
+pub fn play(seed: u64) -> Play {
     let mut world = World::new(seed);
     world.run_for(Span::seconds(40));
     world.is_faulty = true;
@@ -36,7 +35,13 @@ pub fn play(seed: u64) -> Vec<Violation> {
     }
     world.is_faulty = false;
     world.run_drills();
-    world.checker.violations
+    Play {
+        violations: world.checker.violations,
+        nodes: u32::try_from(world.machines.len()).expect("BUG: the fleet is small"),
+        messages: world.arrived,
+        virtual_ms: world.now.0,
+        fingerprint: world.draw.draw(),
+    }
 }
 
 struct Message {
@@ -57,6 +62,7 @@ struct World {
     /// Until when nothing gets from the first machine to the second.
     cuts: BTreeMap<(usize, usize), Time>,
     messages: BTreeMap<Time, Vec<Message>>,
+    arrived: u64,
     checker: Checker,
 }
 
@@ -87,6 +93,7 @@ impl World {
             machines,
             cuts: BTreeMap::new(),
             messages: BTreeMap::new(),
+            arrived: 0,
             checker: Checker::new(terms),
         }
     }
@@ -101,6 +108,7 @@ impl World {
     fn step(&mut self) {
         self.now = self.now + STEP;
         for message in self.messages.remove(&self.now).unwrap_or_default() {
+            self.arrived += 1;
             self.deliver(message);
         }
         if self.now.0.is_multiple_of(1000) {
@@ -108,12 +116,16 @@ impl World {
                 self.work(index);
             }
         }
+        let former_writer = self.checker.last_writer;
         for (index, machine) in self.machines.iter_mut().enumerate() {
             if machine.is_writing(self.now) {
                 self.checker.note_write(self.now, index, machine);
                 machine.data = Some(self.now);
                 machine.is_restored = false;
             }
+        }
+        if self.is_faulty && self.checker.last_writer != former_writer {
+            self.disturb_successor(self.checker.last_writer);
         }
     }
 
@@ -143,7 +155,7 @@ impl World {
         let can_fetch = self.machines[owner].is_awake(self.now)
             && !self.is_cut(index, owner)
             && !self.is_cut(owner, index)
-            && self.now >= standby.full_until;
+            && standby.has_room(self.now);
         if can_fetch
             && standby.participant.is_standby()
             && let Some((copy, _)) = self.machines[owner].copies.last().copied()
@@ -153,10 +165,17 @@ impl World {
     }
 
     fn tick(&mut self, index: usize) {
+        if self.machines[index].gives_way(self.now) {
+            return;
+        }
         let was_owner = self.machines[index].participant.is_owner();
         let requests = self.machines[index].drive(self.now, Participant::tick);
         if self.is_faulty && !was_owner && self.machines[index].participant.is_owner() {
             self.disturb_election(index);
+        }
+        // An agent that has just crashed sends nothing.
+        if !self.machines[index].is_awake(self.now) {
+            return;
         }
         for request in requests {
             let Some(to) = self.machines.iter().position(|machine| machine.node == request.to) else {
@@ -210,7 +229,7 @@ impl World {
 mod tests {
     fn assert_holds(seeds: std::ops::RangeInclusive<u64>) {
         for seed in seeds {
-            let violations = super::play(seed);
+            let violations = super::play(seed).violations;
             assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
         }
     }

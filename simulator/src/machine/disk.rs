@@ -69,7 +69,7 @@ impl Disk {
     /// Finishes the commit in progress.
     pub fn commit(&mut self) -> Option<Commit> {
         let writes = self.committing.take()?;
-        if self.rejects_writes()
+        if self.rejects_records()
             && let Some(first) = writes.iter().chain(&self.waiting).find_map(Write::id)
         {
             self.waiting.clear();
@@ -106,7 +106,7 @@ impl Disk {
         self.waiting.clear();
         let mode = generator.below(3);
         let draw = generator.draw();
-        let writes = self.committing.take().filter(|_| !self.rejects_writes()).unwrap_or_default();
+        let writes = self.committing.take().filter(|_| !self.rejects_records()).unwrap_or_default();
         let survive = match mode {
             0 => 0,
             1 => writes.len(),
@@ -164,8 +164,13 @@ impl Disk {
         self.faults.contains(&DiskFault::Forgets)
     }
 
-    pub fn rejects_writes(&self) -> bool {
-        self.broken || self.is_full() || self.faults.contains(&DiskFault::Refuses)
+    /// Records have space reserved, so a full disk still takes them (L13).
+    pub fn rejects_records(&self) -> bool {
+        self.broken || self.faults.contains(&DiskFault::Refuses)
+    }
+
+    pub fn rejects_files(&self) -> bool {
+        self.rejects_records() || self.is_full()
     }
 
     pub fn is_full(&self) -> bool {
@@ -281,10 +286,10 @@ mod tests {
         disk.inject_fault(DiskFault::Full);
         disk.inject_fault(DiskFault::Slow(50));
         disk.write(boot(1, 1));
-        assert!(matches!(disk.commit(), Some(Commit::Failed(1))));
-        assert_eq!((disk.is_full(), disk.slowdown()), (true, 50));
+        assert!(matches!(disk.commit(), Some(Commit::Done(Some(1), _))), "records have space reserved");
+        assert_eq!((disk.rejects_files(), disk.slowdown()), (true, 50));
         disk.clear_fault(DiskFault::Full);
         disk.clear_fault(DiskFault::Slow(50));
-        assert_eq!((disk.rejects_writes(), disk.slowdown()), (false, 1));
+        assert_eq!((disk.rejects_files(), disk.slowdown()), (false, 1));
     }
 }

@@ -279,7 +279,7 @@ impl Outcome {
 
     fn check_results(&self) -> String {
         let violated = |p: &Property| self.violations.iter().any(|v| v.property == *p);
-        let text: Vec<String> = Property::ALL
+        let text: Vec<String> = Property::OF_SCENARIOS
             .iter()
             .map(|p| if violated(p) { format!("{p:?} VIOLATED") } else { format!("{p:?} ok") })
             .collect();

@@ -76,6 +76,7 @@ shipped![
     "replicas",
     "replicas-lose-a-zone",
     "exclusive",
+    "false-start",
     "migration",
     "few-links",
     "lost-tenth",

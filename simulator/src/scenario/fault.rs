@@ -142,6 +142,15 @@ pub enum Fault {
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
+    /// A replica that comes to one of the machines after its release is done crashes at once, and fails its probes.
+    FalseStart {
+        who: Whom,
+        /// Milliseconds until its restarts succeed, unless the fault ends sooner.
+        #[serde(with = "Written::<Milliseconds>")]
+        back_after: u64,
+        #[serde(with = "Written::<Milliseconds>")]
+        lasts: u64,
+    },
     /// Machines are linked only to liars, which filter their traffic.
     Eclipse {
         who: Whom,
@@ -155,7 +164,7 @@ pub enum Fault {
 pub enum DiskFault {
     /// Every write fails.
     Refuses,
-    /// No space for records or release data.
+    /// No space for release data. Records have theirs reserved.
     Full,
     /// Slower by this factor.
     Slow(u32),
@@ -232,6 +241,7 @@ impl Fault {
             | Self::CrashPoint { lasts, .. }
             | Self::OtherVersion { lasts, .. }
             | Self::Degrade { lasts, .. }
+            | Self::FalseStart { lasts, .. }
             | Self::Eclipse { lasts, .. } => *lasts,
         }
     }
@@ -251,6 +261,7 @@ impl Fault {
             | Self::CrashPoint { who, .. }
             | Self::OtherVersion { who, .. }
             | Self::Degrade { who, .. }
+            | Self::FalseStart { who, .. }
             | Self::Eclipse { who, .. } => vec![who],
         }
     }
@@ -269,6 +280,7 @@ impl Fault {
             | Self::CrashPoint { who, .. }
             | Self::OtherVersion { who, .. }
             | Self::Degrade { who, .. }
+            | Self::FalseStart { who, .. }
             | Self::Eclipse { who, .. } => (who, None),
         };
         one.0.iter().chain(other.into_iter().flat_map(|whom| &whom.0)).copied()

@@ -104,5 +104,14 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
             steps.push((at + draw.between(100, 30_000), Act::Drain { who, lift: true }));
         }
     }
+    if draw.chance(500) {
+        let who = Selector::OfFleet(1000).into();
+        let fault = Fault::FalseStart {
+            who,
+            back_after: draw.between(1_000, 30_000),
+            lasts: draw.between(10_000, 120_000),
+        };
+        steps.push((draw.between(5_000, 60_000), Act::Fault(fault)));
+    }
     scenario.steps.extend(steps.into_iter().map(|(at, act)| Step { when: When::At(at), act }));
 }

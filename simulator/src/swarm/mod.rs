@@ -5,6 +5,7 @@
 mod crash;
 pub(crate) mod pool;
 mod result;
+mod small_world;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::world::World;
 use crate::world::fingerprint::{DescribedEvent, RunOptions};
 
 pub use result::{RunResult, worst_exit_code};
+pub use small_world::SmallWorld;
 
 /// The default range of fleet sizes.
 pub const SIZES: &str = "4..12";
@@ -46,6 +48,8 @@ pub struct SeedBatch {
     /// Range from which each scenario draws its fleet size.
     pub sizes: RangeInclusive<u32>,
     pub extras: Extras,
+    /// It takes the place of scenarios, with their sizes and extras.
+    pub small_world: Option<SmallWorld>,
     /// Whether each is played twice and compared.
     pub twice: bool,
     /// Whether to go on after a failure.
@@ -159,7 +163,18 @@ impl SeedBatch {
         runs
     }
 
+    /// The command that reproduces a seed's run.
+    pub fn command(&self, seed: u64) -> String {
+        match self.small_world {
+            Some(world) => world.command(seed),
+            None => command(seed, &self.sizes, self.extras),
+        }
+    }
+
     fn run_seed(&self, seed: u64) -> SeedRun {
+        if let Some(world) = self.small_world {
+            return world.run_seed(seed, self.twice);
+        }
         let scenario = generate(seed, &self.sizes, self.extras);
         let nodes = scenario.nodes;
         let (end, outcome) = play(&scenario, seed, self.twice);
@@ -180,6 +195,7 @@ mod tests {
             seeds: 4,
             sizes: 4..=5,
             extras: Extras::default(),
+            small_world: None,
             twice: true,
             keep_going: true,
             threads,

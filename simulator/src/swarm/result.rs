@@ -29,7 +29,11 @@ const WORST_FIRST: [u8; 4] = [EXIT_UNSAFE, EXIT_CRASHED, EXIT_DIFFERS, EXIT_STUC
 impl RunResult {
     /// The result of a run that did not panic.
     pub fn of(outcome: &Outcome) -> Self {
-        let worst = outcome.violations.iter().min_by_key(|v| (!v.property.is_safety(), v.at_ms));
+        Self::of_violations(&outcome.violations)
+    }
+
+    pub(super) fn of_violations(violations: &[Violation]) -> Self {
+        let worst = violations.iter().min_by_key(|v| (!v.property.is_safety(), v.at_ms));
         worst.map_or(Self::Held, |Violation { property, at_ms, what, .. }| Self::Breached {
             property: *property,
             at_ms: *at_ms,

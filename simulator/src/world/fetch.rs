@@ -430,7 +430,7 @@ impl World {
         fetch.flows.remove(&flow);
         fetch.locality.record_progress(time(self.now));
         let component = fetch.work.component.clone();
-        if machine.disk.rejects_writes() {
+        if machine.disk.rejects_files() {
             return self.fail_fetch_on_disk_error(node, rollout);
         }
         let slots = machine.slots_of(&component);
@@ -508,7 +508,7 @@ impl World {
         }
         let machine = &mut self.machines[node as usize];
         let Some(fetch) = machine.fetching.get(&rollout) else { return };
-        if machine.disk.rejects_writes() {
+        if machine.disk.rejects_files() {
             return self.fail_fetch_on_disk_error(node, rollout);
         }
         let component = fetch.work.component.clone();

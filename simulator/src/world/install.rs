@@ -36,7 +36,7 @@ impl World {
         if !machine.staging.remove(&work.rollout) {
             return;
         }
-        let refuses = machine.disk.rejects_writes();
+        let refuses = machine.disk.rejects_files();
         let full = machine.disk.is_full();
         let slots = machine.slots_of(&work.component);
         let outcome = if full {
@@ -69,6 +69,9 @@ impl World {
         if let Some(current) = current.filter(|_| current != tree) {
             let slots = &self.machines[node as usize].slots;
             self.checkers.check_revert_order(self.now, node, current, &|of| slots.get(of)?.active);
+        }
+        if let (Some(current), None) = (current, tree) {
+            self.check_supervision(node, current);
         }
         self.switch_later(node, component, tree);
     }
@@ -110,6 +113,9 @@ impl World {
         };
         if slots.active.is_none() {
             self.end_replica(node, &component);
+        }
+        if let Some(tree) = tree.filter(|_| changed && outcome.is_ok()) {
+            self.note_arrival(node, before, tree);
         }
         if (changed || self.replicas.has(&component)) && outcome.is_ok() {
             if changed && before == Some(self.releases[self.scenario.goal.release()].tree) {
@@ -187,12 +193,14 @@ impl World {
         let spoiled = machine.state_corrupted;
         let since = machine.running_since.get(component).copied();
         let running = self.now.milliseconds_since(since.unwrap_or(self.now));
+        let is_down =
+            self.replicas.arrivals.contains(&(node, tree)) && self.faults.spoil_start(node, running);
         let Some(probing) = self.machines[node as usize].probing.get_mut(component) else { return };
         if probing.serial != *serial {
             return;
         }
         let class = self.fleet.labels.get(node as usize).map_or("", |labels| labels.class.as_str());
-        let passes = !spoiled && health.condition(node, class, running).passes_probes;
+        let passes = !spoiled && !is_down && health.condition(node, class, running).passes_probes;
         let report = probing.record_result(self.now, passes);
         let next = self.now.after_milliseconds(probing.period);
         if let Some(report) = report {

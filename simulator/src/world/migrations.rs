@@ -157,7 +157,7 @@ impl World {
         let file = self.migrations.stored.entry(node).or_default();
         let book = self.migrations.books.entry(node).or_insert_with(|| Book::restore(now, file.clone()));
         let store = |stored| {
-            if self.machines[node as usize].disk.rejects_writes() {
+            if self.machines[node as usize].disk.rejects_records() {
                 return Err(());
             }
             *file = stored;

@@ -116,7 +116,7 @@ impl World {
                 }
                 // Handling that input may have hit a crash point.
                 let disk = &self.machines[node as usize].disk;
-                // A full disk still deletes, while the core waits to write again.
+                // A disk that refuses writes still deletes, while the core waits to write again.
                 if last.is_some() && self.is_same_boot(node, boot) && disk.is_idle() {
                     self.checkers.on_disk_idle(self.now, node, || disk.records());
                 }

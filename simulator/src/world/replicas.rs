@@ -1,4 +1,4 @@
-//! The world's side of replicas: which processes run where, an operator's directives, and S15, S16, S27, L7 and L8.
+//! The world's side of replicas: which processes run where, an operator's directives, and S15, S16, S27, L7, L8 and L12.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +57,8 @@ pub(super) struct Replicas {
     components: BTreeMap<ComponentName, Placed>,
     /// The latest in each register.
     directives: Vec<Directive>,
+    /// The versions that came to a machine without a replica, when it knew that their release was done.
+    pub(super) arrivals: BTreeSet<(u32, Digest)>,
     /// When a scenario's step or a rollout last did something, or a machine learned of a directive.
     pub(super) disturbed_at: Moment,
     figures: ReplicaFigures,
@@ -196,6 +198,30 @@ impl World {
         }
     }
 
+    /// The release of this version, if it has replicas and the machine knows that it is done.
+    fn done_release_of(&self, node: u32, tree: Digest) -> Option<&Release> {
+        let release = self.releases.iter().find(|one| one.tree == tree && one.spec.replicas.is_some())?;
+        (self.endings.get(&(node, release.rollout)) == Some(&Ending::Done)).then_some(release)
+    }
+
+    /// Called when a machine has switched from `before` to another version.
+    pub(super) fn note_arrival(&mut self, node: u32, before: Option<Digest>, tree: Digest) {
+        if before.is_none() && self.done_release_of(node, tree).is_some() {
+            self.replicas.arrivals.insert((node, tree));
+        } else {
+            self.replicas.arrivals.remove(&(node, tree));
+        }
+    }
+
+    /// L12, when a machine is about to revert from `tree` to nothing.
+    pub(super) fn check_supervision(&mut self, node: u32, tree: Digest) {
+        let Some(release) = self.done_release_of(node, tree) else { return };
+        if self.checkers.is_on_trial(node, release.rollout) && !self.is_liar(node) {
+            let what = format!("gives up {}, which is done and has started here", release.spec.version);
+            self.checkers.record_violation(self.now, Property::L12, Some(node), what);
+        }
+    }
+
     /// A liar that sends another's heartbeat as its own tells the grantors that it needs no seat.
     fn gives_its_seat_away(&self, node: u32) -> bool {
         self.liars.contains(&(node, Lie::Replays))
@@ -318,7 +344,7 @@ impl World {
         let now = self.now;
         let is_up = |node: u32| {
             let machine = &self.machines[node as usize];
-            machine.is_on() && self.must_settle(node) && !machine.disk.rejects_writes()
+            machine.is_on() && self.must_settle(node) && !machine.disk.rejects_files()
         };
         let counts = |node: &u32, grantors: &[u32]| {
             let reached = grantors

@@ -62,6 +62,8 @@ fn usage_errors_are_reported_before_running() {
         (vec!["run", "no-such-file.toml"], "cannot be read"),
         (vec!["run", "calm-day", "--report", "no such folder/page.html"], "directory that exists"),
         (vec!["swarm", "--seeds", "1", "--nodes", "9..4"], "the smaller first"),
+        (vec!["swarm", "--seeds", "1", "--state", "--rules"], "cannot be used with"),
+        (vec!["swarm", "--seeds", "1", "--failover", "--nodes", "4..5"], "cannot be used with"),
         (vec!["swarm", "--seeds", "1", "--from", "not a commit"], "is not a commit"),
         (vec!["spread", "--bytes", "20"], "did you mean 20B?"),
         (vec!["spread", "--nodes", "3", "--sites", "4"], "each with at least one machine"),
@@ -82,6 +84,18 @@ fn a_swarm_starts_at_a_commit_and_its_seeds_can_be_replayed() {
     assert_eq!((object["first"].as_u64(), object["played"].as_u64()), (Some(0x2a), Some(2)));
     let replay = stdout(&swell_sim(&["replay", "42", "--nodes", "4..5", "--quiet"]));
     assert!(replay.contains("again      swell-sim replay 42 --nodes 4..5"), "{replay}");
+}
+
+#[test]
+fn a_swarm_plays_the_worlds_of_state_and_failover_repeatably() {
+    let virtual_ms = ["--state", "--failover"].map(|family| {
+        let swarm = swell_sim(&["swarm", family, "--seeds", "1", "--twice", "--json"]);
+        let object: serde_json::Value = serde_json::from_str(&stdout(&swarm)).expect("one object");
+        assert_eq!((object["ok"].as_bool(), object["played"].as_u64()), (Some(true), Some(1)), "{object}");
+        assert!(object["events"].as_u64() > Some(0), "{object}");
+        object["virtual_ms"].as_u64()
+    });
+    assert_ne!(virtual_ms[0], virtual_ms[1], "both options play the same world");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::report::{EXIT_OK, EXIT_UNSAFE, Outcome};
 
 /// The overall result as CSS class, symbol and text.
 fn verdict(outcome: &Outcome) -> (&'static str, &'static str, String) {
-    let mut violated: Vec<String> = Property::ALL
+    let mut violated: Vec<String> = Property::OF_SCENARIOS
         .iter()
         .filter(|p| outcome.violations.iter().any(|violation| violation.property == **p))
         .map(|property| format!("{property:?}"))
@@ -122,7 +122,7 @@ fn violation_table(out: &mut String, outcome: &Outcome) {
 
 pub(super) fn foot(out: &mut String, outcome: &Outcome, trace: &Trace) {
     out.push_str("<section><h2>Reference</h2><p class=\"about\">The properties that were checked throughout, the plan, and the scenario.</p><ul class=\"properties\">");
-    for property in Property::ALL {
+    for property in Property::OF_SCENARIOS {
         let violated = outcome.violations.iter().any(|violation| violation.property == property);
         let (class, mark) = if violated { ("bad", "✗") } else { ("good", "✓") };
         let _ = write!(out, "<li class=\"{class}\">{mark} {property:?}</li>");

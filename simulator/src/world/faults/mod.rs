@@ -57,6 +57,14 @@ impl Faults {
         })
     }
 
+    /// Whether a replica is down that has come to the machine so many milliseconds ago.
+    pub(super) fn spoil_start(&self, node: u32, running: u64) -> bool {
+        self.ongoing.values().any(|ongoing| {
+            matches!(ongoing.fault, Fault::FalseStart { back_after, .. } if running < back_after)
+                && ongoing.who.binary_search(&node).is_ok()
+        })
+    }
+
     pub(super) fn are_over(&self) -> bool {
         self.ongoing.is_empty()
     }
@@ -103,6 +111,7 @@ impl World {
             | Fault::CrashPoint { who, .. }
             | Fault::OtherVersion { who, .. }
             | Fault::Degrade { who, .. }
+            | Fault::FalseStart { who, .. }
             | Fault::Eclipse { who, .. } => self.resolve_selection(step, who),
         };
         self.calm_since = self.now;
@@ -164,8 +173,8 @@ impl World {
                 who.iter().for_each(|node| self.faults.traps.entry(*node).or_default().push(trap));
             }
             Fault::OtherVersion { .. } => self.faults.versions.begin(step, who),
-            // It is looked up whenever a machine measures.
-            Fault::Degrade { .. } => {}
+            // They are looked up whenever a machine measures or probes.
+            Fault::Degrade { .. } | Fault::FalseStart { .. } => {}
             Fault::Eclipse { .. } => {
                 let victims = self.machine_set(who);
                 let honest =
@@ -198,6 +207,7 @@ impl World {
             Fault::Clog { .. }
             | Fault::Weather { .. }
             | Fault::Degrade { .. }
+            | Fault::FalseStart { .. }
             | Fault::Wipe { .. }
             | Fault::Churn { .. }
             | Fault::Attrition { .. } => {}
