@@ -19,13 +19,15 @@ use crate::placeholders::secret_names;
 use crate::problem::Problem;
 
 const PORTS_MAX: usize = 16;
-const RELEASE_VARIABLES: [&str; 7] = [
+const RELEASE_VARIABLES: [&str; 9] = [
     "SWELL_COMPONENT",
     "SWELL_SLOT",
     "SWELL_VERSION",
     "SWELL_FROM_VERSION",
     "SWELL_TO_VERSION",
     "SWELL_REPLAY_UNIX_MS",
+    "SWELL_REPLAY_BASE_UNIX_MS",
+    "SWELL_REPLAY_LATER_UNIX_MS",
     "SWELL_MODEL_URL",
 ];
 const FOLDER_VARIABLES: [&str; 3] = ["STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY"];
