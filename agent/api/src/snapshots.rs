@@ -1,5 +1,7 @@
 //! Snapshots of a component's state, as the control API shows them.
 
+use std::fmt;
+
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::{DatasetId, Position};
@@ -115,4 +117,40 @@ pub struct SnapshotVerdict {
     pub id: u64,
     /// `None` if it is intact.
     pub damage: Option<String>,
+}
+
+/// The steps by which restored data comes to outlast its machine, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Unsaved {
+    /// It becomes the dataset's next generation when the service may start on it.
+    Start,
+    Snapshot,
+    Copy,
+    /// A failover would bring back what was replaced, or would not take place.
+    Standby,
+}
+
+/// Continues "the restored data".
+impl fmt::Display for Unsaved {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Start => "is not in use",
+            Self::Snapshot => "has no snapshot",
+            Self::Copy => "has no copy",
+            Self::Standby => "is on no standby that could take over",
+        })
+    }
+}
+
+/// How far a machine has come in saving a component's data, since that was last restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saving {
+    pub left: Option<Unsaved>,
+    /// What is in the way. If nothing is left, it says why there are fewer copies than are wanted.
+    pub why: Option<String>,
+    /// The size of the data, at most.
+    pub bytes: u64,
+    /// A release with state runs on the machine, or is bound to it.
+    pub is_in_use: bool,
 }

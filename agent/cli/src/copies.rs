@@ -8,6 +8,7 @@ use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::request;
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
@@ -16,7 +17,7 @@ use groundswell_release::signed::Signed;
 use groundswell_state::copies::member::Line;
 use groundswell_state::copies::{CopyError, Head, StateCopy};
 use groundswell_state::restore_points::gather;
-pub(crate) use groundswell_state::restore_points::{FoundCopy, newest};
+pub(crate) use groundswell_state::restore_points::{FoundCopy, current_copies};
 
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
@@ -56,6 +57,14 @@ impl Survey {
         }
         Self { copies: gather(found), silent }
     }
+}
+
+/// Says why the best that was found of a component's data, which is from `time`, is not to be taken.
+pub(crate) fn undone(component: &ComponentName, time: &str) -> String {
+    format!(
+        "the data of {component} was restored or taken over, and nothing that answers has the result; the newest that was \
+         found is from {time}, and may have writes that were undone"
+    )
 }
 
 pub(crate) fn owner_of(head: &Head) -> Machine {

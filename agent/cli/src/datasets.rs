@@ -13,10 +13,13 @@ use groundswell_protocol::state::{Claim, Ledger};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::signed::open_claim;
+use groundswell_state::restore_points::FoundCopy;
 use groundswell_terminal::failure::{CliError, Code};
 
 use crate::catalog::Agent;
+use crate::daemon::Daemon;
 use crate::members::may_answer;
 
 /// In a larger audience, the others count as silent.
@@ -24,6 +27,44 @@ const ASKED_FOR_STATE_MAX: usize = 256;
 
 fn has_half_answered(witnesses: &[NodeId], answered: &BTreeSet<NodeId>) -> bool {
     witnesses.iter().filter(|witness| !answered.contains(witness)).count() <= witnesses.len() / 2
+}
+
+/// Returns the newest claim to each of the component's datasets that `members` know.
+pub(crate) fn claims_of(component: &ComponentName, daemon: &Daemon, members: &[NodeId]) -> Vec<Claim> {
+    let request = request::Datasets { component: Some(component.clone()), claims: Vec::new() };
+    let answers =
+        daemon.ask_each(members, &request).into_iter().flat_map(|(_, answer)| answer.unwrap_or_default());
+    newest_claims(answers.filter_map(|signed| open_claim(&signed)))
+}
+
+/// Returns the newest claim to each dataset of `copies`, among those that were `saved` and those that the witnesses
+/// know. The `silent` are not asked.
+pub(crate) fn claims_for(
+    copies: &[FoundCopy],
+    saved: Vec<Claim>,
+    silent: &[NodeId],
+    daemon: &Daemon,
+) -> Vec<Claim> {
+    // An agent without documents knows no witnesses.
+    let bundle = daemon.bundle().ok();
+    let census = bundle.as_ref().and_then(FleetBundle::census);
+    let mut witnesses =
+        census.map(|census| Committee::Witnesses.members_everywhere(census)).unwrap_or_default();
+    witnesses.retain(|witness| !silent.contains(witness));
+
+    let mut claims = saved;
+    for component in BTreeSet::from_iter(copies.iter().map(|found| &found.copy.head.component)) {
+        claims.extend(claims_of(component, daemon, &witnesses));
+    }
+    newest_claims(claims)
+}
+
+fn newest_claims(claims: impl IntoIterator<Item = Claim>) -> Vec<Claim> {
+    let mut ledger = Ledger::default();
+    for claim in claims {
+        ledger.merge(claim, ());
+    }
+    ledger.entries().map(|(claim, ())| claim.clone()).collect()
 }
 
 /// What is known of the data of one component that is bound to machines.
@@ -100,6 +141,10 @@ impl Datasets {
     pub(crate) fn new(mut claims: Vec<Claim>) -> Self {
         claims.retain(|claim| claim.is_bound);
         Self { claims }
+    }
+
+    pub(crate) fn claims(&self) -> &[Claim] {
+        &self.claims
     }
 
     pub(crate) fn is_owner(&self, node: &NodeId) -> bool {

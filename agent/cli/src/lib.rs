@@ -121,6 +121,7 @@ mod replicas;
 pub mod risks;
 mod rollback;
 mod rollout;
+mod saving;
 mod secret_readers;
 mod secrets_key;
 mod settings;

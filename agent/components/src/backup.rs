@@ -4,10 +4,13 @@
 use std::time::Duration;
 
 use groundswell_api::components::Action;
+use groundswell_api::snapshots::Unsaved;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
 use groundswell_running::service::lease::LeaseFile;
 use groundswell_running::service::watcher::Deadline;
+use groundswell_state::dataset::DatasetRecord;
+use groundswell_state::restore_points::{Copied, OwnData};
 use groundswell_state::snapshots::{Limits, Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
 use tokio::task::JoinHandle;
@@ -27,6 +30,12 @@ const FIRST_AFTER: Duration = Duration::from_secs(30);
 const FIRST_FOR_STANDBYS: Duration = Duration::from_millis(1_500);
 /// The pause after a skipped snapshot doubles, since each attempt may copy all of the state in vain.
 const RETRY_FIRST: Duration = Duration::from_secs(60);
+/// Until restored data has a snapshot, the loss of the machine may undo the restore.
+const RETRY_FIRST_IF_RESTORED: Duration = Duration::from_secs(2);
+/// Restored data needs a snapshot even if there is no schedule, so attempts at that have this interval.
+const INTERVAL_IF_RESTORED: Duration = Duration::from_secs(300);
+/// How often a schedule looks for restored data without any job, as when a service starts once its witnesses answer.
+const LOOK_EVERY: Duration = Duration::from_secs(15);
 const RETRY_INTERVALS_MAX: u32 = 3;
 /// How long a job waits for an interrupted snapshot, which may hang in a sync.
 const INTERRUPTION_WAIT: Duration = Duration::from_secs(5);
@@ -113,6 +122,9 @@ pub(crate) struct Schedule {
     under_way: Option<UnderWay>,
     /// It had a failover's lease at the last look.
     was_leased: bool,
+    /// Its data was restored, and has no snapshot yet.
+    is_unsaved: bool,
+    look_at: Option<Instant>,
 }
 
 /// A snapshot in the background, so that the component is probed and healed meanwhile.
@@ -124,7 +136,15 @@ struct UnderWay {
 
 impl Schedule {
     pub(crate) fn new(copies: Copies) -> Self {
-        Self { copies, due: None, retry_pause: None, under_way: None, was_leased: false }
+        Self {
+            copies,
+            due: None,
+            retry_pause: None,
+            under_way: None,
+            was_leased: false,
+            is_unsaved: false,
+            look_at: None,
+        }
     }
 
     /// Interrupts a snapshot for a job that may stop the service or change its state.
@@ -135,6 +155,8 @@ impl Schedule {
                 // A switch makes a snapshot itself, and the new version may cure what made others fail.
                 self.retry_pause = None;
                 self.due = None;
+                self.is_unsaved = false;
+                self.look_at = None;
             }
             Job::Act(..)
             | Job::BackUp(..)
@@ -155,6 +177,22 @@ impl Schedule {
         drop(stop);
         let _ = timeout(INTERRUPTION_WAIT, task).await;
         self.due = None;
+        self.is_unsaved = false;
+        self.look_at = None;
+    }
+
+    /// Makes a snapshot due at once if a move, a takeover or a rollback has brought data that has none.
+    async fn look_for_restore(&mut self, installed: &Installation) {
+        if self.look_at.is_some_and(|at| Instant::now() < at) {
+            return;
+        }
+        self.look_at = Some(Instant::now() + LOOK_EVERY);
+        let is_unsaved = lacks_snapshot_of_restore(installed).await;
+        if is_unsaved && !self.is_unsaved {
+            self.retry_pause = None;
+            self.due = Some(Instant::now());
+        }
+        self.is_unsaved = is_unsaved;
     }
 
     /// Shows how the snapshot in the background went, if it has ended.
@@ -163,8 +201,10 @@ impl Schedule {
         let saved = ended.task.await.unwrap_or_else(|panic| Err(WorkError::Failed(format!("BUG: {panic}"))));
         if saved.is_ok() {
             self.retry_pause = None;
+            self.look_at = None;
         } else {
-            let pause = self.retry_pause.map_or(RETRY_FIRST, |pause| pause.saturating_mul(2));
+            let first = if self.is_unsaved { RETRY_FIRST_IF_RESTORED } else { RETRY_FIRST };
+            let pause = self.retry_pause.map_or(first, |pause| pause.saturating_mul(2));
             let pause = pause.min(ended.interval.saturating_mul(RETRY_INTERVALS_MAX));
             self.retry_pause = Some(pause);
             self.due = Some(Instant::now() + pause);
@@ -184,9 +224,14 @@ impl Schedule {
         let Some(version) = processes.running() else { return };
         let is_held = component.installed().outbox().status().held.is_some();
         if is_held || (version.definition.has_process() && !processes.is_running()) {
+            self.look_at = None;
             return;
         }
-        let own_interval = snapshot_interval(&version.definition, self.copies);
+        if version.definition.state.is_some() {
+            self.look_for_restore(component.installed()).await;
+        }
+        let own_interval = snapshot_interval(&version.definition, self.copies)
+            .or(self.is_unsaved.then_some(INTERVAL_IF_RESTORED));
         let Some(interval) = failover_interval(component.installed(), version).or(own_interval) else {
             show_problem(component.installed(), None);
             return;
@@ -226,6 +271,19 @@ impl Schedule {
         take_scheduled_snapshot(component, &version).await;
         self.due = Some(Instant::now() + interval);
     }
+}
+
+async fn lacks_snapshot_of_restore(installed: &Installation) -> bool {
+    let data = installed.data().to_owned();
+    let name = installed.config().name.clone();
+    let snapshots = installed.snapshots();
+    let looked = blocking(move || {
+        let Ok(record) = DatasetRecord::read(&data, &name) else { return false };
+        let Ok(snapshots) = snapshots.list() else { return false };
+        let own = OwnData { holding: &record.holding, snapshots: &snapshots };
+        own.was_restored() && own.unsaved(Copied::NotWanted) == Some(Unsaved::Snapshot)
+    });
+    looked.await.unwrap_or(false)
 }
 
 /// State that moves with another component's failover must meet its bound too. It takes the shortest interval of all
@@ -270,11 +328,6 @@ fn first_pause(installed: &Installation, interval: Duration) -> Duration {
     }
     let snapshots = installed.snapshots().list().unwrap_or_default();
     let is_own = |snapshot: &&Snapshot| !matches!(snapshot.reason, Reason::Fetched | Reason::BeforeRestore);
-    // Until a restore has a copy, the loss of the machine would undo it.
-    let restored = snapshots.last().filter(|last| last.reason == Reason::BeforeRestore);
-    if let Some(replaced) = restored {
-        return FIRST_AFTER.min(interval).saturating_sub(time_since(replaced.unix_ms));
-    }
     if let Some(newest) = snapshots.iter().rfind(is_own) {
         return interval.saturating_sub(time_since(newest.unix_ms));
     }

@@ -724,6 +724,7 @@ impl Installation {
             status.reads.clone_from(&definition.config);
             status.reads.extend(variables_source);
             status.snapshot_interval = definition.snapshot_interval();
+            status.has_state = definition.state.is_some();
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
             status.leaves_state_undeclared = current.is_some() && definition.leaves_state_undeclared();
             status.excluded_state = definition.state.iter().flat_map(|state| state.exclude.clone()).collect();

@@ -219,6 +219,19 @@ impl OneOffs {
         let _ = answer.send(outcome);
     }
 
+    /// Stops all commands, and reports them as failed. They would go on writing to data that a restore replaces.
+    pub(crate) async fn stop_for_restore(&mut self, installed: &mut Installation) {
+        std::mem::take(&mut self.stop).cancel();
+        while let Some(joined) = self.running.join_next().await {
+            let Ok(mut ended) = joined else { continue };
+            if ended.outcome.is_err() {
+                let why = format!("{} was stopped, since its data is being restored", ended.name);
+                ended.outcome = Err(WorkError::Failed(why));
+            }
+            self.report(installed, ended).await;
+        }
+    }
+
     /// Stops all commands and answers nobody, so a migration is repeated.
     pub(crate) async fn close(&mut self) {
         self.stop.cancel();

@@ -268,7 +268,33 @@ impl<'a> State<'a> {
         self.replace_folders(id).await?;
         self.installed.set_warning(None);
         self.note_consent(id, version.state_folders()).await?;
+        self.save_restored(version).await;
         Ok(replaced)
+    }
+
+    /// Gives restored data its first snapshot before the service writes to it, so that every later time has a point to
+    /// begin from. After a failure the service must start even so, and the schedule makes up for the snapshot.
+    async fn save_restored(&mut self, version: &Version) {
+        if let Err(error) = Box::pin(self.begin_generation(version)).await {
+            tracing::warn!(component = self.installed.name(), "Its restored data is not saved yet: {error}.");
+        }
+    }
+
+    async fn begin_generation(&mut self, version: &Version) -> Result<(), WorkError> {
+        let custody = self.installed.custody(version.state_folders()).await?;
+        let view = custody.fleet.view(&custody.component).await?;
+        // Data that a move has brought counts only once the move is complete.
+        let is_placed_here = view.placed.is_none_or(|placed| placed.contains(&view.me));
+        if version.definition.state.is_none() || !is_placed_here {
+            return Ok(());
+        }
+        self.processes.check_state(self.installed, version).await?;
+        // It may be moved while it is stopped.
+        self.installed.clearance.is_cleared &= self.installed.record().stopped.is_none();
+
+        let wanted = Wanted::of(self.installed, version, Reason::Scheduled);
+        let wanted = wanted.placed_in_history(self.installed).await?;
+        self.save_stopped(version, wanted).await.map(drop)
     }
 
     async fn save_replaced(&mut self, version: &Version) -> Result<u64, WorkError> {

@@ -96,6 +96,8 @@ pub struct ComponentStatus {
     pub set_aside: Vec<(u64, SetAside)>,
     /// The size of its state at the latest snapshot.
     pub state_bytes: u64,
+    /// Its current version has `[state]`.
+    pub has_state: bool,
     pub has_process: bool,
     /// It has processes that no failover's lease would end.
     pub runs_unfenced: bool,
@@ -164,7 +166,7 @@ pub struct ComponentStatus {
     /// This is cancelled when the fleet stops the rollout of its latest trial.
     pub(crate) rollout_stopped: Option<CancellationToken>,
     /// Its current version is a removal.
-    pub(crate) is_removed: bool,
+    pub is_removed: bool,
     /// The components whose files it reads.
     pub(crate) reads: Vec<ComponentName>,
     /// Its link `current` has been put right since the agent started.

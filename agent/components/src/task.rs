@@ -407,6 +407,11 @@ impl Task {
     }
 
     async fn act(&mut self, action: Action) -> Result<ActionOutcome, ActionError> {
+        if let Action::Restore { snapshot, .. } = action
+            && self.component.installed().snapshots().get(snapshot).is_ok()
+        {
+            self.one_offs.stop_for_restore(self.component.installed_mut()).await;
+        }
         let outcome = actions::act(&mut self.component, action).await;
         self.component.installed_mut().save_or_warn().await;
         self.end_job();
@@ -426,6 +431,7 @@ impl Task {
 
     /// Takes no other job meanwhile, so that nothing starts the service.
     async fn stand_aside(&mut self, done: oneshot::Sender<()>, until: &CancellationToken) {
+        self.one_offs.stop_for_restore(self.component.installed_mut()).await;
         let was_started = self.component.processes().supervisor().current().is_some();
         let must_stop = was_started && may_use_state(self.component.installed()).await;
         if must_stop {

@@ -290,6 +290,7 @@ impl CallServer {
                 self.backups.hear(caller, within_s).await;
                 request::SendsBackups::answer(&())
             }
+            Call::Saving { component } => request::Saving::answer(&self.failovers.saving(component).await?),
             Call::HasState { component, ignores_snapshots: false } => {
                 request::HasState::answer(&self.copies.has_state(&component).await?)
             }

@@ -4,7 +4,7 @@ use super::message::{Purpose, Request};
 use super::participant::Participant;
 use super::record::{Incarnation, Phase, Record, SignedRecord};
 use super::situation::{Situation, Terms};
-use super::{ASK_EVERY, LEASE, PLANNED_ABSENCE};
+use super::{ASK_EVERY, CopyId, LEASE, PLANNED_ABSENCE};
 use crate::committee::majority;
 use crate::identity::NodeId;
 use crate::mutations::swappable;
@@ -42,6 +42,24 @@ impl Participant {
     pub fn could_be_replaced(&self, now: Time) -> bool {
         let would_remain = |grantor: &Incarnation| *grantor != self.me() && self.is_in_touch(now, grantor);
         self.record().is_some_and(|record| has_majority(record, &would_remain))
+    }
+
+    /// Whether a takeover would begin from one of these copies, if this owner were lost now. An election under an
+    /// earlier record fails once a majority has the present one. Without standbys there is no takeover to go wrong.
+    pub fn would_be_succeeded_with(&self, copies: &[(CopyId, Time)]) -> bool {
+        let Some(record) = self.record() else { return false };
+        let has_record = |grantor: &Incarnation| self.renewal_by(grantor).is_some();
+        if !self.is_owner() || !has_majority(record, &has_record) {
+            return false;
+        }
+        if record.ready.is_empty() {
+            return record.standbys.is_empty();
+        }
+        record.ready.iter().all(|node| {
+            let held = self.answer_of(node).and_then(|answer| answer.held);
+            let has_copy = copies.iter().any(|(id, _)| Some(*id) == held);
+            has_copy && record.grantor(node).as_ref().is_some_and(has_record)
+        })
     }
 
     fn may_renew(&self, situation: &Situation<'_>, record: &Record) -> bool {

@@ -388,6 +388,20 @@ impl Request for HasState {
     }
 }
 
+/// Asks how far the member has come in saving a component's restored data. Needs agent 0.6.0.
+pub struct Saving {
+    pub component: ComponentName,
+}
+
+impl Request for Saving {
+    type Answer = crate::snapshots::Saving;
+    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Saving { component: self.component.clone() }
+    }
+}
+
 /// Asks whether the component's `$STATE_DIRECTORY` has anything in it there. A 0.5.0 agent counts snapshots too.
 pub struct HasFiles {
     pub component: ComponentName,
@@ -421,7 +435,7 @@ impl Request for SaveForMigration {
 /// Gives a member claims to datasets, and asks for the newest that it knows of a component.
 ///
 /// Of state that is bound to no machine, the answer has only the caller's own datasets, those in `claims`, and those
-/// that have changed their owner.
+/// that have changed their owner or were restored.
 pub struct Datasets {
     /// With `None`, the answer has only what supersedes one of `claims`.
     pub component: Option<ComponentName>,

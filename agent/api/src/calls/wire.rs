@@ -5,6 +5,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::failover;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::lease::{duty, scheduled};
+use groundswell_protocol::state::{DatasetId, Position};
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
@@ -19,6 +20,7 @@ use crate::network::Waiting;
 use crate::receivers;
 use crate::reports::{Findings, Period, Troubles};
 use crate::rollouts::RolloutRecord;
+use crate::snapshots::Unsaved;
 use crate::takeover::Project;
 
 /// A batch of blobs or objects is filled until it has this many bytes, or [`BATCH_ITEMS`] items.
@@ -112,6 +114,9 @@ pub enum Call {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         ignores_snapshots: bool,
     },
+    Saving {
+        component: ComponentName,
+    },
     SaveForMigration {
         migration: duty::Migration,
         component: ComponentName,
@@ -191,7 +196,13 @@ pub struct CopyView {
     pub component: ComponentName,
     /// When the snapshot was made that `holders` have.
     pub unix_ms: Option<u64>,
+    /// That snapshot's place in history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<(DatasetId, Position)>,
     pub holders: Vec<NodeId>,
+    /// The data was restored, and `holders` do not have the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsaved: Option<Unsaved>,
     pub problem: Option<String>,
     /// `problem` keeps copies from being made, rather than from being made often.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -216,7 +227,9 @@ impl CopyView {
         Self {
             component,
             unix_ms: None,
+            stamp: None,
             holders: Vec::new(),
+            unsaved: None,
             problem: None,
             is_failing: false,
             is_stale: false,

@@ -14,7 +14,7 @@ use groundswell_terminal::failure::CliError;
 use super::{Findings, Level};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, Survey, newest};
+use crate::copies::{RecoveryArgs, Survey, current_copies};
 use crate::members::{may_answer, members_of};
 use crate::publishing::state::{migrates_only_a_part, most_in_one};
 
@@ -93,7 +93,7 @@ fn check_recovery_keys(
 ) {
     let recovery = RecoveryArgs::default().key(context);
     let members = members_of(node);
-    for found in newest(survey.copies) {
+    for found in current_copies(survey.copies, &[]) {
         let head = &found.copy.head;
         let own = views.get(&head.owner);
         let has_ended = own.is_some_and(|own| own.iter().all(|view| view.component != head.component));

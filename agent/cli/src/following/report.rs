@@ -264,11 +264,15 @@ impl Followed {
         context: &Context,
     ) -> Result<ExitCode, CliError> {
         context.screen.show(&CommandOutput::new(text + &self.describe(context), report))?;
-        Ok(ExitCode::from(match self.outcome {
-            Outcome::Done => 0,
-            _ if self.is_final => Code::Bad as u8,
-            _ => Code::Waiting as u8,
-        }))
+        Ok(self.failure().map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
+    }
+
+    pub(crate) fn failure(&self) -> Option<Code> {
+        match self.outcome {
+            Outcome::Done => None,
+            _ if self.is_final => Some(Code::Bad),
+            _ => Some(Code::Waiting),
+        }
     }
 
     pub(crate) fn describe(&self, context: &Context) -> String {

@@ -4,6 +4,7 @@
 //! [`crate::publishing`].
 
 mod component;
+mod data;
 mod processes;
 pub(crate) mod secrets;
 mod step;
@@ -57,7 +58,8 @@ use crate::secrets_key::SecretsKeyArgs;
 #[derive(Args, Debug)]
 #[command(
     after_help = "A rollback to a version that once completed reaches all machines at once. No build directory is needed.
-If more people must sign, the rollback is saved for `swell release sign` and `publish`.
+A rollback that restores data is followed until that data has a snapshot and copies. If more people must sign, the \
+rollback is saved for `swell release sign` and `publish`.
 
 EXAMPLES:
   swell rollback web 1.4.0
@@ -247,8 +249,16 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
     publication.publish(&mut daemon).map_err(|error| save_for_retry(error, publication.set(), &directory))?;
     let set = publication.set();
     let mut text = format!("the rollback to {} is published\n", set.name());
-    text += &fleet.offer_way_on(&short_id(set), args);
-    Ok(choice.output(set, text, Outcome::Published { review }))
+    if !choice.restores_state() {
+        text += &fleet.offer_way_on(&short_id(set), args);
+        return Ok(choice.output(set, text, Outcome::Published { review }));
+    }
+
+    let (followed, saved) = data::wait(set, &choice.steps, daemon, context)?;
+    text += &followed.describe(context);
+    text += &saved.describe(context.screen);
+    let failure = followed.failure().or((!saved.is_complete()).then_some(Code::Bad));
+    Ok(choice.output(set, text, Outcome::Published { review }).with_failure(failure))
 }
 
 impl<'a> Choice<'a> {

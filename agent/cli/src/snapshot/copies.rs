@@ -7,6 +7,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_state::copies::Head;
+use groundswell_state::restore_points::{Current, current_copy};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
@@ -19,6 +20,7 @@ use super::Target;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, owner_of};
 use crate::daemon::Daemon;
+use crate::datasets::claims_for;
 use crate::members::{describe_members, find, members_of};
 
 /// Fetches a copy from other members, and stores it here as a snapshot
@@ -34,7 +36,7 @@ pub struct FetchArgs {
     /// The machine whose state to fetch, by name or id [default: this machine's]
     #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
-    /// The copy to fetch, as listed by `swell snapshot copies` [default: the newest]
+    /// The copy to fetch, as listed by `swell snapshot copies` [default: the current one]
     #[arg(long, value_name = "NUMBER")]
     copy: Option<u64>,
     #[command(flatten)]
@@ -131,27 +133,29 @@ pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput
     let status = daemon.status()?.node;
     let agent_node = status.node;
     let names = context.names().with_names_in(&status);
-    let copies = survey(&daemon, &members_of(&status), context.screen).copies;
+    let Survey { mut copies, silent } = survey(&daemon, &members_of(&status), context.screen);
     let owner = match &args.machine {
         Some(text) => find_owner(text, &copies, &names)?,
         None => agent_node,
     };
 
-    let is_wanted = |FoundCopy { copy, .. }: &&FoundCopy| {
+    copies.retain(|FoundCopy { copy, .. }| {
         copy.head.owner == owner
             && copy.head.component == *component
             && args.copy.is_none_or(|number| number == copy.head.unix_ms)
-    };
+    });
+    let claims = claims_for(&copies, Vec::new(), &silent, &daemon);
     let what = format!("cannot fetch the state of {component} on {}", names.describe(&owner));
-    let found = copies.iter().rfind(is_wanted).ok_or_else(|| {
+    let Current { point: found, is_undone } = current_copy(&copies, &claims).ok_or_else(|| {
         Problem::not_found(&what, "no member that answers keeps such a copy", "see `swell snapshot copies`")
     })?;
     let order = args.recovery.key(context).order(found, &agent_node)?;
     let _spinner = spinner("fetching", context.screen);
     let id: u64 =
         daemon.ask(agent_node, &Obey::direct(order)).map_err(|error| CliError::from_call(what, &error))?;
-    Ok(CommandOutput::new(
-        format!("fetched as snapshot {id}; to use it: swell snapshot restore {component} {id}\n"),
-        &json!({ "snapshot": id }),
-    ))
+    let mut text = format!("fetched as snapshot {id}; to use it: swell snapshot restore {component} {id}\n");
+    if is_undone {
+        text += &context.screen.warn("it may have writes that a restore has undone\n");
+    }
+    Ok(CommandOutput::new(text, &json!({ "snapshot": id, "is_undone": is_undone })))
 }

@@ -11,7 +11,7 @@ mod transfer;
 mod unpacking;
 
 use clap::{Args, Subcommand};
-use groundswell_api::components::Action;
+use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_api::snapshots::{Reason, SnapshotView};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
@@ -27,10 +27,13 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::points::Points;
+pub(crate) use self::transfer::machines_using;
 use crate::backups::{Place, SavedCopies};
 use crate::context::Context;
 use crate::copies::RecoveryArgs;
 use crate::daemon::Daemon;
+use crate::members::Machine;
+use crate::saving::wait_for_one;
 
 /// Snapshots, restores, imports and exports a component's state
 #[derive(Subcommand, Debug)]
@@ -124,7 +127,8 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
         SnapshotVerb::Import(args) => transfer::import(&args, context),
         SnapshotVerb::Export(args) => transfer::export(&args, context),
         SnapshotVerb::Create(target) => {
-            act(&target.component, &Action::Snapshot, "making a snapshot", context)
+            let outcome = act(&target.component, &Action::Snapshot, "making a snapshot", context)?;
+            Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
         }
         SnapshotVerb::Verify { target, id } => verify(&target.component, id, context),
         SnapshotVerb::Restore(args) => match args.id {
@@ -256,7 +260,10 @@ fn restore_by_id(
     yes: bool,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let snapshot = find(&context.machine_daemon()?, component, id)?.snapshot;
+    let daemon = context.machine_daemon()?;
+    let snapshot = find(&daemon, component, id)?.snapshot;
+    let status = daemon.status()?.node;
+    let machine = Machine::of(status.node, &context.names().with_names_in(&status));
     if !yes {
         let question = format!(
             "Stop {component}, snapshot its state, and replace that with the state of version {} from {}?",
@@ -265,7 +272,9 @@ fn restore_by_id(
         );
         prompt::confirm(&question, "nothing was restored")?;
     }
-    act(component, &Action::Restore { snapshot: id, replay: None }, "restoring", context)
+    let outcome = act(component, &Action::Restore { snapshot: id, replay: None }, "restoring", context)?;
+    let saved = wait_for_one(component, &machine, &daemon, context.screen);
+    Ok(saved.output(&format!("{}\n", outcome.what), json!(outcome), context.screen))
 }
 
 fn remove(
@@ -286,10 +295,9 @@ fn act(
     action: &Action,
     label: &str,
     context: &Context,
-) -> Result<CommandOutput, CliError> {
+) -> Result<ActionOutcome, CliError> {
     let _spinner = spinner(label, context.screen);
-    let outcome = context.machine_daemon()?.request(async |client| client.act(component, action).await)?;
-    Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
+    context.machine_daemon()?.request(async |client| client.act(component, action).await)
 }
 
 fn components(daemon: &Daemon) -> Result<Vec<ComponentName>, CliError> {

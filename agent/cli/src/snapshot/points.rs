@@ -9,10 +9,9 @@ use groundswell_api::snapshots::SetAside;
 use groundswell_explain::health::components::installations;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::state::{Claim, DatasetId, Ledger, Position};
+use groundswell_protocol::state::{DatasetId, Position};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_release::signed::open_claim;
 use groundswell_state::restore_points::{History, Kept, Point};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
@@ -26,6 +25,7 @@ use super::transfer::machines_using;
 use crate::backups::{SavedCopies, timestamp};
 use crate::copies::Survey;
 use crate::daemon::Daemon;
+use crate::datasets::claims_of;
 use crate::members::{Machine, describe_members, may_answer};
 
 /// What the fleet and a backup know of one component's past.
@@ -56,6 +56,7 @@ pub(super) struct ListedPoint<'a> {
     is_before_restore: bool,
     is_before_migration: bool,
     is_superseded: bool,
+    is_undone: bool,
     is_incomplete: bool,
 }
 
@@ -192,6 +193,8 @@ impl Points {
         }
         if self.history.is_superseded(point) {
             remarks.push("superseded");
+        } else if self.history.is_undone(point) {
+            remarks.push("may have undone writes");
         }
         if point.is_incomplete {
             remarks.push("incomplete");
@@ -214,6 +217,7 @@ impl Points {
             is_before_restore: point.is_before_restore,
             is_before_migration: point.is_before_migration,
             is_superseded: self.history.is_superseded(point),
+            is_undone: self.history.is_undone(point),
             is_incomplete: point.is_incomplete,
         };
         for kept in &point.kept {
@@ -279,16 +283,4 @@ impl Points {
 /// Returns a time that `--at` takes, and how long ago that was.
 pub(super) fn describe_time(unix_ms: u64) -> String {
     format!("{} ({})", timestamp(unix_ms), when(unix_ms / 1_000, unix_seconds()))
-}
-
-/// Returns the newest claim to each of the component's datasets that `members` know.
-fn claims_of(component: &ComponentName, daemon: &Daemon, members: &[NodeId]) -> Vec<Claim> {
-    let request = request::Datasets { component: Some(component.clone()), claims: Vec::new() };
-    let mut ledger = Ledger::default();
-    for (_, answer) in daemon.ask_each(members, &request) {
-        for claim in answer.unwrap_or_default().iter().filter_map(open_claim) {
-            ledger.merge(claim, ());
-        }
-    }
-    ledger.claims_of(component)
 }

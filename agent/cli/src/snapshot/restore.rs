@@ -37,15 +37,18 @@ use super::unpacking::Unpacking;
 use crate::backups::{Place, SavedCopies, copy_error, parse_at, timestamp};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, RecoveryKey};
+use crate::copies::{RecoveryArgs, RecoveryKey, undone};
 use crate::daemon::Daemon;
 use crate::members::Machine;
 use crate::orders::call_error_with_name;
 use crate::risks::Risk;
+use crate::saving::wait_for_one;
 
 /// Replaces the component's state with a snapshot, or with its state at an earlier time
 #[derive(Args, Debug)]
-#[command(after_help = "The service is stopped meanwhile, and its current state is snapshotted first.
+#[command(after_help = "The service is stopped meanwhile, and its current state is snapshotted first. \
+The command ends once the restored data has a snapshot and copies, and has reached a standby if there is one. It exits \
+with 1 if the data is in place but not yet safe in that way.
 
 With --at it works through any agent, and takes the newest restore point up to that time: a snapshot, a copy on a \
 member, or one in --backup. That needs the enrol key, and for a copy the recovery key. With --to it needs only the \
@@ -139,12 +142,10 @@ pub(super) fn to_time(args: &RestoreArgs, context: &Context) -> Result<CommandOu
         what,
     };
     let point = restore.choose()?;
-    if at == At::Newest && restore.points.history.is_of_earlier_generation(point) && !screen.json {
-        prompt::print_labelled_note(&format!(
-            "{component} was restored or started anew after its newest restore point, so that point may have writes \
-             that were undone; `swell snapshot list {component} --all` shows the earlier ones"
-        ));
+    if at.includes(restore.points.status.now_unix_ms) && restore.points.history.is_undone(point) {
+        restore.refuse_undone(point)?;
     }
+    restore.refuse_ambiguous_time(point)?;
     if let Some(path) = &args.to {
         return restore.write_out(point, path);
     }
@@ -194,6 +195,38 @@ impl Restore<'_> {
             }
             Problem::not_found(&self.what, why, todo)
         })
+    }
+
+    fn refuse_ambiguous_time(&self, point: &Point) -> Result<(), CliError> {
+        let At::UnixMs(unix_ms) = self.at else { return Ok(()) };
+        let Points { status, history, .. } = &self.points;
+        let Some(rival) = history.find_rival(point, unix_ms, status.now_unix_ms) else { return Ok(()) };
+        let chosen = format!("{:.3}", timestamp(point.made.unix_ms));
+        let why = format!(
+            "a clock was set back, and has shown that time twice: the point dated {:.3} was made before the one dated {chosen}",
+            timestamp(rival.made.unix_ms)
+        );
+        let todo = format!(
+            "name the exact time of a point, as in `--at {chosen}`; `swell snapshot list {} --all` has them in the order \
+             in which they were made",
+            self.args.state.component
+        );
+        Err(CliError::new(Code::Refused, &self.what, why, todo))
+    }
+
+    /// Whoever asks for the present must not get a mistake back that a restore has undone.
+    fn refuse_undone(&self, point: &Point) -> Result<(), CliError> {
+        if self.context.accepts(Risk::LostData) {
+            return Ok(());
+        }
+        let component = &self.args.state.component;
+        let why = undone(component, &describe_time(point.made.unix_ms));
+        let todo = format!(
+            "bring back the machine with its data, or name a time from `swell snapshot list {component} --all`; to take \
+             that point anyway, add {}",
+            Risk::LostData
+        );
+        Err(CliError::new(Code::Refused, &self.what, why, todo))
     }
 
     /// `now` asks for the newest data, which is not the newest point while a machine still has what was written since.
@@ -276,7 +309,13 @@ impl Restore<'_> {
         let (kept, outcome) = self.try_each(&point.places_for(self.machine.node), may_be_damage, restore)?;
         let from = self.points.describe_place(kept);
         let text = format!("took {state} ({from})\n{}\n", outcome.what);
-        Ok(CommandOutput::new(text, &self.report(&outcome, point, point.made.unix_ms)))
+        Ok(self.conclude(&text, self.report(&outcome, point, point.made.unix_ms)))
+    }
+
+    fn conclude(&self, text: &str, report: serde_json::Value) -> CommandOutput {
+        let screen = self.context.screen;
+        wait_for_one(&self.args.state.component, &self.machine, self.daemon, screen)
+            .output(text, report, screen)
     }
 
     fn report(&self, outcome: &ActionOutcome, point: &Point, reached_unix_ms: u64) -> serde_json::Value {
@@ -303,6 +342,18 @@ impl Restore<'_> {
         Ok(self.present_releases()?.iter().any(|release| release.definition.replayed_log().is_some()))
     }
 
+    /// Returns the hint for a time that no log reaches.
+    fn offer_without_replay(&self, base: &Point) -> String {
+        let component = &self.args.state.component;
+        if self.points.history.is_undone(base) {
+            return format!(
+                "the last point before that time may have writes that a restore has undone; choose one from \
+                 `swell snapshot list {component} --all`"
+            );
+        }
+        format!("`--at {}` restores the last point before that time", timestamp(base.made.unix_ms))
+    }
+
     /// Restores `base`, and has the machine bring it forward to that time.
     fn replay(&self, base: &Point, unix_ms: u64) -> Result<CommandOutput, CliError> {
         let component = &self.args.state.component;
@@ -311,8 +362,7 @@ impl Restore<'_> {
             let todo = "check the time and its zone; `--at now` restores the newest point";
             return Err(CliError::new(Code::Usage, &self.what, why, todo));
         }
-        let way_out =
-            format!("`--at {}` restores the last point before that time", timestamp(base.made.unix_ms));
+        let way_out = self.offer_without_replay(base);
         let Some(log) = self.points.history.find_log(base, self.machine.node, unix_ms) else {
             let why = "no log reaches that time, since the data was lost, moved or restored before its next restore point";
             return Err(CliError::new(Code::NotFound, &self.what, why, way_out));
@@ -334,7 +384,7 @@ impl Restore<'_> {
             error
         })?;
         let text = format!("took {state}\n{}\n", outcome.what);
-        Ok(CommandOutput::new(text, &self.report(&outcome, base, unix_ms)))
+        Ok(self.conclude(&text, self.report(&outcome, base, unix_ms)))
     }
 
     /// Makes the point a snapshot on the machine, and returns its id.

@@ -37,6 +37,7 @@ use crate::local_bundle::LocalBundleArgs;
 use crate::members::{Machine, find, list};
 use crate::orders::call_error_with_name;
 use crate::replicas::homes::is_bound_elsewhere;
+use crate::saving::wait_for_one;
 
 /// Replaces a component's state with a directory or tar file from this computer
 #[derive(Args, Debug)]
@@ -133,7 +134,7 @@ pub(super) fn import(args: &ImportArgs, context: &Context) -> Result<CommandOutp
         owners: args.owner.unwrap_or(Owners::Fitting),
         allows_outside_links: args.outside_links,
     };
-    let _spinner = spinner("putting it in place", context.screen);
+    let shown = spinner("putting it in place", context.screen);
     let imported = transfer.order::<Imported>(TarStep::Import { rules }, &signers).map_err(|mut error| {
         if error.code == Code::Unreachable {
             error.todo =
@@ -145,7 +146,10 @@ pub(super) fn import(args: &ImportArgs, context: &Context) -> Result<CommandOutp
         .replaced
         .map(|id| format!("; what it replaced is snapshot {id}, kept until `swell snapshot remove`"))
         .unwrap_or_default();
-    Ok(CommandOutput::new(format!("filled {subject} with {}{before}\n", bytes(imported.bytes)), &imported))
+    drop(shown);
+    let text = format!("filled {subject} with {}{before}\n", bytes(imported.bytes));
+    let saved = wait_for_one(&args.state.component, &transfer.machine, &daemon, context.screen);
+    Ok(saved.output(&text, serde_json::json!(imported), context.screen))
 }
 
 pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -178,7 +182,7 @@ pub(super) fn machines_in(bundle: &FleetBundle, context: &Context) -> Vec<Machin
 }
 
 /// Returns the machines on which a component's state is in use.
-pub(super) fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<NodeId> {
+pub(crate) fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<NodeId> {
     let mut machines = Vec::new();
     for group in &status.node.placement.groups {
         if group.component == *component {

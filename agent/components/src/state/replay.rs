@@ -17,6 +17,12 @@ use crate::error::{WorkError, blocking};
 use crate::live_snapshot::Wanted;
 use crate::version::Version;
 
+/// The two snapshots between which a time lies.
+struct Span {
+    base: Snapshot,
+    later: Snapshot,
+}
+
 impl State<'_> {
     /// Restores the snapshot `id`, and brings it forward. Returns the snapshot of what it has replaced.
     pub(crate) async fn replay_for_operator(
@@ -36,7 +42,8 @@ impl State<'_> {
         let _in_use = replay.log_from.and_then(|later| self.installed.snapshots().hold(later).ok());
         let _sharers = self.stop_sharers(id).await?;
 
-        let later = self.snapshot_with_log(version, id, replay).await?;
+        let span = self.find_span(version, id, replay).await?;
+        let later = span.later.id;
         let replaced = self.save_replaced(version).await?;
         // There must be room for the way back too.
         for needed in [id, later, replaced] {
@@ -45,7 +52,7 @@ impl State<'_> {
         }
 
         self.installed.set_restoring(Some(replaced));
-        let replayed = self.restore_and_run_hook(version, id, replay, log.clone(), replaced).await;
+        let replayed = self.restore_and_run_hook(version, &span, replay, log.clone(), replaced).await;
         let removed = self.on_snapshots(move |snapshots| snapshots.remove_later_log(&log)).await;
         if let Err(error) = replayed.and(removed) {
             self.replace_folders(replaced).await?;
@@ -59,6 +66,7 @@ impl State<'_> {
         self.installed.note(ServiceStep::Restore, what).await;
         self.installed.save_or_warn().await;
         self.note_consent(id, version.state_folders()).await?;
+        self.save_restored(version).await;
         Ok(replaced)
     }
 
@@ -78,13 +86,8 @@ impl State<'_> {
         self.save_stopped(version, wanted).await
     }
 
-    /// Returns the snapshot whose log is replayed, once it is known to lead from the snapshot `id` to the time.
-    async fn snapshot_with_log(
-        &mut self,
-        version: &Version,
-        id: u64,
-        replay: Replay,
-    ) -> Result<u64, WorkError> {
+    /// Finds the snapshot whose log is replayed, and checks that it leads from the snapshot `id` to the time.
+    async fn find_span(&mut self, version: &Version, id: u64, replay: Replay) -> Result<Span, WorkError> {
         let base = self.on_snapshots(move |snapshots| snapshots.get(id)).await?;
         let later = match replay.log_from {
             Some(later) => {
@@ -97,17 +100,18 @@ impl State<'_> {
         if !is_between || !Made::from(&later).continues(Made::from(&base)) {
             return Err(WorkError::Failed(format!("no log leads from snapshot {id} to that time")));
         }
-        Ok(later.id)
+        Ok(Span { base, later })
     }
 
     async fn restore_and_run_hook(
         &mut self,
         version: &Version,
-        id: u64,
+        span: &Span,
         replay: Replay,
         log: PathBuf,
         replaced: u64,
     ) -> Result<(), WorkError> {
+        let id = span.base.id;
         self.installed.save().await?;
         self.on_snapshots(move |snapshots| {
             snapshots.restore_with_later_log(id, &log, replay.log_from, replaced)
@@ -117,7 +121,14 @@ impl State<'_> {
         version.prepare_folders().await?;
 
         let time = replay.unix_ms.to_string();
-        let hook = version.hook_with(Hook::Replay, &[("SWELL_REPLAY_UNIX_MS", time.as_str())]);
+        let base_time = span.base.unix_ms.to_string();
+        let later_time = span.later.unix_ms.to_string();
+        let variables = [
+            ("SWELL_REPLAY_UNIX_MS", time.as_str()),
+            ("SWELL_REPLAY_BASE_UNIX_MS", base_time.as_str()),
+            ("SWELL_REPLAY_LATER_UNIX_MS", later_time.as_str()),
+        ];
+        let hook = version.hook_with(Hook::Replay, &variables);
         let hook = hook.expect("BUG: a definition with `state.log` has this hook");
         let timeout = version.definition.hooks.timeout;
         self.processes.site(self.installed).run_command(version, Hook::Replay.name(), hook, timeout).await

@@ -7,6 +7,7 @@
 mod holder;
 mod offers;
 mod restoring;
+mod saving;
 mod sender;
 mod standby;
 mod tar_orders;

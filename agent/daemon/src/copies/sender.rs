@@ -5,12 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::CopyView;
+use groundswell_api::snapshots::Unsaved;
 use groundswell_components::status::ComponentStatus;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::beat;
 use groundswell_state::copies::holders_for;
 use groundswell_state::copies::sending::{Sending, Sent};
 use groundswell_state::copies::store::TransferError;
+use groundswell_state::dataset::DatasetRecord;
+use groundswell_state::order::Made;
+use groundswell_state::restore_points::{Copied, OwnData, is_of_no_data};
 use groundswell_state::snapshots::{Reason, SetAside, Snapshot, Snapshots};
 use groundswell_storage::blocking;
 use groundswell_units::clock::unix_ms;
@@ -37,6 +41,8 @@ pub(super) struct CopySender {
     view: CopyView,
     /// The snapshot of the last attempt.
     attempted: Option<u64>,
+    /// How many copies the last version with state has asked for.
+    wanted: u8,
     next_attempt: Instant,
     retry_pause: Duration,
 }
@@ -48,6 +54,7 @@ impl CopySender {
             copies,
             view: CopyView::new(component),
             attempted: None,
+            wanted: 0,
             next_attempt: Instant::now(),
             retry_pause: RETRY_FIRST,
         }
@@ -58,15 +65,18 @@ impl CopySender {
             let status = statuses.borrow_and_update().clone();
             if status.copies == 0 || !self.copies.membership.is_enrolled() {
                 self.copies.lock_views().remove(&self.view.component);
-                if status.copies == 0 && statuses.changed().await.is_err() {
+                if status.is_removed && self.wanted > 0 {
+                    self.send_last_snapshot().await;
+                } else if status.copies == 0 && statuses.changed().await.is_err() {
                     return;
                 }
                 beat::wait(LOOK_EVERY).await;
                 continue;
             }
 
-            let snapshots = self.snapshots.clone();
-            let all = blocking(move || snapshots.list().map_err(io::Error::other)).await.unwrap_or_default();
+            self.wanted = status.copies;
+            let all = self.list().await;
+            self.view.unsaved = self.find_unsaved(&all, &status).await;
             let scheduled = all.iter().filter(|snapshot| snapshot.reason == Reason::Scheduled);
             self.view.history_since_unix_ms = scheduled.map(|snapshot| snapshot.unix_ms).min();
             self.publish_view(&status);
@@ -81,6 +91,41 @@ impl CopySender {
         }
     }
 
+    async fn list(&self) -> Vec<Snapshot> {
+        let snapshots = self.snapshots.clone();
+        blocking(move || snapshots.list().map_err(io::Error::other)).await.unwrap_or_default()
+    }
+
+    /// A removal's snapshot has the last writes, which a rollback on another machine would otherwise lack.
+    async fn send_last_snapshot(&mut self) {
+        let Some(snapshot) = newest(self.list().await) else {
+            // A purge has deleted them all.
+            self.wanted = 0;
+            return;
+        };
+        if !self.is_due(&snapshot) {
+            return;
+        }
+        self.attempted = Some(snapshot.id);
+        self.send(snapshot, self.wanted).await;
+        self.schedule_next_attempt();
+        if self.view.problem.is_none() {
+            self.wanted = 0;
+        }
+    }
+
+    /// Returns what restored data still lacks. The first snapshot of any other data can wait for its schedule.
+    async fn find_unsaved(&self, snapshots: &[Snapshot], status: &ComponentStatus) -> Option<Unsaved> {
+        let data = self.copies.data.clone();
+        let component = self.view.component.clone();
+        let record = blocking(move || DatasetRecord::read(&data, &component)).await.ok()?;
+        let own = OwnData { holding: &record.holding, snapshots };
+        if !own.was_restored() || !self.copies.makes_copies(status) {
+            return None;
+        }
+        own.unsaved(Copied::UpTo(self.view.stamp))
+    }
+
     fn publish_view(&self, status: &ComponentStatus) {
         let has_key = self.copies.membership.recovery_key.is_some();
         let config_problem = if !has_key {
@@ -93,7 +138,7 @@ impl CopySender {
 
         let mut view = self.view.clone();
         view.is_failing = view.problem.is_some() || !has_key || status.held.is_some();
-        view.is_stale |= status.held.is_some() || is_overdue(&view, status);
+        view.is_stale |= status.held.is_some() || view.unsaved.is_some() || is_overdue(&view, status);
         view.problem =
             status.held.clone().or(status.snapshot_problem.clone()).or(view.problem).or(config_problem);
         self.copies.lock_views().insert(view.component.clone(), view);
@@ -156,6 +201,7 @@ impl CopySender {
                 });
                 if !holders.is_empty() {
                     self.view.unix_ms = Some(copy.head.unix_ms);
+                    self.view.stamp = Made::from(&copy.head).stamp;
                     self.view.holders = holders;
                     self.view.lacks = lacks;
                     self.view.is_stale = false;
@@ -191,6 +237,7 @@ fn newest(oldest_first: Vec<Snapshot>) -> Option<Snapshot> {
             Reason::Fetched if snapshot.copy_of.is_none() => was_restored = false,
             // A fetched snapshot counts only if a restore has followed it.
             Reason::Fetched if !was_restored => {}
+            _ if is_of_no_data(snapshot.bytes, Made::from(&snapshot)) => {}
             _ => return Some(snapshot),
         }
     }

@@ -192,7 +192,7 @@ impl Datasets {
 /// Whether a machine must know this claim. Data that each machine has for itself is no other's concern, until it changes
 /// hands: the next owner may get a copy from before that, and must still outrank the owner in between.
 fn concerns(claim: &Claim, node: NodeId) -> bool {
-    claim.is_bound || claim.owner == node || claim.position.tenure > 1
+    claim.is_bound || claim.owner == node || claim.position.generation > 1
 }
 
 impl Fleet for Datasets {

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use groundswell_api::calls::message::refusal;
 use groundswell_api::calls::request::SealedCopy;
+use groundswell_api::output::without_output;
+use groundswell_api::snapshots::{Saving, Unsaved};
 use groundswell_protocol::failover::CopyId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::Position;
@@ -18,7 +20,7 @@ use groundswell_state::snapshots::{Snapshot, Snapshots};
 use groundswell_storage::blocking;
 
 use super::Failovers;
-use super::book::{Duty, Role, id_of};
+use super::book::{Duty, Entry, Role, id_of};
 use super::plan::{Part, Service};
 use crate::duties::now;
 
@@ -167,6 +169,32 @@ fn newest_of(data: &Path, part: &Part, generation: u32) -> Result<Snapshot, Stri
 }
 
 impl Failovers {
+    /// Says how far restored data is saved. The last step is that a takeover would begin from it.
+    pub(crate) async fn saving(self: &Arc<Self>, component: ComponentName) -> io::Result<Saving> {
+        let (mut saving, first_snapshot) = self.copies.saving(&component).await?;
+        let Some(first_snapshot) = first_snapshot.filter(|_| saving.left.is_none()) else {
+            return Ok(saving);
+        };
+        self.with_book(move |book| {
+            for Entry { participant, service, facts, .. } in book.entries.values() {
+                let may_fail_over =
+                    service.terms.is_some() && service.is_for_this_machine && !service.candidates.is_empty();
+                if !may_fail_over || service.parts_with_state().all(|part| part.component != component) {
+                    continue;
+                }
+                // The copies on offer are all of one generation, but for a moment that is still the one before.
+                let is_offered =
+                    facts.newest.iter().any(|(name, id)| *name == component && *id >= first_snapshot);
+                if !is_offered || !participant.would_be_succeeded_with(&facts.copies) {
+                    saving.left = Some(Unsaved::Standby);
+                    saving.why = facts.owner_problem.as_deref().map(without_output);
+                }
+            }
+            saving
+        })
+        .await
+    }
+
     /// Answers a standby that asks for the newest copy.
     pub(crate) async fn offer(
         self: &Arc<Self>,

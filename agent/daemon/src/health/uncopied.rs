@@ -14,6 +14,8 @@ use super::symptoms::Symptom;
 
 /// How long a copy may take to be made and sent. One that an agent finds missing at its start gets this time too.
 const SENDING_S: u64 = 5 * 60;
+/// Until a restore has a copy, the loss of its machine may undo it. The status says so before the command gives up.
+const RESTORE_SAVING_S: u64 = 20;
 /// How old a copy without a schedule may be. It leaves time for a daily job.
 const UNSCHEDULED_AGE_MAX_S: u64 = 26 * 3_600;
 
@@ -45,6 +47,15 @@ pub(super) fn find(observation: &Observation) -> Vec<Symptom> {
         if let Some(lacks) = &view.lacks {
             let why = format!("its copies lack {lacks}");
             found.push(Symptom::of_component(TroubleKind::Uncopied, &view.component, &why));
+            continue;
+        }
+        if let Some(left) = view.unsaved {
+            let mut why = format!("its data was restored or moved, and {left} yet");
+            if let Some(problem) = &view.problem {
+                why += &format!(": {}", without_output(problem));
+            }
+            let symptom = Symptom::of_component(TroubleKind::Uncopied, &view.component, &why);
+            found.push(Symptom { patience_s: RESTORE_SAVING_S, ..symptom });
             continue;
         }
         if let Some(why) = judge(view, observed.snapshot_interval, useless_holder, now_ms) {

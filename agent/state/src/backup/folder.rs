@@ -17,6 +17,7 @@ use groundswell_delta::{EntryKind, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::Claim;
 use groundswell_protocol::trust::directive::Directive;
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupError, FolderFault};
 use crate::copies::{CopyStore, Head};
-use crate::restore_points::{FoundCopy, newest};
+use crate::restore_points::{FoundCopy, current_copies};
 
 const CONTENTS: &str = "backup.json";
 /// The file that marks a backup, and keeps a run from pruning a folder that is something else. It is also what is locked.
@@ -77,6 +78,9 @@ pub struct Contents {
     /// State that a move or a removal has left behind. It is saved, since it may be wanted back, but it only gets older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unused: Vec<(NodeId, ComponentName)>,
+    /// The newest claim to each dataset. They tell which copies a restore has undone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<Claim>,
 }
 
 impl Contents {
@@ -282,14 +286,19 @@ impl BackupFolder {
         Ok(blobs.into_iter().collect())
     }
 
+    /// Returns [`Contents::claims`]. A backup whose contents cannot be read has none.
+    pub fn claims(&self) -> Vec<Claim> {
+        self.contents().ok().flatten().map(|contents| contents.claims).unwrap_or_default()
+    }
+
     /// Returns all copies of state in the backup.
     pub fn state(&self) -> Vec<FoundCopy> {
         self.copies.list().into_iter().map(|copy| FoundCopy { copy, holders: Vec::new() }).collect()
     }
 
-    /// Returns the newest copy of each component of `members`, which must be sorted.
-    pub fn newest_state_of(&self, members: &[NodeId]) -> Vec<Head> {
-        let heads = newest(self.state()).into_iter().map(|found| found.copy.head);
+    /// Returns the current copy of each component of `members`, which must be sorted.
+    pub fn current_state_of(&self, members: &[NodeId], claims: &[Claim]) -> Vec<Head> {
+        let heads = current_copies(self.state(), claims).into_iter().map(|found| found.copy.head);
         heads.filter(|head| members.binary_search(&head.owner).is_ok()).collect()
     }
 

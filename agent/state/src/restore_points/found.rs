@@ -1,10 +1,12 @@
-//! Orders the copies that members and backups keep, and picks the newest.
+//! Orders the copies that members and backups keep, and picks those to take.
 
 use std::collections::BTreeMap;
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::Claim;
 use groundswell_protocol::trust::names::ComponentName;
 
+use super::current::{Current, current, is_of_no_data};
 use crate::copies::{Head, StateCopy};
 use crate::order::{Made, sort_oldest_first};
 
@@ -40,13 +42,25 @@ pub fn gather(copies: impl IntoIterator<Item = FoundCopy>) -> Vec<FoundCopy> {
     lines.into_values().flatten().collect()
 }
 
-/// Returns the newest copy for each owner and component, sorted by those.
-pub fn newest(copies: Vec<FoundCopy>) -> Vec<FoundCopy> {
-    let mut newest = BTreeMap::new();
-    for found in gather(copies) {
-        newest.insert((found.copy.head.owner, found.copy.head.component.clone()), found);
-    }
-    newest.into_values().collect()
+/// Chooses the current copy for each owner and component, sorted by those.
+pub fn current_copies(copies: Vec<FoundCopy>, claims: &[Claim]) -> Vec<FoundCopy> {
+    let is_same_line = |one: &FoundCopy, other: &FoundCopy| {
+        one.copy.head.owner == other.copy.head.owner && one.copy.head.component == other.copy.head.component
+    };
+    let copies = gather(copies);
+    let chosen = copies.chunk_by(is_same_line).filter_map(|line| current_copy(line, claims));
+    chosen.map(|current| current.point.clone()).collect()
+}
+
+/// Chooses the current data among the copies of one line of data, which may be from several machines.
+pub fn current_copy<'a>(
+    copies: impl IntoIterator<Item = &'a FoundCopy>,
+    claims: &[Claim],
+) -> Option<Current<&'a FoundCopy>> {
+    let mut copies = Vec::from_iter(copies);
+    copies.retain(|found| !is_of_no_data(found.copy.head.bytes, found.made()));
+    sort_oldest_first(&mut copies, |found| found.made());
+    current(&copies, FoundCopy::made, claims)
 }
 
 /// Whether `head` was made after `other`.
@@ -59,16 +73,18 @@ pub fn is_newer(head: &Head, other: &Head) -> bool {
 /// The state of one component that a lost machine leaves to its successor.
 #[derive(Clone, Debug)]
 pub struct Inheritance {
-    pub newest: FoundCopy,
-    /// The copy to take if `newest` is damaged. Its time is earlier too, so that a time can name it.
+    pub current: Current<FoundCopy>,
+    /// The copy to take if that is damaged. Its time is earlier too, so that a time can name it.
     pub earlier: Option<FoundCopy>,
 }
 
 /// Finds a machine's state among `copies`, which come from [`gather`]. `lineage` is that machine and then those that it has
 /// replaced, since it may have been lost before it had copied what it took over.
-pub fn inheritance(lineage: impl IntoIterator<Item = NodeId>, copies: &[FoundCopy]) -> Vec<Inheritance> {
+pub fn inheritance(lineage: &[NodeId], copies: &[FoundCopy], claims: &[Claim]) -> Vec<Inheritance> {
+    // What has moved to another machine is that one's to restore, and here is only a leftover.
+    let claims = Vec::from_iter(claims.iter().filter(|claim| lineage.contains(&claim.owner)).cloned());
     let mut lines: BTreeMap<&ComponentName, Vec<&FoundCopy>> = BTreeMap::new();
-    for owner in lineage {
+    for &owner in lineage {
         let from = copies.partition_point(|found| found.copy.head.owner < owner);
         for found in copies[from..].iter().take_while(|found| found.copy.head.owner == owner) {
             let head = &found.copy.head;
@@ -85,11 +101,16 @@ pub fn inheritance(lineage: impl IntoIterator<Item = NodeId>, copies: &[FoundCop
     }
 
     let mut state = Vec::new();
-    for mut line in lines.into_values() {
-        sort_oldest_first(&mut line, |found| found.made());
-        let Some(newest) = line.pop() else { continue };
-        let earlier = line.into_iter().rfind(|found| found.copy.head.unix_ms < newest.copy.head.unix_ms);
-        state.push(Inheritance { newest: newest.clone(), earlier: earlier.cloned() });
+    for line in lines.into_values() {
+        let Some(Current { point, is_undone }) = current_copy(line.iter().copied(), &claims) else {
+            continue;
+        };
+        let before = line.into_iter().filter(|found| found.copy.head.unix_ms < point.copy.head.unix_ms);
+        let earlier = current_copy(before, &claims).filter(|earlier| !earlier.is_undone);
+        state.push(Inheritance {
+            current: Current { point: point.clone(), is_undone },
+            earlier: earlier.map(|earlier| earlier.point.clone()),
+        });
     }
     state
 }

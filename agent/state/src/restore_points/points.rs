@@ -6,6 +6,7 @@ use groundswell_api::snapshots::{Reason, SetAside, Snapshot};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::{Claim, DatasetId, Position};
 
+use super::current::{current, is_of_no_data, is_undone};
 use super::{At, FoundCopy};
 use crate::copies::{Head, StateCopy};
 use crate::order::{Made, sort_oldest_first};
@@ -83,7 +84,7 @@ impl Point {
 
     /// Whether a time can stand for it. What was replaced is restored only by its id.
     pub fn is_reached_by_time(&self) -> bool {
-        self.set_aside.is_none() && !self.is_before_restore
+        self.set_aside.is_none() && !self.is_before_restore && !is_of_no_data(self.bytes, self.made)
     }
 
     /// Returns its places, the cheapest for `machine` first. Snapshots on other machines are last.
@@ -173,7 +174,8 @@ impl History {
         Self { points, claims }
     }
 
-    /// Chooses the newest point of the target's data that was made up to that time.
+    /// Chooses the newest point of the target's data that was made up to that time. For [`At::Newest`] that is one which
+    /// [`Self::is_undone`] only if there is no other.
     pub fn choose(&self, target: &Target, at: At) -> Result<&Point, NoPoint> {
         let mut points = self.points_of(target);
         if at != At::Newest {
@@ -183,21 +185,51 @@ impl History {
         points.retain(|point| point.is_reached_by_time());
         let oldest_unix_ms = points.iter().map(|point| point.made.unix_ms).min().ok_or(NoPoint::AtAll)?;
         points.retain(|point| at.includes(point.made.unix_ms));
-        // What a restore has undone was the state at its own time, but is no part of the state now.
-        let is_left =
-            |point: &Point| self.is_superseded(point) || (at == At::Newest && self.is_undone(point));
-        let current = points.iter().rfind(|point| !is_left(point));
-        current.or(points.last()).copied().ok_or(NoPoint::ThatEarly { oldest_unix_ms })
+        let chosen = if at == At::Newest {
+            current(&points, |point| point.made, &self.claims).map(|current| current.point)
+        } else {
+            // A point's own time names it, whatever a wrong clock has written on later ones.
+            let named = points.iter().rfind(|point| at == At::UnixMs(point.made.unix_ms));
+            // What a restore has undone was the state at its own time.
+            let newest = points.iter().rfind(|point| !self.is_superseded(point)).or(points.last());
+            named.filter(|point| !self.is_superseded(point)).or(newest).copied()
+        };
+        chosen.ok_or(NoPoint::ThatEarly { oldest_unix_ms })
+    }
+
+    /// Finds a point that was made before `chosen`, and yet is dated after that time. A clock has then shown the time
+    /// twice, and nothing says which was meant. A date that is still in the future is plainly the wrong one.
+    pub fn find_rival(&self, chosen: &Point, unix_ms: u64, now_unix_ms: u64) -> Option<&Point> {
+        if chosen.made.unix_ms == unix_ms {
+            return None;
+        }
+        let (dataset, position) = chosen.made.stamp?;
+        self.points.iter().find(|point| {
+            let is_earlier = point.made.stamp.is_some_and(|stamp| stamp.0 == dataset && stamp.1 < position);
+            let is_dated_later = point.made.unix_ms > unix_ms && point.made.unix_ms <= now_unix_ms;
+            is_earlier && is_dated_later && self.is_in_history(point)
+        })
+    }
+
+    fn is_in_history(&self, point: &Point) -> bool {
+        point.is_reached_by_time() && !self.is_superseded(point)
+    }
+
+    /// Whether a point that has grown out of this one has an earlier date, so that its log may end before its own.
+    fn is_dated_ahead(&self, point: &Point) -> bool {
+        self.points
+            .iter()
+            .any(|other| other.made.continues(point.made) && other.made.unix_ms < point.made.unix_ms)
     }
 
     /// Finds the log from `base` up to that time. It is the first that reaches so far, since a log drops its oldest part.
     pub fn find_log(&self, base: &Point, target: NodeId, unix_ms: u64) -> Option<LogSource<'_>> {
         let has_log = |point: &&Point| {
-            let is_in_history = point.is_reached_by_time() && !self.is_superseded(point);
-            is_in_history
+            self.is_in_history(point)
                 && point.owner == base.owner
                 && point.made.continues(base.made)
                 && point.made.unix_ms >= unix_ms
+                && !self.is_dated_ahead(point)
         };
         if let Some(point) = self.points.iter().find(has_log) {
             return Some(LogSource::Point(point));
@@ -218,12 +250,9 @@ impl History {
             && (claim.owner == target.node || has_taken_its_place)
     }
 
-    /// Whether the dataset's present generation was restored from a point before this one.
-    fn is_undone(&self, point: &Point) -> bool {
-        let Some((dataset, position)) = point.made.stamp else { return false };
-        let Some(claim) = self.claim_to(dataset) else { return false };
-        position.generation < claim.position.generation
-            && claim.restored_from.is_some_and(|from| from < position)
+    /// Whether a restore, an import or a takeover may have dropped some of what the point has.
+    pub fn is_undone(&self, point: &Point) -> bool {
+        is_undone(point.made, &self.claims)
     }
 
     /// Whether its owner made it after another machine had taken the dataset over.
@@ -239,14 +268,6 @@ impl History {
         self.points.iter().any(|other| {
             let is_later_tenure = other.position().is_some_and(|theirs| theirs.tenure > position.tenure);
             other.dataset() == Some(dataset) && is_later_tenure && other.made.unix_ms < point.made.unix_ms
-        })
-    }
-
-    /// Whether the dataset has been restored or accepted anew since, so that the point may have writes that were undone.
-    pub fn is_of_earlier_generation(&self, point: &Point) -> bool {
-        let Some((dataset, position)) = point.made.stamp else { return false };
-        self.claim_to(dataset).is_some_and(|claim| {
-            claim.position.generation > position.generation && claim.restored_from != Some(position)
         })
     }
 

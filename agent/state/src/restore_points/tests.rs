@@ -1,8 +1,12 @@
 //! Tests of the choice of what to restore.
 
-use groundswell_api::snapshots::{Reason, SetAside, Snapshot};
+use std::collections::BTreeSet;
+
+use groundswell_api::snapshots::{Reason, SetAside, Snapshot, Unsaved};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::state::Claim;
+use groundswell_protocol::state::ownership::{Consent, Holding};
+use groundswell_protocol::state::{Claim, Position};
+use proptest::prelude::*;
 
 use super::samples::{Stamp, copy, node, stamp};
 use super::*;
@@ -77,7 +81,7 @@ fn a_copy_from_a_clock_that_was_ahead_is_not_the_newest() {
     assert!(is_newer(&later.copy.head, &ahead.copy.head));
     assert!(!is_newer(&ahead.copy.head, &later.copy.head));
     assert!(!is_newer(&later.copy.head, &later.copy.head));
-    assert_eq!(newest(vec![later.clone(), ahead.clone()]), std::slice::from_ref(&later));
+    assert_eq!(current_copies(vec![later.clone(), ahead.clone()], &[]), std::slice::from_ref(&later));
     let history = History::new(&[], &[later, ahead], &[], Vec::new());
     assert_eq!(chosen(&history, &target(1), At::Newest), Ok(20));
 }
@@ -94,8 +98,11 @@ fn copies_in_two_formats_keep_their_own_holders() {
 #[test]
 fn a_predecessor_counts_only_until_its_successor_has_a_copy() {
     let inherited = |copies: &[FoundCopy]| {
-        let state = inheritance([node(2), node(1)], &gather(copies.to_vec()));
-        (state[0].newest.copy.head.unix_ms, state[0].earlier.as_ref().map(|found| found.copy.head.unix_ms))
+        let state = inheritance(&[node(2), node(1)], &gather(copies.to_vec()), &[]);
+        (
+            state[0].current.point.copy.head.unix_ms,
+            state[0].earlier.as_ref().map(|found| found.copy.head.unix_ms),
+        )
     };
     assert_eq!(inherited(&[held(1, 10, None), held(1, 20, None)]), (20, Some(10)));
     assert_eq!(inherited(&[held(1, 90, None), held(2, 30, None)]), (30, None));
@@ -187,7 +194,7 @@ fn the_data_of_a_retired_machine_is_found_while_placement_still_names_that() {
 fn a_point_from_before_a_restore_is_told_from_the_one_that_a_move_has_taken() {
     let is_earlier = |claim: Claim| {
         let history = History::new(&[], &[held(1, 10, stamp(1, 1, 1))], &[], vec![claim]);
-        history.is_of_earlier_generation(&history.points[0])
+        history.is_undone(&history.points[0])
     };
     let first = claim(1, "production", stamp(1, 1, 1), None);
     assert!(is_earlier(first.restored(None)));
@@ -206,4 +213,175 @@ fn the_newest_point_is_none_that_a_restore_has_undone() {
     copies.push(held(1, 30, Some((restored.dataset, restored.advanced().position))));
     let history = History::new(&[], &copies, &[], vec![restored]);
     assert_eq!(chosen(&history, &target(1), At::Newest), Ok(30));
+}
+
+#[test]
+fn a_replacement_takes_no_copy_that_a_restore_has_undone() {
+    let copies = [held(1, 10, stamp(1, 1, 1)), held(1, 20, stamp(1, 1, 2)), held(1, 30, stamp(1, 1, 3))];
+    let before = claim(1, "production", stamp(1, 1, 3), None);
+    let inherited = |claim: Claim| {
+        let Inheritance { current, earlier } = inheritance(&[node(1)], &copies, &[claim]).remove(0);
+        (current.point.copy.head.unix_ms, current.is_undone, earlier.map(|found| found.copy.head.unix_ms))
+    };
+    assert_eq!(inherited(before.restored(copies[1].copy.head.position)), (20, false, Some(10)));
+    // An import has replaced them all.
+    assert_eq!(inherited(before.restored(None)), (30, true, None));
+    assert_eq!(inherited(Claim { owner: node(2), ..before.restored(None) }), (30, false, Some(20)));
+}
+
+#[test]
+fn the_empty_snapshot_after_a_purge_is_no_point_to_go_back_to() {
+    let purged = Claim { is_purged: true, ..claim(1, "production", stamp(1, 1, 2), None) };
+    let history = History::new(&[snapshot(1, 20, None)], &[held(1, 10, stamp(1, 1, 1))], &[], vec![purged]);
+    assert_eq!(chosen(&history, &target(1), At::UnixMs(25)), Ok(10));
+    assert_eq!(chosen(&history, &target(1), At::Newest), Ok(10));
+}
+
+#[test]
+fn a_time_that_a_clock_has_shown_twice_is_not_guessed() {
+    let copies = [held(1, 10, stamp(1, 1, 1)), held(1, 30, stamp(1, 1, 2)), held(1, 5, stamp(1, 1, 3))];
+    let history = History::new(&[], &copies, &[], Vec::new());
+    let choice = |unix_ms, now_unix_ms| {
+        let point = history.choose(&target(1), At::UnixMs(unix_ms)).unwrap();
+        (point.made.unix_ms, history.find_rival(point, unix_ms, now_unix_ms).map(|rival| rival.made.unix_ms))
+    };
+    assert_eq!(choice(20, 100), (5, Some(30)));
+    assert_eq!(choice(10, 100), (10, None));
+    assert_eq!(choice(5, 100), (5, None));
+    assert_eq!(choice(20, 25), (5, None));
+}
+
+#[test]
+fn a_log_is_not_taken_from_a_point_that_was_dated_ahead() {
+    let copies = [held(1, 10, stamp(1, 1, 1)), held(1, 9_000, stamp(1, 1, 2)), held(1, 30, stamp(1, 1, 3))];
+    let history = History::new(&[], &copies, &[], Vec::new());
+    assert_eq!(history.find_log(&history.points[0], node(1), 25), Some(LogSource::Point(&history.points[2])));
+}
+
+#[test]
+fn a_restore_is_saved_only_by_a_snapshot_and_a_copy_of_its_own_generation() {
+    let before = claim(1, "production", stamp(1, 1, 1), None);
+    let after = before.restored(Some(before.position));
+    let new_stamp = Some((after.dataset, after.advanced().position));
+    let snapshots = [snapshot(1, 10, stamp(1, 1, 1)).1, snapshot(1, 20, new_stamp).1];
+    let left = |holding: &Holding, made: usize, copied| {
+        OwnData { holding, snapshots: &snapshots[..made] }.unsaved(copied)
+    };
+
+    let consent =
+        Consent { dataset: before.dataset, began_from: None, restored_from: None, replaces: before.position };
+    let waiting = Holding { claim: Some(before), consent: Some(consent) };
+    assert_eq!(left(&waiting, 1, Copied::UpTo(stamp(1, 1, 1))), Some(Unsaved::Start));
+    let started = Holding { claim: Some(after), consent: None };
+    assert_eq!(left(&started, 1, Copied::NotWanted), Some(Unsaved::Snapshot));
+    assert_eq!(left(&started, 2, Copied::UpTo(stamp(1, 1, 1))), Some(Unsaved::Copy));
+    assert_eq!(left(&started, 2, Copied::UpTo(new_stamp)), None);
+    assert_eq!(left(&started, 2, Copied::NotWanted), None);
+}
+
+/// What happens to a dataset. The numbers choose among the points that were made so far.
+#[derive(Clone, Debug)]
+enum Event {
+    /// The service writes, and gets a snapshot, whose date may be wrong and whose copy may be lost.
+    Snapshot {
+        unix_ms: u64,
+        is_kept: bool,
+    },
+    Restore(usize),
+    Takeover(usize),
+    Import,
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        5 => (1..1_000_u64, any::<bool>()).prop_map(|(unix_ms, is_kept)| Event::Snapshot { unix_ms, is_kept }),
+        2 => (0..100_usize).prop_map(Event::Restore),
+        1 => (0..100_usize).prop_map(Event::Takeover),
+        1 => Just(Event::Import),
+    ]
+}
+
+/// A dataset whose content is known: each write is a number.
+struct Model {
+    claim: Claim,
+    writes: BTreeSet<u64>,
+    points: Vec<(Position, BTreeSet<u64>)>,
+    copies: Vec<FoundCopy>,
+}
+
+impl Model {
+    fn after(events: &[Event]) -> Self {
+        let claim = claim(1, "production", stamp(1, 1, 1), None);
+        let mut model = Self { claim, writes: BTreeSet::new(), points: Vec::new(), copies: Vec::new() };
+        for event in events {
+            match *event {
+                Event::Snapshot { unix_ms, is_kept } => model.write_and_save(unix_ms, is_kept),
+                Event::Restore(number) => model.go_back(number),
+                Event::Takeover(number) => {
+                    model.go_back(number);
+                    model.claim.position.tenure = model.claim.position.generation;
+                    model.claim.began_from = model.claim.restored_from;
+                }
+                Event::Import => model.replace(None, BTreeSet::new()),
+            }
+        }
+        model
+    }
+
+    fn write_and_save(&mut self, unix_ms: u64, is_kept: bool) {
+        self.claim = self.claim.advanced();
+        let position = self.claim.position;
+        self.writes.insert(position.counter);
+        self.points.push((position, self.writes.clone()));
+        if is_kept {
+            self.copies.push(held(1, unix_ms, Some((self.claim.dataset, position))));
+        }
+    }
+
+    fn go_back(&mut self, number: usize) {
+        let point = self.points.get(number % self.points.len().max(1)).cloned();
+        let (from, writes) = point.unzip();
+        self.replace(from, writes.unwrap_or_default());
+    }
+
+    fn replace(&mut self, from: Option<Position>, writes: BTreeSet<u64>) {
+        self.claim = self.claim.restored(from);
+        self.writes = writes;
+    }
+
+    fn writes_in(&self, found: &FoundCopy) -> &BTreeSet<u64> {
+        &self.points.iter().find(|(position, _)| Some(*position) == found.copy.head.position).unwrap().1
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_current_copy_has_no_undone_write_and_is_the_same_for_every_command(
+        events in prop::collection::vec(event(), 1..14),
+    ) {
+        let model = Model::after(&events);
+        let claims = [model.claim.clone()];
+        let Some(Current { point, is_undone }) = current_copy(&model.copies, &claims) else {
+            prop_assert!(model.copies.is_empty());
+            return Ok(());
+        };
+        prop_assert!(is_undone || model.writes_in(point).is_subset(&model.writes));
+
+        let position_of = |found: &FoundCopy| found.copy.head.position.unwrap();
+        let kept = || model.copies.iter().map(position_of);
+        let present = kept().filter(|position| position.generation == model.claim.position.generation).max();
+        let began_with = kept().find(|position| Some(*position) == model.claim.restored_from);
+        if let Some(best) = present.or(began_with) {
+            prop_assert_eq!((position_of(point), is_undone), (best, false));
+        }
+
+        let history = History::new(&[], &model.copies, &[], claims.to_vec());
+        let for_restore = history.choose(&target(1), At::Newest).unwrap();
+        prop_assert_eq!(for_restore.position(), Some(position_of(point)));
+        prop_assert_eq!(history.is_undone(for_restore), is_undone);
+        let for_replacement = inheritance(&[node(1)], &gather(model.copies.clone()), &claims).remove(0).current;
+        prop_assert_eq!(for_replacement, Current { point: point.clone(), is_undone });
+        let for_backup = current_copies(model.copies.clone(), &claims);
+        prop_assert_eq!(for_backup, vec![point.clone()]);
+    }
 }

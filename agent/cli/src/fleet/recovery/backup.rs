@@ -28,7 +28,8 @@ use groundswell_state::backup::{BackupError, BackupFolder, Contents, SavedOrders
 use groundswell_state::copies::Head;
 use groundswell_state::copies::member::Member;
 use groundswell_state::copies::store::{Store, TransferError, transfer};
-use groundswell_state::restore_points::is_newer;
+use groundswell_state::order::Made;
+use groundswell_state::restore_points::{is_newer, is_undone};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -40,8 +41,9 @@ use super::orders;
 use crate::backups::{Place, backup_error, copy_error, temporary_folder, unlock};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey, Survey, named_owner, newest};
+use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey, Survey, current_copies, named_owner};
 use crate::daemon::Daemon;
+use crate::datasets::claims_for;
 use crate::fleet::departures::expected_state;
 use crate::members::{Machine, describe_members, members_of};
 
@@ -209,6 +211,18 @@ fn render(report: &BackupReport, place: &str, screen: Screen) -> CommandOutput {
     CommandOutput::new(text, report).with_success(report.gaps.is_empty())
 }
 
+/// Returns the gap that a saved copy leaves, if a restore has undone it.
+fn describe_undone(head: &Head, contents: &Contents) -> Option<String> {
+    if !is_undone(Made::from(head), &contents.claims) {
+        return None;
+    }
+    let owner = named_owner(head, &contents.machines);
+    Some(format!(
+        "the current state of {} on {owner}: it was restored or taken over, and has had no copy since",
+        head.component
+    ))
+}
+
 /// Backs the fleet up into the folder `path`, or through it into a bucket.
 pub(super) fn make<'a>(
     daemon: &'a Daemon,
@@ -291,6 +305,7 @@ impl Backup<'_> {
             gaps: Vec::new(),
             uncopied: Vec::new(),
             unused: Vec::new(),
+            claims: self.folder.claims(),
         })
     }
 
@@ -487,7 +502,7 @@ impl Backup<'_> {
         Ok(rest.is_empty())
     }
 
-    /// Saves the newest copy of each member's state, and reports what has none.
+    /// Saves the current copy of each member's state, and reports what has none.
     fn save_state(
         &self,
         Survey { copies, silent }: Survey,
@@ -496,7 +511,12 @@ impl Backup<'_> {
     ) -> Result<(), CliError> {
         let members = members_of(&self.status);
         let is_member = |node: &NodeId| members.binary_search(node).is_ok();
-        for found in newest(copies).iter().filter(|found| is_member(&found.copy.head.owner)) {
+        // A fleet that was restored from another backup knows nothing of its former machines' claims.
+        contents.claims.retain(|claim| is_member(&claim.owner));
+        contents.claims = claims_for(&copies, std::mem::take(&mut contents.claims), &silent, self.daemon);
+        for found in
+            current_copies(copies, &contents.claims).iter().filter(|found| is_member(&found.copy.head.owner))
+        {
             if let Err(error) = self.pull_copy_or_newer(found)? {
                 let head = &found.copy.head;
                 contents.gaps.push(format!(
@@ -511,8 +531,8 @@ impl Backup<'_> {
         }
 
         let heads = match &self.writer {
-            Some(writer) => writer.complete_state(&members).map_err(backup_error)?,
-            None => self.folder.newest_state_of(&members),
+            Some(writer) => writer.complete_state(&members, &contents.claims).map_err(backup_error)?,
+            None => self.folder.current_state_of(&members, &contents.claims),
         };
         report.copies = heads.len() as u64;
         report.state_bytes = heads.iter().map(|head| head.bytes).sum();
@@ -533,7 +553,9 @@ impl Backup<'_> {
         }
         for head in &heads {
             if contents.is_in_use(head) {
-                contents.gaps.extend(self.describe_shortfall(head, &views, &contents.machines));
+                let gap = describe_undone(head, contents)
+                    .or_else(|| self.describe_shortfall(head, &views, &contents.machines));
+                contents.gaps.extend(gap);
                 report.current.push((head.clone(), named_owner(head, &contents.machines)));
             }
         }

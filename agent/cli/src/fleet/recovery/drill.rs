@@ -124,7 +124,7 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let directory = scratch_directory(&scratch, &bundle, contents, real)?;
     let newest = directory.read_bundle()?;
     let mut members = newest.census().map(|census| census.member_ids().nodes).unwrap_or_default();
-    let heads = folder.newest_state_of(&members);
+    let heads = folder.current_state_of(&members, &contents.claims);
     let in_use: Vec<Head> = heads.iter().filter(|head| contents.is_in_use(head)).cloned().collect();
     // Only the first few members are replaced, so those with state go first.
     members.sort_by_cached_key(|node| in_use.binary_search_by_key(node, |head| head.owner).is_err());

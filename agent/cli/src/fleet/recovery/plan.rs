@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::calls::permit::Permit;
 use groundswell_api::calls::{CallError, CallErrorKind, request};
+use groundswell_explain::health::member;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::Claim;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::names::ComponentName;
@@ -21,7 +23,7 @@ use groundswell_release::signers::choose_signers;
 use groundswell_state::backup::Contents;
 use groundswell_state::copies::member::Member;
 use groundswell_state::copies::store::{TransferError, transfer};
-use groundswell_state::copies::{CopyError, CopyStore, RESTORING_RING};
+use groundswell_state::copies::{CopyError, CopyStore, Head, RESTORING_RING};
 use groundswell_state::restore_points::inheritance;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
@@ -32,9 +34,14 @@ use groundswell_units::formatting::{bytes, when};
 use serde_json::{Value, json};
 
 use crate::backups::{copy_error, timestamp};
-use crate::copies::{FoundCopy, RecoveryKey};
+use crate::catalog::{Agent, model};
+use crate::context::Context;
+use crate::copies::{FoundCopy, RecoveryKey, undone};
+use crate::fleet::departures::expected_state;
 use crate::fleet::editor::{Applicant, Editor};
 use crate::members::{Machine, fingerprint};
+use crate::risks::Risk;
+use crate::saving::{Saved, Start};
 
 /// How long an admitted machine may take to learn of that, and to link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);
@@ -86,8 +93,10 @@ impl Newcomer {
     fn check_takes(&self, component: &ComponentName) -> Result<(), Problem> {
         let Some(applicant) = &self.applicant else { return Ok(()) };
         let components = &applicant.request.machine.components;
-        // A machine that names none but its own agent takes all.
-        if components.iter().all(|name| name.as_str() == "swell") || components.contains(component) {
+        // A machine that names none but its own agent and operating system takes all.
+        if components.iter().all(|name| name.as_str() == "swell" || name.is_os())
+            || components.contains(component)
+        {
             return Ok(());
         }
         let todo = format!("run `swell join --component {component}` there; nothing was changed");
@@ -111,27 +120,34 @@ impl Newcomer {
 pub(super) struct Lost {
     pub(super) named: Machine,
     pub(super) enrolment: Enrolment,
-    /// The newest copy of each component.
+    /// The current copy of each component.
     pub(super) state: Vec<FoundCopy>,
+    /// Those among them that a restore has undone, since nothing better was found.
+    undone: Vec<Head>,
     /// The copies to take if those are damaged.
     pub(super) earlier: Vec<FoundCopy>,
 }
 
 impl Lost {
     /// Finds a member's state among `copies`, which come from `gather`.
-    pub(super) fn new(enrolment: Enrolment, copies: &[FoundCopy], editor: &Editor) -> Self {
+    pub(super) fn new(enrolment: Enrolment, copies: &[FoundCopy], claims: &[Claim], editor: &Editor) -> Self {
         let mut state = Vec::new();
         let mut earlier = Vec::new();
-        for inherited in inheritance(editor.admitted.with_predecessors(enrolment.node), copies) {
+        let mut undone = Vec::new();
+        let lineage = Vec::from_iter(editor.admitted.with_predecessors(enrolment.node));
+        for inherited in inheritance(&lineage, copies, claims) {
             earlier.extend(inherited.earlier);
-            state.push(inherited.newest);
+            if inherited.current.is_undone {
+                undone.push(inherited.current.point.copy.head.clone());
+            }
+            state.push(inherited.current.point);
         }
 
         let mut named = editor.named(enrolment.node);
         if named.name.is_none() {
             named.name = state.first().map(|found| found.copy.head.name.clone());
         }
-        Self { named, enrolment, state, earlier }
+        Self { named, enrolment, state, undone, earlier }
     }
 
     /// Adds to the error of a copy that may be damaged how to take the one before it.
@@ -242,6 +258,41 @@ impl Plan {
             recovery.secret(&found.copy.head)?;
         }
         Ok(())
+    }
+
+    /// Refuses to bring back what a restore has undone, unless the operator accepts that.
+    pub(super) fn check_current(&self, context: &Context) -> Result<(), Problem> {
+        if context.accepts(Risk::LostData) {
+            return Ok(());
+        }
+        for (lost, _) in &self.replaced {
+            let Some(head) = lost.undone.first() else { continue };
+            let why = undone(&head.component, &timestamp(head.unix_ms).to_string());
+            let todo = format!(
+                "bring back that machine or the members with its copies, or take that copy anyway with {}",
+                Risk::LostData
+            );
+            return Err(Problem::refused(format!("cannot replace {}", lost.named), why, todo));
+        }
+        Ok(())
+    }
+
+    /// Waits until the state that has been brought has snapshots and copies of its own. What no release uses is left out.
+    pub(super) fn wait_until_saved(&self, editor: &Editor, screen: Screen) -> Result<Saved, CliError> {
+        let mut saved = Saved::default();
+        if self.transfers().next().is_none() {
+            return Ok(saved);
+        }
+        let status = editor.daemon.status()?.node;
+        let fleet = model::read(Agent { daemon: &editor.daemon, node: &status })?;
+        for (new, found) in self.transfers() {
+            let component = &found.copy.head.component;
+            let Some(member) = member(&status, &new.named.node) else { continue };
+            if expected_state(&member.enrolment, &fleet, &status).contains(component) {
+                saved.wait_for(component, &new.named, Start::Ordered, &editor.daemon, screen);
+            }
+        }
+        Ok(saved)
     }
 
     /// Refuses if a machine had state of which there is no copy.

@@ -22,6 +22,7 @@ use super::restore::report_outcome;
 use crate::backups::{Place, backup_error, parse_at};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey};
+use crate::datasets::claims_for;
 use crate::fleet::editor::Editor;
 use crate::members::{describe_members, find, list};
 use crate::secrets_key::SecretsKeyArgs;
@@ -88,6 +89,7 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
         };
         Plan { replaced: vec![(lost, new)], ..Plan::default() }
     };
+    plan.check_current(context)?;
     if !args.yes {
         prompt::print_note(plan.describe().trim_end());
         prompt::confirm("Go on?", "nothing was replaced")?;
@@ -109,7 +111,16 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
     let gaps = reseal::hand_over(&editor, &plan, backup.as_ref(), &args.secrets_key, context);
 
     let shown = if args.yes { plan.describe() } else { String::new() };
-    Ok(report_outcome(shown, &plan, Vec::new(), gaps, "it now installs the completed releases", context))
+    let saved = plan.wait_until_saved(&editor, screen)?;
+    Ok(report_outcome(
+        shown,
+        &plan,
+        Vec::new(),
+        gaps,
+        &saved,
+        "it now installs the completed releases",
+        context,
+    ))
 }
 
 impl ReplaceArgs {
@@ -145,7 +156,7 @@ impl ReplaceArgs {
             .find(|member| member.node == dead.node)
             .expect("BUG: it was found among them");
         if self.without_state {
-            return Ok(Lost::new(enrolment, &[], editor));
+            return Ok(Lost::new(enrolment, &[], &[], editor));
         }
         let mut known_copies = backup.map(BackupFolder::state).unwrap_or_default();
         known_copies.extend(copies);
@@ -159,9 +170,19 @@ impl ReplaceArgs {
                 copies.retain(|found| found.copy.head.component != group.component);
             }
         }
-        let at_newest = Lost::new(enrolment.clone(), &copies, editor);
+        let at_newest = Lost::new(enrolment.clone(), &copies, &[], editor);
         copies.retain(|found| self.at.is_none_or(|at| at.includes(found.copy.head.unix_ms)));
-        let lost = Lost::new(enrolment, &copies, editor);
+        let claims = match self.at {
+            // What a restore has undone was the state at its own time.
+            Some(At::UnixMs(_)) => Vec::new(),
+            Some(At::Newest) | None => claims_for(
+                &copies,
+                backup.map(BackupFolder::claims).unwrap_or_default(),
+                &silent,
+                &editor.daemon,
+            ),
+        };
+        let lost = Lost::new(enrolment, &copies, &claims, editor);
         let mut components = at_newest.state.iter().map(|found| &found.copy.head.component);
         if let Some(component) = components.find(|component| !lost.has_copy_of(component)) {
             return refuse(

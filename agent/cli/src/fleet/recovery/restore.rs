@@ -30,12 +30,14 @@ use crate::backups::{OpenBackup, Place, at_text, backup_error, parse_at};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey};
+use crate::datasets::claims_for;
 use crate::fleet::agent;
 use crate::fleet::departures::expected_state;
 use crate::fleet::editor::Editor;
 use crate::losses::bound_to;
 use crate::members::{find, list};
 use crate::risks::Risk;
+use crate::saving::Saved;
 use crate::secrets_key::SecretsKeyArgs;
 
 /// Restores the fleet from a surviving machine or from a backup
@@ -127,6 +129,7 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
         check_survivors_have_copies(&plan, &editor)?;
     }
     plan.check(&recovery)?;
+    plan.check_current(context)?;
     let mut orders = MissingOrders::default();
     if let Some(OpenBackup { folder, contents, .. }) = &backup {
         check_secrets_open(folder, &editor, &args.secrets_key, context)?;
@@ -171,7 +174,8 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     // The agent that was remembered may be among the lost.
     text += &agent::remember(context);
     let done = "the machines now install the completed releases; see `swell status`";
-    Ok(report_outcome(text, &plan, notes, gaps, done, context))
+    let saved = plan.wait_until_saved(&editor, screen)?;
+    Ok(report_outcome(text, &plan, notes, gaps, &saved, done, context))
 }
 
 /// Ends the report of a plan that was carried out. It is a failure if there are gaps, unless the operator accepts them.
@@ -180,15 +184,18 @@ pub(super) fn report_outcome(
     plan: &Plan,
     mut notes: Vec<String>,
     gaps: Vec<String>,
+    saved: &Saved,
     done: &str,
     context: &Context,
 ) -> CommandOutput {
     text.extend(gaps.iter().map(|gap| context.screen.bad(&format!("missing: {gap}\n"))));
-    let verdict = if gaps.is_empty() { "done" } else { "incomplete" };
-    let success = gaps.is_empty() || context.accepts(Risk::LostData);
+    text += &saved.describe(context.screen);
+    let verdict = if gaps.is_empty() && saved.is_complete() { "done" } else { "incomplete" };
+    let success = saved.is_complete() && (gaps.is_empty() || context.accepts(Risk::LostData));
 
     let mut report = plan.to_json();
     report["gaps"] = gaps.clone().into();
+    saved.add_to(&mut report);
     notes.extend(gaps);
     report["notes"] = notes.into();
     CommandOutput::new(format!("{text}{verdict}: {done}\n"), &report).with_success(success)
@@ -437,9 +444,13 @@ fn find_lost(editor: &Editor, backup: Option<&BackupFolder>, at: Option<At>) -> 
         known_copies.extend(copies);
     }
     let copies = gather(known_copies);
+    let mut claims = backup.map(BackupFolder::claims).unwrap_or_default();
+    if at.is_none() && editor.agent_has_documents() {
+        claims = claims_for(&copies, claims, &silent, &editor.daemon);
+    }
     members
         .into_iter()
         .filter(|member| silent.binary_search(&member.node).is_ok())
-        .map(|member| Lost::new(member, &copies, editor))
+        .map(|member| Lost::new(member, &copies, &claims, editor))
         .collect()
 }

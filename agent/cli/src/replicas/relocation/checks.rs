@@ -11,6 +11,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::placement::fit::{Choice, Offer};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_state::restore_points::Current;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 
@@ -18,10 +19,12 @@ use super::party::{Bound, Whereabouts, whereabouts};
 use super::{Cargo, POLL_INTERVAL, Relocation, Request, SILENCE_TIMEOUT, directive_for, poll};
 use crate::catalog::model::present_releases;
 use crate::catalog::{definition_of, rollouts_of};
+use crate::copies::undone;
 use crate::datasets::Datasets;
 use crate::members::may_answer;
 use crate::replicas::homes::{all_holders, volume_owners};
 use crate::replicas::offers_of;
+use crate::risks::Risk;
 
 /// For so long the new machine may still be ending a replica that has just left it.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,26 +35,30 @@ impl Request<'_> {
         if directive_for(self.group, self.agent.node).is_some() {
             return Ok(());
         }
-        match self.find_data(self.group, self.to.node)? {
+        let datasets = self.ask_for_datasets(self.group, self.to.node)?;
+        match self.find_data(&datasets, self.group, self.to.node) {
             Whereabouts::Elsewhere(owner) => Err(self.not_the_owner(self.group, self.to.node, owner)),
             Whereabouts::Source | Whereabouts::Target => Ok(()),
         }
     }
 
-    fn find_data(&self, group: &GroupStatus, from: NodeId) -> Result<Whereabouts, CliError> {
-        let status = self.agent.node;
-        let datasets = Datasets::ask(
+    fn ask_for_datasets(&self, group: &GroupStatus, from: NodeId) -> Result<Datasets, CliError> {
+        Datasets::ask(
             self.agent,
             &group.component,
             &group.audience.rings,
             &BTreeSet::from([from, self.to.node]),
-        )?;
+        )
+    }
+
+    fn find_data(&self, datasets: &Datasets, group: &GroupStatus, from: NodeId) -> Whereabouts {
+        let status = self.agent.node;
         let owners = datasets.owners(status, &group.audience);
         let mut idle = &(&owners.within | &owners.outside) | &owners.retired;
         for (holder, _) in all_holders(status, &group.component) {
             idle.remove(&holder);
         }
-        Ok(whereabouts(&datasets, &idle, from, self.to.node))
+        whereabouts(datasets, &idle, from, self.to.node)
     }
 
     fn not_the_owner(&self, group: &GroupStatus, placed: NodeId, owner: NodeId) -> CliError {
@@ -202,7 +209,8 @@ impl Relocation<'_> {
         if !one.has_state() {
             return Ok(Cargo::Stateless);
         }
-        match request.find_data(one.group, from.node)? {
+        let datasets = request.ask_for_datasets(one.group, from.node)?;
+        match request.find_data(&datasets, one.group, from.node) {
             Whereabouts::Source => {}
             Whereabouts::Target => return Ok(Cargo::AtTarget),
             Whereabouts::Elsewhere(owner) => return Err(request.not_the_owner(one.group, from.node, owner)),
@@ -218,8 +226,8 @@ impl Relocation<'_> {
                 request.refusal(&format!("{from} does not run it"), "wait for its standby to take over")
             );
         }
-        let newest = self.newest_copy(one.name());
-        if let Some(found) = &newest {
+        let current = self.current_copy(one.name(), datasets.claims());
+        if let Some(Current { point: found, .. }) = &current {
             // This finds a missing or wrong recovery key before anything is stopped.
             request.recovery.secret(&found.copy.head)?;
         }
@@ -230,7 +238,7 @@ impl Relocation<'_> {
         if is_live {
             return Ok(Cargo::Live);
         }
-        let Some(found) = newest else {
+        let Some(Current { point: found, is_undone }) = current else {
             let why = format!(
                 "{from} cannot send its state, and no member that answers has a copy of {}",
                 one.name()
@@ -238,6 +246,11 @@ impl Relocation<'_> {
             let todo = "bring it back, or see `swell fleet replace --backup`";
             return Err(CliError::new(Code::NotFound, &request.what, why, todo));
         };
+        if is_undone && !request.context.accepts(Risk::LostData) {
+            let time = request.context.wording(request.agent.node).time(found.copy.head.unix_ms / 1000);
+            let todo = format!("bring {from} back, or take that copy anyway with {}", Risk::LostData);
+            return Err(request.refusal(&undone(one.name(), &time), &todo));
+        }
         Ok(Cargo::Copy(Box::new(found)))
     }
 

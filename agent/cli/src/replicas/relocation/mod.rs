@@ -25,6 +25,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::message::ReplicaState;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::{Demand, Directive};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
@@ -40,6 +41,7 @@ use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey};
 use crate::local_bundle::LocalBundleArgs;
 use crate::members::{Machine, may_answer};
+use crate::saving::{Saved, Start};
 use crate::{moves, orders};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -109,10 +111,20 @@ enum Cargo {
     Stateless,
     /// The old machine answers, and will make a new copy.
     Live,
-    /// The old machine does not answer or could not take over, and this is the newest copy that others keep.
+    /// The old machine does not answer or could not take over, and this is the best copy that others keep.
     Copy(Box<FoundCopy>),
     /// The new machine owns it.
     AtTarget,
+}
+
+impl Cargo {
+    /// Returns its component if the data goes back in time. Otherwise it is as safe after the move as before.
+    fn restored_component(&self) -> Option<&ComponentName> {
+        match self {
+            Self::Copy(found) => Some(&found.copy.head.component),
+            Self::Stateless | Self::Live | Self::AtTarget => None,
+        }
+    }
 }
 
 pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -148,8 +160,11 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
             request.find_rest()
         }
     };
+    let mut restored = Vec::new();
     if let Some(relocation) = &relocation {
-        text += &relocation.perform()?;
+        let cargos = relocation.check()?;
+        text += &relocation.perform(&cargos)?;
+        restored.extend(cargos.iter().filter_map(Cargo::restored_component).cloned());
         awaited.extend(relocation.party.iter().map(|one| one.group));
     }
     // An operator may have stopped what was there already, so only a replica that has yet to start is waited for.
@@ -167,7 +182,11 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
         text += &format!("it was ready there {} after its stop, and has lost no write\n", span(down_ms));
     }
     let report = directive_for(group, &status).map(|directive| Report { directive, down_ms });
-    Ok(CommandOutput::new(text, &report))
+    let mut saved = Saved::default();
+    for component in &restored {
+        saved.wait_for(component, &request.to, Start::Ordered, daemon, context.screen);
+    }
+    Ok(saved.output(&text, serde_json::json!(report), context.screen))
 }
 
 #[derive(Serialize)]
@@ -318,17 +337,16 @@ impl<'a> Request<'a> {
 }
 
 impl Relocation<'_> {
-    /// Checks, asks and moves. Returns the lines that tell the result.
-    fn perform(&self) -> Result<String, CliError> {
+    /// Asks and moves. Returns the lines that tell the result.
+    fn perform(&self, cargos: &[Cargo]) -> Result<String, CliError> {
         let Request { args, what, to, .. } = self.request;
-        let cargos = self.check()?;
         if !args.yes {
-            prompt::confirm(&self.question(&cargos), what)?;
+            prompt::confirm(&self.question(cargos), what)?;
         }
-        let times = self.carry_out(&cargos)?;
+        let times = self.carry_out(cargos)?;
 
         let mut text = String::new();
-        for ((one, cargo), unix_ms) in self.party.iter().zip(&cargos).zip(times) {
+        for ((one, cargo), unix_ms) in self.party.iter().zip(cargos).zip(times) {
             text += &format!("{} runs on {to}", name(one.group));
             if let Some(unix_ms) = unix_ms {
                 let date = self.request.context.wording(self.request.agent.node).date(unix_ms / 1000);

@@ -8,15 +8,17 @@ use groundswell_api::calls::request::{self, Obey};
 use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_api::reports::{ComponentReport, MachineReport};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::Claim;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_state::copies::holders_for;
+use groundswell_state::restore_points::{Current, current_copy};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 
 use super::party::Bound;
 use super::{Cargo, POLL_INTERVAL, Relocation, Request, SILENCE_TIMEOUT, names, poll};
-use crate::copies::{FoundCopy, Survey, newest};
+use crate::copies::{FoundCopy, Survey};
 use crate::members::Machine;
 use crate::orders;
 use crate::replicas::directive::DirectiveRequest;
@@ -201,12 +203,17 @@ impl Relocation<'_> {
         copies
     }
 
-    /// Until a machine that has taken over sends its first copy, the newest is that of the owner before it.
-    pub(super) fn newest_copy(&self, component: &ComponentName) -> Option<FoundCopy> {
+    /// Until a machine that has taken over sends its first copy, the current one is that of the owner before it.
+    pub(super) fn current_copy(
+        &self,
+        component: &ComponentName,
+        claims: &[Claim],
+    ) -> Option<Current<FoundCopy>> {
         let mut owners = vec![self.from.node];
         owners.extend(self.former_owner());
-        let copies = owners.into_iter().flat_map(|owner| newest(self.copies_of(component, owner)));
-        copies.max_by_key(|found| found.copy.head.position)
+        let copies = Vec::from_iter(owners.into_iter().flat_map(|owner| self.copies_of(component, owner)));
+        let Current { point, is_undone } = current_copy(&copies, claims)?;
+        Some(Current { point: point.clone(), is_undone })
     }
 
     /// Returns the machine from which the old one has taken over in a failover.

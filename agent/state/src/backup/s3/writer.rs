@@ -7,6 +7,7 @@ use std::num::NonZeroU16;
 use groundswell_api::calls::message::{batch_items, decode_names, encode_names, fill_batch};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::Claim;
 use groundswell_units::clock::unix_ms;
 
 use super::reader::leading_items;
@@ -15,7 +16,8 @@ use super::series::{Record, RecordName, Series};
 use crate::backup::{BackupError, BackupFolder, BucketFault, Contents};
 use crate::copies::store::{Source, Store};
 use crate::copies::{CopyError, Head, StateCopy};
-use crate::restore_points::is_newer;
+use crate::order::Made;
+use crate::restore_points::{is_newer, is_undone};
 
 /// Storage charges for each request, and an interrupted run loses one pack.
 const PACK_BYTES: usize = 8 << 20;
@@ -128,12 +130,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Keeps the earlier copies of `members` for which nobody has delivered one as new. Returns the heads of all copies.
-    pub fn complete_state(&self, members: &[NodeId]) -> Result<Vec<Head>, BackupError> {
+    pub fn complete_state(&self, members: &[NodeId], claims: &[Claim]) -> Result<Vec<Head>, BackupError> {
         let mut copies = self.copies.borrow_mut();
         for copy in &self.earlier {
             let head = &copy.head;
+            let is_better = |other: &Head| !is_newer(head, other) || is_undone(Made::from(head), claims);
             let is_replaced =
-                copies.iter().any(|other| is_same_state(&other.head, head) && !is_newer(head, &other.head));
+                copies.iter().any(|other| is_same_state(&other.head, head) && is_better(&other.head));
             if is_replaced || !members.contains(&head.owner) {
                 continue;
             }

@@ -173,7 +173,7 @@ fn back_up(bucket: &Bucket, originals: &[&Original]) -> Vec<u64> {
     for original in originals {
         assert!(!matches!(original.send_to(&writer), Err(TransferError::Target(_))));
     }
-    let heads = writer.complete_state(&[node(1)]).unwrap();
+    let heads = writer.complete_state(&[node(1)], &[]).unwrap();
     let folder = BackupFolder::for_writing(&work.path().join("documents")).unwrap();
     let contents = Contents {
         unix_ms: 1,
@@ -187,6 +187,7 @@ fn back_up(bucket: &Bucket, originals: &[&Original]) -> Vec<u64> {
         orders: super::SavedOrders::default(),
         uncopied: Vec::new(),
         unused: Vec::new(),
+        claims: Vec::new(),
     };
     writer.finish(&folder, &contents).unwrap();
     heads.iter().map(|head| head.unix_ms).collect()
