@@ -3,15 +3,14 @@
 //! The operator signs a permit, which holds the order and a challenge from the machine. Any agent then passes it on.
 //! Throughout this module, `what` is the headline of the error if a step fails.
 
-use groundswell_api::calls::CallError;
-use groundswell_api::calls::permit::{ExplainedPermit, Order, Permit};
+use groundswell_api::calls::permit::{ExplainedPermit, Order, Permit, REPEAT_AFTER, REPETITIONS_MAX};
 use groundswell_api::calls::request::{Challenge, Obey};
+use groundswell_api::calls::{CallError, Request};
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::components::{Standing, installations};
 use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::member;
-use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -24,7 +23,9 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers_for;
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
+use groundswell_terminal::screen::Screen;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -174,66 +175,92 @@ pub(crate) fn reader_key(
     })
 }
 
-/// Signs an order with exactly these keys, and returns the request that carries it. `A` is the type of its answer.
-pub(crate) fn permit<A>(
-    daemon: &Daemon,
-    machine: &Machine,
-    order: Order,
-    keys: &[&AnySigner],
-    what: &str,
-) -> Result<Obey<A>, CliError> {
-    let challenge = challenge(daemon, machine, what)?;
-    Ok(Obey::permitted(Signed::new(&Permit { node: machine.node, challenge, order }, keys)?))
+/// An order, and the keys that sign it.
+pub(crate) struct Command<'a> {
+    pub(crate) machine: &'a Machine,
+    pub(crate) order: Order,
+    /// The signer's words for the history, which may be empty.
+    pub(crate) reason: &'a str,
+    pub(crate) signers: Vec<&'a AnySigner>,
+    pub(crate) what: &'a str,
 }
 
-/// Signs an order that changes something, which takes as many keys as the operator role asks for.
-pub(crate) fn command<A>(
-    daemon: &Daemon,
-    machine: &Machine,
-    order: Order,
-    what: &str,
-    context: &Context,
-) -> Result<Obey<A>, CliError> {
-    explained_command(daemon, machine, order, "", what, &context.keys(RoleName::Operator)?)
-}
+impl<'a> Command<'a> {
+    /// Prepares an order that changes something, which takes as many keys as the operator role asks for.
+    pub(crate) fn of_operators(
+        daemon: &Daemon,
+        machine: &'a Machine,
+        order: Order,
+        reason: &'a str,
+        what: &'a str,
+        keys: &'a [AnySigner],
+    ) -> Result<Self, CliError> {
+        let bundle = daemon.bundle()?;
+        let environment = bundle.environment_of(&machine.node);
+        let subject = Subject::new(environment.as_slice(), order.component());
+        let signers = choose_signers_for(bundle.newest_policy(), RoleName::Operator, subject, keys, what)?;
+        Ok(Self { machine, order, reason, signers, what })
+    }
 
-/// Signs like [`command`], and adds a reason for the history unless that is empty.
-pub(crate) fn explained_command<A>(
-    daemon: &Daemon,
-    machine: &Machine,
-    order: Order,
-    reason: &str,
-    what: &str,
-    keys: &[AnySigner],
-) -> Result<Obey<A>, CliError> {
-    let bundle = daemon.bundle()?;
-    let environment = bundle.environment_of(&machine.node);
-    let subject = Subject::new(environment.as_slice(), order.component());
-    let signers = choose_signers_for(bundle.newest_policy(), RoleName::Operator, subject, keys, what)?;
-    let permit = Permit { node: machine.node, challenge: challenge(daemon, machine, what)?, order };
-    let signed = if reason.is_empty() {
-        Signed::new(&permit, &signers)?
-    } else {
-        Signed::new(&ExplainedPermit { permit, reason: reason.to_owned() }, &signers)?
-    };
-    Ok(Obey::permitted(signed))
-}
+    /// Returns a request that carries the order once. `A` is the type of its answers.
+    pub(crate) fn sign<A>(&self, daemon: &Daemon, screen: Screen) -> Result<Obey<A>, CliError> {
+        let Self { machine, what, .. } = self;
+        let asking = spinner(&format!("waiting for {machine}"), screen);
+        let challenge = daemon.ask(machine.node, &Challenge);
+        let challenge =
+            challenge.map_err(|error| call_error_with_name(what, &error, &machine.to_string()))?;
+        // A key may ask something on the terminal.
+        drop(asking);
 
-fn challenge(daemon: &Daemon, machine: &Machine, what: &str) -> Result<Digest, CliError> {
-    let answer = daemon.ask(machine.node, &Challenge);
-    answer.map_err(|error| call_error_with_name(what, &error, &machine.to_string()))
+        let permit = Permit { node: machine.node, challenge, order: self.order.clone() };
+        let signed = if self.reason.is_empty() {
+            Signed::new(&permit, &self.signers)?
+        } else {
+            Signed::new(&ExplainedPermit { permit, reason: self.reason.to_owned() }, &self.signers)?
+        };
+        Ok(Obey::permitted(signed))
+    }
+
+    /// Signs the order, and shows `label` until its answer has come. If the machine's agent restarts meanwhile, an order
+    /// that may be carried out twice is given again (L15).
+    pub(crate) fn give<A>(&self, daemon: &Daemon, label: &str, screen: Screen) -> Result<A, CliError>
+    where
+        Obey<A>: Request<Answer = A>,
+    {
+        let mut repetitions_left = if self.order.is_repeatable() { REPETITIONS_MAX } else { 0 };
+        loop {
+            let request = self.sign::<A>(daemon, screen)?;
+            let _spinner = spinner(label, screen);
+            match daemon.ask(self.machine.node, &request) {
+                Ok(answer) => return Ok(answer),
+                Err(error) if error.is_interruption() && repetitions_left > 0 => repetitions_left -= 1,
+                Err(error) => return Err(self.failure(&error)),
+            }
+            std::thread::sleep(REPEAT_AFTER);
+        }
+    }
+
+    /// Converts the error of the order's call.
+    pub(crate) fn failure(&self, error: &CallError) -> CliError {
+        let mut failure = call_error_with_name(self.what, error, &self.machine.to_string());
+        if error.is_interruption() {
+            failure.code = Code::Unreachable;
+        }
+        if failure.code == Code::Unreachable && !self.order.is_repeatable() {
+            failure.todo = format!(
+                "it was not repeated, since {} may have carried it out: look at `swell history` there first",
+                self.machine
+            );
+        }
+        // The operators' signatures were checked here, so the refusal must be the component's.
+        if failure.code == Code::Refused && matches!(self.order, Order::Act { .. } | Order::Task { .. }) {
+            "check the command against the definition".clone_into(&mut failure.todo);
+        }
+        failure
+    }
 }
 
 /// Converts the error of a call, and calls the machine `name` in it.
 pub(crate) fn call_error_with_name(what: &str, error: &CallError, name: &str) -> CliError {
     CliError { why: error.text_with_name(name), ..CliError::from_call(what, error) }
-}
-
-/// Converts the error of a command that was signed correctly, so that a refusal must be the component's.
-pub(crate) fn failure(what: &str, error: &CallError) -> CliError {
-    let mut error = CliError::from_call(what, error);
-    if error.code == Code::Refused {
-        error.todo = "check the command against the definition".to_owned();
-    }
-    error
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use futures::stream::BoxStream;
 use groundswell_api::access::Wire;
-use groundswell_api::calls::{Answers, Transport as _};
+use groundswell_api::calls::Answers;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_api::discovery::Instances;
 use groundswell_api::maintenance::RunRequest;
@@ -41,6 +41,7 @@ use crate::orders::{self, Orders};
 use crate::peers::{Peers, SMALL_FLEET_MAX};
 use crate::replicas::complete_placement;
 use crate::reporting::Outputs;
+use crate::restarts;
 use crate::staging::was_built;
 
 /// The parts that answer the control API.
@@ -179,7 +180,7 @@ impl Backend for AgentBackend {
     async fn forward(&self, node: NodeId, message: Vec<u8>) -> io::Result<Answers> {
         self.orders.record_forwarded(node, &message).await;
         self.health.expect_change(node);
-        self.peers.deliver(node, message).await
+        restarts::deliver(&self.peers, node, message).await
     }
 
     async fn wire(&self, node: NodeId) -> io::Result<Wire> {

@@ -69,6 +69,7 @@
 //! |---|---|
 //! | `node`, `journal` | the core with its clock and recording; its records on disk |
 //! | `startup`, `process`, `vitals` | the data folder and identity; signals and the launcher; the watchdog |
+//! | `restarts` | holds an operator's call back while its member's agent restarts |
 //! | `links`, `uplink` | connections to peers; limits on the transfer of files |
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
@@ -204,6 +205,7 @@ mod process;
 mod replicas;
 mod reporting;
 mod reserve;
+mod restarts;
 mod retention;
 mod retirement;
 mod schedules;

@@ -15,6 +15,7 @@ use groundswell_protocol::trust::census::Census;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
+use crate::restarts::LinkEnds;
 use crate::tunnels::Tunnels;
 
 /// Up to this many members, a part may talk to all of them all the time. All agents of a fleet must draw the same line.
@@ -48,13 +49,21 @@ pub(crate) struct Peers {
     documents: Documents,
     network: Arc<dyn Network>,
     tunnels: Option<Tunnels>,
+    pub(crate) link_ends: Arc<LinkEnds>,
     /// Whether this machine is a device. It may lack the inventory by which its census would say so.
     pub(crate) is_device: bool,
 }
 
 impl Peers {
     pub(crate) fn new(own_node: NodeId, documents: Documents, network: impl Network + 'static) -> Self {
-        Self { own_node, documents, network: Arc::new(network), tunnels: None, is_device: false }
+        Self {
+            own_node,
+            documents,
+            network: Arc::new(network),
+            tunnels: None,
+            link_ends: Arc::new(LinkEnds::new()),
+            is_device: false,
+        }
     }
 
     /// Lets calls to members without a link take tunnels, from this handle and from its later clones.

@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::{CallError, Request, message};
+use super::permit::{REPEAT_AFTER, REPETITIONS_MAX};
+use super::{Call, CallError, CallErrorKind, Request, message};
 
 /// The bytes that a member sends back.
 pub type Answers = Box<dyn AsyncRead + Send + Unpin>;
@@ -21,6 +22,11 @@ pub type Reply<R> = Result<<R as Request>::Answer, CallError>;
 pub trait Transport: Send + Sync {
     /// Sends `message` on a new stream. Fails with `NotConnected` if `node` is out of reach.
     fn deliver(&self, node: NodeId, message: Vec<u8>) -> BoxFuture<'_, io::Result<Answers>>;
+
+    /// Whether the calls are those of a command, which fails with them. Agents repeat their own calls in their own time.
+    fn is_for_commands(&self) -> bool {
+        false
+    }
 }
 
 impl<T: Transport + ?Sized> Caller for T {}
@@ -100,20 +106,36 @@ impl<A: DeserializeOwned> AnswerStream<A> {
     }
 }
 
-/// Returns the answer and the bytes that come with it, after a second attempt if the request allows one.
+/// Returns the answer and the bytes that come with it, after further attempts if the request allows them.
 async fn exchange<R: Request>(
     transport: &(impl Transport + ?Sized),
     node: NodeId,
     request: &R,
 ) -> Result<(R::Answer, Vec<u8>), CallError> {
-    let first = attempt(transport, node, request).await;
-    if first.is_err()
+    let mut reply = attempt(transport, node, request).await;
+    if reply.is_err()
         && let Some(pause) = R::RETRY_AFTER
     {
         sleep(pause).await;
-        return attempt(transport, node, request).await;
+        reply = attempt(transport, node, request).await;
     }
-    first
+    for _ in 0..REPETITIONS_MAX {
+        let is_lost = reply.as_ref().is_err_and(|error| error.kind() == CallErrorKind::ConnectionLost);
+        if !is_lost || !transport.is_for_commands() || !is_repeatable(&request.to_call()) {
+            break;
+        }
+        sleep(REPEAT_AFTER).await;
+        reply = attempt(transport, node, request).await;
+    }
+    reply
+}
+
+/// An order needs a new permit, which only its signer can make, and a history would get its entry twice.
+fn is_repeatable(call: &Call) -> bool {
+    !matches!(
+        call,
+        Call::Permitted { .. } | Call::Direct { .. } | Call::AddHistory { .. } | Call::RecordAccess { .. }
+    )
 }
 
 async fn attempt<R: Request>(

@@ -4,6 +4,8 @@ use std::io;
 
 use groundswell_protocol::identity::NodeId;
 
+use super::permit::STALE_PERMIT;
+
 /// A failed call. Decide by its [`kind`](Self::kind), and show people its text.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
@@ -37,6 +39,16 @@ impl CallError {
 
     pub fn kind(&self) -> CallErrorKind {
         self.kind
+    }
+
+    /// Whether a restart of the member's agent would explain it. The request may have taken effect before that.
+    pub fn is_interruption(&self) -> bool {
+        match self.kind {
+            CallErrorKind::ConnectionLost => true,
+            // A refusal travels as a sentence.
+            CallErrorKind::Refused => self.cause.to_string() == STALE_PERMIT,
+            _ => false,
+        }
     }
 
     /// Returns the error's text, with `name` in the place of the id of the member that was called.

@@ -16,6 +16,9 @@
 //! - **Time.** A call ends after its [`Request::TIME_LIMIT`], which includes connecting.
 //! - **Retries.** A request is sent once, since a lost answer does not show whether it took effect. One that is safe
 //!   to repeat may name a [`Request::RETRY_AFTER`], and is then sent once more if it fails.
+//! - **Commands.** An operator's call outlasts a restart of the member's agent (L15). The agent that passes it on waits
+//!   for the link, and [`Caller`] repeats a call whose connection is lost. An order needs a new permit for that, which it
+//!   gets only if it [is repeatable](permit::Order::is_repeatable).
 //! - **Lost relays.** Within one attempt, a tunnel repeats any request for up to [`REACH_WITHIN`], and the member
 //!   executes it once. So no caller needs a second try for that.
 //! - **Versions.** Nobody checks a version before a call. An agent that does not know it fails it, and says so.

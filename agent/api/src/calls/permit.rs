@@ -18,11 +18,18 @@ use crate::logs::LogRequest;
 use crate::takeover::{Decision, Project};
 use crate::versions::CleanRequest;
 
+/// How long an order waits for an agent that may be restarting.
+pub const RESTART_WITHIN: Duration = Duration::from_secs(30);
+/// How often a command repeats a call or an order that was interrupted, and the pause before each time.
+pub const REPETITIONS_MAX: u32 = 3;
+pub const REPEAT_AFTER: Duration = Duration::from_secs(1);
 const OPEN_MAX: usize = 1_024;
 /// How long a challenge lasts. It leaves time to type a passphrase, or to touch a token.
 const VALID_FOR: Duration = Duration::from_secs(600);
 /// The refusal of a permit that cannot be decoded, or names another machine.
 const UNREADABLE_PERMIT: &str = "the permit is not valid for this machine";
+/// The refusal of a permit whose challenge is not open, as after a restart of the agent.
+pub(super) const STALE_PERMIT: &str = "the permit is used or too old";
 
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub struct Permit {
@@ -103,9 +110,39 @@ pub enum Order {
     Replay { component: ComponentName, snapshot: u64, replay: Replay },
     /// Has a standby restore its copy for a move, if that is the snapshot of this time. Answered with whether it has.
     UseStandbyCopy { component: ComponentName, unix_ms: u64 },
+    /// Has a standby unpack its copy, so that a `UseStandbyCopy` soon after writes only the changes. Answered with `null`.
+    UnpackStandbyCopy { component: ComponentName },
 }
 
 impl Order {
+    /// Whether it does no harm if it is carried out twice. Any other order is signed only once.
+    pub fn is_repeatable(&self) -> bool {
+        match self {
+            Self::Act { action, .. } => match action {
+                Action::Start
+                | Action::Stop
+                | Action::Scale { .. }
+                | Action::ScaleAuto
+                | Action::Snapshot => true,
+                Action::Restart | Action::Restore { .. } | Action::StartAsIs => false,
+            },
+            Self::Logs { .. }
+            | Self::RedactedLogs { .. }
+            | Self::SearchLogs { .. }
+            | Self::LastLines { .. }
+            | Self::TaskLines { .. }
+            | Self::Clean { .. }
+            | Self::KeepKeys { .. }
+            | Self::FetchCopy { .. }
+            | Self::FetchPoint { .. }
+            | Self::ExpectCopy { .. }
+            | Self::OfferCopy { .. }
+            | Self::UnpackStandbyCopy { .. }
+            | Self::UseStandbyCopy { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Returns the only component that it concerns, if it names one.
     pub fn component(&self) -> Option<&ComponentName> {
         match self {
@@ -121,6 +158,7 @@ impl Order {
             | Self::FetchPoint { component, .. }
             | Self::Replay { component, .. }
             | Self::UseStandbyCopy { component, .. }
+            | Self::UnpackStandbyCopy { component }
             | Self::OfferCopy { component, .. } => Some(component),
             Self::Clean { request } => request.component.as_ref(),
             Self::Tar { order } => Some(&order.component),
@@ -181,7 +219,7 @@ impl Challenges {
                 && open.issued_at.elapsed() < VALID_FOR
         };
         let Some(index) = open.iter().position(is_answered) else {
-            return Err(refusal("the permit is used or too old"));
+            return Err(refusal(STALE_PERMIT));
         };
         open.remove(index);
         Ok((explained, signers))

@@ -627,6 +627,8 @@ pub struct Challenge;
 
 impl Request for Challenge {
     type Answer = Digest;
+    /// The agent that passes it on may wait for a restart, and then says best why that was in vain.
+    const TIME_LIMIT: Duration = super::permit::RESTART_WITHIN.saturating_add(REACH_WITHIN);
 
     fn to_call(&self) -> Call {
         Call::Challenge

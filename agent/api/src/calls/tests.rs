@@ -212,3 +212,46 @@ async fn a_failure_in_a_stream_names_its_member() {
     let error = refusal(format!("no link to node {}", node(1).short())).await;
     assert_eq!(error.text_with_name("web-1"), "no link to web-1");
 }
+
+/// Makes calls as a command does.
+struct ForCommands(memory::MemoryTransport);
+
+impl Transport for ForCommands {
+    fn deliver(
+        &self,
+        node: groundswell_protocol::identity::NodeId,
+        message: Vec<u8>,
+    ) -> futures::future::BoxFuture<'_, io::Result<Answers>> {
+        self.0.deliver(node, message)
+    }
+
+    fn is_for_commands(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_repeats_a_question_whose_answer_is_lost_but_no_order() {
+    let network = MemoryNetwork::default();
+    let attempts = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&attempts);
+    network.serve(node(1), move |_| {
+        let is_lost = counter.fetch_add(1, Ordering::Relaxed) < 2;
+        async move { if is_lost { Ok(Vec::new()) } else { request::Challenge::answer(&DIGEST) } }
+    });
+    let caller = ForCommands(network.transport(node(0)));
+
+    assert_eq!(caller.ask(node(1), &request::Challenge).await.unwrap(), DIGEST);
+    attempts.store(0, Ordering::Relaxed);
+    let error = caller.ask(node(1), &request::Obey::<Digest>::permitted(signed())).await.unwrap_err();
+    assert!(error.is_interruption());
+    assert_eq!(attempts.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn the_refusal_of_a_permit_from_before_a_restart_is_an_interruption() {
+    let after_restart = permit::Challenges::default();
+    let stale = after_restart.redeem(&signed(), node(1), node(0)).err().unwrap();
+    assert!(CallError::from(stale).is_interruption());
+    assert!(!CallError::from(message::refusal("not this key")).is_interruption());
+}

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::access::{AccessPermit, Failure, FailureKind, Message, Purpose, Wire};
 use groundswell_api::calls::Caller as _;
+use groundswell_api::calls::permit::RESTART_WITHIN;
 use groundswell_api::calls::request::RecordAccess;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
@@ -26,7 +27,6 @@ use self::target::Target;
 
 /// The machine itself gives up sooner, and says why.
 const READY_WITHIN: Duration = Duration::from_secs(90);
-const RETRY_FOR: Duration = Duration::from_secs(15);
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// A wire whose permit the machine has accepted.
@@ -39,16 +39,18 @@ struct Accepted {
 /// Tries for a while, since the machine's agent may just have restarted. A command begins only once its pipes are opened
 /// on the accepted wire, so none can run twice.
 async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accepted, CliError> {
-    let mut deadline = None;
+    let deadline = Instant::now() + RESTART_WITHIN;
+    let mut is_first = true;
     loop {
         let error = match connect_once(target, purpose.clone(), what).await {
             Err(error) if error.code == Code::Unreachable => error,
             outcome => return outcome,
         };
-        if deadline.is_none() {
+        if is_first {
             print_note(&format!("waiting for {}: {}", target.machine, error.why));
+            is_first = false;
         }
-        if Instant::now() >= *deadline.get_or_insert(Instant::now() + RETRY_FOR) {
+        if Instant::now() >= deadline {
             return Err(error);
         }
         tokio::time::sleep(RETRY_EVERY).await;

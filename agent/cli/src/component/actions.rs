@@ -375,10 +375,9 @@ impl ActionRequest<'_> {
         let Turn { component, machine } = turn;
         let what = format!("{label} {component} on {machine} failed");
         let order = Order::Act { component: component.clone(), action: action.clone() };
-        let request = orders::explained_command(daemon, machine, order, &target.reason.reason, &what, keys)?;
-
-        let _spinner = spinner(&format!("{label} on {machine}"), context.screen);
-        daemon.ask(machine.node, &request).map_err(|error| orders::failure(&what, &error))
+        let command =
+            orders::Command::of_operators(daemon, machine, order, &target.reason.reason, &what, keys)?;
+        command.give(daemon, &format!("{label} on {machine}"), context.screen)
     }
 }
 

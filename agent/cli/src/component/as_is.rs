@@ -42,10 +42,9 @@ pub(super) fn run(target: &Target, context: &Context) -> Result<CommandOutput, C
     } else {
         let keys = context.keys(RoleName::Operator)?;
         let order = Order::Act { component: component.clone(), action };
-        let request =
-            orders::explained_command(&daemon, &machine, order, &target.reason.reason, &what, &keys)?;
-        let _spinner = spinner(&label, context.screen);
-        daemon.ask(machine.node, &request).map_err(|error| orders::failure(&what, &error))?
+        let command =
+            orders::Command::of_operators(&daemon, &machine, order, &target.reason.reason, &what, &keys)?;
+        command.give(&daemon, &label, context.screen)?
     };
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }

@@ -79,11 +79,9 @@ fn clean_member(
     let status = daemon.status()?.node;
     let machine = orders::find_member(machine, &status, context)?;
     let what = format!("cannot clean {machine}");
-    let request =
-        orders::explained_command(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
-
-    let _spinner = spinner("cleaning", context.screen);
-    daemon.ask(machine.node, &request).map_err(|error| CliError::from_call(&what, &error))
+    let command =
+        orders::Command::of_operators(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
+    command.give(&daemon, "cleaning", context.screen)
 }
 
 fn render(report: &CleanReport, screen: Screen) -> String {

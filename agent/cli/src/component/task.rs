@@ -63,7 +63,8 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     let what = format!("cannot run the task {} on {machine}", args.task);
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
     let keys = context.keys(RoleName::Operator)?;
-    let request = orders::explained_command(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
+    let command = orders::Command::of_operators(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
+    let request = command.sign(&daemon, context.screen)?;
     let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
     orders::announce(&effects, context);
 
@@ -79,7 +80,7 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     let failure = match daemon.run(async |client| run_task(client, machine.node, &request, on_line).await) {
         Ok(()) => None,
         Err(error) if is_task_failure(&error) => Some(error.to_string()),
-        Err(error) => return Err(orders::failure(&what, &error)),
+        Err(error) => return Err(command.failure(&error)),
     };
 
     if !context.screen.json

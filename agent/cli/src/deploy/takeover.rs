@@ -23,7 +23,7 @@ use super::UNDEPLOYED;
 use super::parts::Parts;
 use super::session::Session;
 use crate::members::{Machine, describe_members, may_answer};
-use crate::orders::{call_error_with_name, permit};
+use crate::orders::{Command, call_error_with_name};
 
 const CHOICES: &str = "add --take-over to move in with that data, or --no-take-over to start without it; both need the enrol key";
 const TERMS: &str = "a takeover stops the project until its new services run, and starts the old containers again if it fails; they and their volumes stay until you remove them";
@@ -300,7 +300,9 @@ impl Takeover {
                 prompt::print_note(&format!("copying ahead on {machine}; nothing is stopped yet"));
             }
             let order = Order::TakeOver { project: project.clone(), decision: decision.clone() };
-            let request = permit::<()>(daemon, &machine, order, &signers, UNDEPLOYED)?;
+            let command =
+                Command { machine: &machine, order, reason: "", signers: signers.clone(), what: UNDEPLOYED };
+            let request = command.sign::<()>(daemon, context.screen)?;
             daemon.ask(*node, &request).map_err(|error| CliError {
                 todo: format!("fix that on {machine}, and deploy again; the Compose project is unchanged"),
                 ..call_error_with_name(UNDEPLOYED, &error, &machine.to_string())

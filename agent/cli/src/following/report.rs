@@ -236,8 +236,8 @@ impl Followed {
         let key =
             orders::reader_key(Subject::new(environment.as_slice(), Some(&self.component)), daemon, context)?;
         let order = Order::LastLines { component: self.component.clone() };
-        let request = orders::permit(daemon, machine, order, &[&key], "")?;
-        daemon.ask(machine.node, &request).map_err(|error| CliError::from_call("", &error))
+        let command = orders::Command { machine, order, reason: "", signers: vec![&key], what: "" };
+        command.give(daemon, &format!("reading the output on {machine}"), context.screen)
     }
 
     /// Stops a release that has failed, so that it does not go live later when nobody expects that.

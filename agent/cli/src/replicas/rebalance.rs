@@ -15,6 +15,7 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
@@ -200,10 +201,11 @@ fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<N
     let machine = orders::find_member(&step.from.to_string(), &before, context)?;
     let what = format!("{} was not moved from {machine}", step.component);
     let order = Order::Vacate { component: step.component.clone() };
-    let request = orders::command::<()>(daemon, &machine, order, &what, context)?;
-    daemon.ask(step.from, &request).map_err(|error| orders::failure(&what, &error))?;
-
     let label = format!("moving {} from {machine}", step.component);
+    let keys = context.keys(RoleName::Operator)?;
+    let command = orders::Command::of_operators(daemon, &machine, order, "", &what, &keys)?;
+    command.give::<()>(daemon, &label, context.screen)?;
+
     let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);
     let after = wait_while(daemon, &Select::default(), &label, &what, context, is_pending)?;
 

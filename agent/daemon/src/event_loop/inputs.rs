@@ -88,7 +88,10 @@ impl Agent {
                 }
             }
             LinkEvent::PeerVersion { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
-            LinkEvent::Down { node } => self.feed(Input::LinkDown(node)),
+            LinkEvent::Down { node } => {
+                self.links.peers.link_ends.note(node);
+                self.feed(Input::LinkDown(node));
+            }
             LinkEvent::Frame { from, via: link::Via::Direct, bytes } => {
                 if let Some(device) = &self.device {
                     device.hubs.prefer_neighbour(from);

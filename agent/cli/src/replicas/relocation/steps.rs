@@ -11,6 +11,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::Claim;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_state::copies::holders_for;
 use groundswell_state::restore_points::{Current, current_copy};
 use groundswell_terminal::failure::{CliError, Code};
@@ -31,19 +32,6 @@ const PROBLEM_TIMEOUT: Duration = Duration::from_secs(30);
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(120);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Repeats a step for a while if its machine cannot be reached. The step must do no harm when it is done twice.
-fn insist<T>(mut step: impl FnMut() -> Result<T, CliError>) -> Result<T, CliError> {
-    let mut first_failure = None;
-    loop {
-        let result = step();
-        let is_unreachable = result.as_ref().is_err_and(|error| error.code == Code::Unreachable);
-        if !is_unreachable || first_failure.get_or_insert_with(Instant::now).elapsed() >= SILENCE_TIMEOUT {
-            return result;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
 impl Relocation<'_> {
     /// Returns for each of the party when the state that was transferred had been saved.
     pub(super) fn carry_out(&self, cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
@@ -51,6 +39,7 @@ impl Relocation<'_> {
         let mut stopped = Vec::new();
         if cargos.iter().any(|cargo| matches!(cargo, Cargo::Live)) {
             self.wait_for_trials()?;
+            self.unpack_ahead(cargos)?;
             // One that has no version there yet cannot be stopped, and writes nothing.
             let report = self.report_of_source()?;
             let runs = |one: &&Bound<'_>| one.has_process() && report.component(one.name()).is_some();
@@ -60,6 +49,23 @@ impl Relocation<'_> {
             error.todo += &self.recover(&stopped, cargos);
             error
         })
+    }
+
+    /// Has a standby do most of its restore while the service still runs.
+    fn unpack_ahead(&self, cargos: &[Cargo]) -> Result<(), CliError> {
+        if !self.is_to_standby() {
+            return Ok(());
+        }
+        let to = &self.request.to;
+        for (one, _) in self.party.iter().zip(cargos).filter(|(_, cargo)| matches!(cargo, Cargo::Live)) {
+            let label = format!("unpacking the state of {} on {to}", one.name());
+            match self.order::<()>(to, Order::UnpackStandbyCopy { component: one.name().clone() }, &label) {
+                // An agent of 0.5.0 cannot read the order, and unpacks all after the stop.
+                Err(error) if error.code == Code::Refused => return Ok(()),
+                unpacked => unpacked?,
+            }
+        }
+        Ok(())
     }
 
     /// Returns the processes with replicas that share the party's state. The fleet places them beside it again, but what
@@ -85,8 +91,7 @@ impl Relocation<'_> {
             self.request.stopped_at.set(Some(Instant::now()));
         }
         for one in to_stop.iter().rev() {
-            let _spinner = spinner(&format!("stopping {}", one.name()), self.request.context.screen);
-            self.act_on_source(one.name(), &Action::Stop)?;
+            self.act_on_source(one.name(), Action::Stop, &format!("stopping {}", one.name()))?;
         }
         let mut snapshots_ms = BTreeMap::new();
         for (one, cargo) in self.party.iter().zip(cargos) {
@@ -113,8 +118,9 @@ impl Relocation<'_> {
 
     /// Returns the time of a new snapshot.
     fn save(&self, component: &ComponentName) -> Result<u64, CliError> {
-        let _spinner = spinner(&format!("saving the state of {component}"), self.request.context.screen);
-        let Some(snapshot_ms) = self.act_on_source(component, &Action::Snapshot)?.snapshot_unix_ms else {
+        let label = format!("saving the state of {component}");
+        let Some(snapshot_ms) = self.act_on_source(component, Action::Snapshot, &label)?.snapshot_unix_ms
+        else {
             let why = format!("{} does not say which snapshot of {component} it has made", self.from);
             return Err(self.request.refusal(&why, "check `swell snapshot list` there, and try again"));
         };
@@ -133,14 +139,15 @@ impl Relocation<'_> {
     /// Waits until the standby has fetched this snapshot, as it does each one, and has it restored there.
     fn update_standby(&self, component: &ComponentName, unix_ms: u64) -> Result<u64, CliError> {
         let Request { context, agent, to, .. } = self.request;
-        let _spinner = spinner(&format!("restoring the state of {component} on {to}"), context.screen);
+        let sending = spinner(&format!("sending the last changes of {component} to {to}"), context.screen);
         let has_arrived = poll(STANDBY_TIMEOUT, || {
             let all = agent.daemon.ask(to.node, &request::Snapshots { component: component.clone() }).ok()?;
             all.into_iter().find(|snapshot| snapshot.is_standby_copy && snapshot.unix_ms == unix_ms)
         });
-        let order =
-            || self.order::<bool>(to, Order::UseStandbyCopy { component: component.clone(), unix_ms });
-        if has_arrived.is_none() || !insist(order)? {
+        drop(sending);
+        let order = Order::UseStandbyCopy { component: component.clone(), unix_ms };
+        let label = format!("restoring the state of {component} on {to}");
+        if has_arrived.is_none() || !self.order::<bool>(to, order, &label)? {
             let why = format!("the last snapshot of {component} has not reached {to}");
             return Err(self.request.refusal(&why, "see why in `swell status`"));
         }
@@ -227,10 +234,10 @@ impl Relocation<'_> {
 
     /// Has the new machine fetch the copy, and returns the time of its snapshot.
     fn transfer(&self, found: &FoundCopy) -> Result<u64, CliError> {
-        let Request { context, to, recovery, .. } = self.request;
+        let Request { to, recovery, .. } = self.request;
         let head = &found.copy.head;
-        let _spinner = spinner(&format!("transferring the state of {}", head.component), context.screen);
-        insist(|| self.order::<u64>(to, recovery.order(found, &to.node)?))?;
+        let label = format!("transferring the state of {}", head.component);
+        self.order::<u64>(to, recovery.order(found, &to.node)?, &label)?;
         Ok(head.unix_ms)
     }
 
@@ -264,11 +271,12 @@ impl Relocation<'_> {
             return String::new();
         }
 
-        let _spinner = spinner(&format!("starting it on {from} again"), self.request.context.screen);
+        let label = format!("starting it on {from} again");
         let mut has_started = true;
         for one in stopped {
-            has_started &= self.act_on_source(one.name(), &Action::Start).is_ok();
+            has_started &= self.act_on_source(one.name(), Action::Start, &label).is_ok();
         }
+        let _spinner = spinner(&label, self.request.context.screen);
         let are_ready = || {
             let (report, _) = self.request.agent.daemon.ask(from.node, &request::Report).ok()?;
             let is_ready =
@@ -294,25 +302,30 @@ impl Relocation<'_> {
     pub(super) fn report_of_source(&self) -> Result<MachineReport, CliError> {
         let Request { agent, what, .. } = self.request;
         let name = self.from.to_string();
-        let (report, _) = insist(|| {
-            let answer = agent.daemon.ask(self.from.node, &request::Report);
-            answer.map_err(|error| orders::call_error_with_name(what, &error, &name))
-        })?;
+        let ask = || agent.daemon.ask(self.from.node, &request::Report);
+        // Its time limit is shorter than a restart may take.
+        let answer = poll(SILENCE_TIMEOUT, || ask().ok()).map_or_else(ask, Ok);
+        let (report, _) = answer.map_err(|error| orders::call_error_with_name(what, &error, &name))?;
         Ok(report)
     }
 
-    fn act_on_source(&self, component: &ComponentName, action: &Action) -> Result<ActionOutcome, CliError> {
-        insist(|| self.order(&self.from, Order::Act { component: component.clone(), action: action.clone() }))
+    fn act_on_source(
+        &self,
+        component: &ComponentName,
+        action: Action,
+        label: &str,
+    ) -> Result<ActionOutcome, CliError> {
+        self.order(&self.from, Order::Act { component: component.clone(), action }, label)
     }
 
-    /// Signs an order for the machine, and waits for its answer.
-    fn order<A>(&self, machine: &Machine, order: Order) -> Result<A, CliError>
+    /// Signs an order for the machine, and shows `label` until its answer has come.
+    fn order<A>(&self, machine: &Machine, order: Order, label: &str) -> Result<A, CliError>
     where
         Obey<A>: groundswell_api::calls::Request<Answer = A>,
     {
         let Request { context, agent, what, .. } = self.request;
-        let request = orders::command::<A>(agent.daemon, machine, order, what, context)?;
-        let answer = agent.daemon.ask(machine.node, &request);
-        answer.map_err(|error| orders::call_error_with_name(what, &error, &machine.to_string()))
+        let keys = context.keys(RoleName::Operator)?;
+        let command = orders::Command::of_operators(agent.daemon, machine, order, "", what, &keys)?;
+        command.give(agent.daemon, label, context.screen)
     }
 }
