@@ -31,6 +31,7 @@ impl Copies {
         loop {
             sleep(CHECK_ROOM_EVERY).await;
             self.offers.end_unread();
+            self.unpacked.drop_unused();
             let largest = self.statuses.all().values().map(|status| status.borrow().state_bytes).max();
             let store = self.store.clone();
             if let Err(error) = blocking(move || Ok(store.leave_room_for(largest.unwrap_or(0))?)).await {

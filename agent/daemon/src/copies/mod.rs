@@ -39,6 +39,7 @@ use tokio::task::JoinSet;
 
 use self::offers::Offers;
 use self::sender::CopySender;
+use self::standby::UnpackedCopies;
 use self::transfers::Transfers;
 use crate::datasets::Datasets;
 use crate::mailbox::Mailbox;
@@ -59,6 +60,7 @@ pub(crate) struct Copies {
     /// The copy from a backup that an operator is about to send.
     expected: Mutex<Option<Signed>>,
     offers: Offers,
+    pub(crate) unpacked: UnpackedCopies,
     pub(crate) transfers: Transfers,
     /// When a copy that this machine holds for itself was last read, as a backup does.
     pub(crate) own_read_unix_ms: AtomicU64,
@@ -89,6 +91,7 @@ impl Copies {
             fetch_lock: tokio::sync::Mutex::default(),
             expected: Mutex::default(),
             offers: Offers::default(),
+            unpacked: UnpackedCopies::default(),
             transfers: Transfers::default(),
             own_read_unix_ms: AtomicU64::new(0),
             is_drill: process.is_drill,

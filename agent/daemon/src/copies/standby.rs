@@ -1,6 +1,9 @@
 //! The copy that this machine keeps as a standby: fetching it, and putting it in the place of the state.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use groundswell_api::calls::message::refusal;
 use groundswell_components::custody::Custody;
@@ -8,11 +11,48 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::unseal;
 use groundswell_state::copies::standby::Refresh;
 use groundswell_state::copies::{Cipher, StateCopy};
-use groundswell_state::snapshots::{Limits, Reason, SetAside, Snapshots};
+use groundswell_state::snapshots::{Limits, Reason, SetAside, Snapshots, Unpacked};
+use rustix::process::{Resource, getrlimit};
 
 use super::Copies;
 use crate::components::not_configured;
 use crate::mailbox::Request;
+
+/// A move that has not followed by then was given up. Its other components may have been unpacked meanwhile.
+const UNUSED_MAX: Duration = Duration::from_secs(900);
+
+/// The copies that were unpacked for a move, and when the latest was.
+#[derive(Default)]
+pub(crate) struct UnpackedCopies(Mutex<BTreeMap<ComponentName, (Unpacked, Instant)>>);
+
+impl UnpackedCopies {
+    /// Returns how much of the disk they take.
+    pub(crate) fn bytes_of(&self, name: &ComponentName) -> u64 {
+        self.lock().get(name).map_or(0, |(unpacked, _)| unpacked.bytes())
+    }
+
+    pub(super) fn drop_unused(&self) {
+        let mut all = self.lock();
+        if all.values().all(|(_, at)| at.elapsed() >= UNUSED_MAX) {
+            all.clear();
+        }
+    }
+
+    fn take(&self, name: &ComponentName) -> Option<Unpacked> {
+        self.lock().remove(name).map(|(unpacked, _)| unpacked)
+    }
+
+    /// Returns how many files one more may keep open. Each gets half of what the others have left of half the limit.
+    fn files_allowed(&self) -> usize {
+        let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+        let open: usize = self.lock().values().map(|(unpacked, _)| unpacked.file_count()).sum();
+        (limit.unwrap_or(usize::MAX) / 2).saturating_sub(open) / 2
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ComponentName, (Unpacked, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl Copies {
     pub(crate) async fn fetch_as_standby(&self, copy: StateCopy, sealed_secret: &[u8]) -> io::Result<()> {
@@ -28,6 +68,17 @@ impl Copies {
             copy,
         };
         Ok(refresh.run(&self.peers).await?)
+    }
+
+    /// Does most of a move's restore while the service still runs on its owner.
+    pub(crate) async fn unpack_standby_copy(&self, name: &ComponentName) -> io::Result<()> {
+        // The disk may have no room for two.
+        drop(self.unpacked.take(name));
+        let files_max = self.unpacked.files_allowed();
+        let unpacked =
+            self.with_state(name, move |snapshots| snapshots.unpack_standby_copy(files_max)).await?;
+        self.unpacked.lock().insert(name.clone(), (unpacked, Instant::now()));
+        Ok(())
     }
 
     /// Restores the standby's copy for an operator's move, if it is that of this time. Returns whether it is.
@@ -47,6 +98,7 @@ impl Copies {
         let record = custody.read().await?;
         let is_saved = record.is_settled && record.holding.consent.is_none();
         let has_unsent_writes = record.holding.claim.is_some() && record.holding.consent.is_none();
+        let ahead = self.unpacked.take(name);
         let restore = move |snapshots: &Snapshots| {
             let _in_use = snapshots.hold(id)?;
             let folders = snapshots.folders_of(id)?;
@@ -58,7 +110,10 @@ impl Copies {
                 draft.capture(&Limits::default())?;
                 draft.finish(&Limits::default())?;
             }
-            snapshots.restore(id)
+            match ahead {
+                Some(ahead) => snapshots.restore_onto(id, ahead),
+                None => snapshots.restore(id),
+            }
         };
         self.with_state(name, restore).await?;
         Ok(custody)

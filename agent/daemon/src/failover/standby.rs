@@ -167,8 +167,10 @@ impl Standby {
 
         let snapshots = self.snapshots(service).await?;
         let needed: u64 = snapshots.iter().map(|snapshot| snapshot.bytes).sum();
+        let unpacked = &self.failovers.copies.unpacked;
+        let taken: u64 = service.parts_with_state().map(|part| unpacked.bytes_of(&part.component)).sum();
         let disk = rustix::fs::statvfs(&self.failovers.data)?;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < needed {
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < needed.saturating_sub(taken) {
             return Err(io::Error::other("its disk has no room to restore the copy"));
         }
         Ok(id_of(&snapshots))

@@ -116,6 +116,7 @@ impl Orders {
                 | Order::ExpectCopy { .. }
                 | Order::OfferCopy { .. }
                 | Order::UseStandbyCopy { .. }
+                | Order::UnpackStandbyCopy { .. }
         ) {
             return Err(refusal("state is imported and exported only with a key"));
         }
@@ -170,6 +171,7 @@ impl Orders {
             | Order::Task { .. }
             | Order::Vacate { .. }
             | Order::UseStandbyCopy { .. }
+            | Order::UnpackStandbyCopy { .. }
             | Order::Clean { .. } => {
                 if standing.are_operators(policy) {
                     return Ok(());
@@ -286,6 +288,10 @@ impl Orders {
             }
             Order::UseStandbyCopy { component, unix_ms } => {
                 message::answer(self.copies.use_standby_copy(&component, unix_ms).await?, &[])
+            }
+            Order::UnpackStandbyCopy { component } => {
+                self.copies.unpack_standby_copy(&component).await?;
+                message::answer((), &[])
             }
             Order::OfferCopy { component, snapshot } => {
                 message::answer(self.copies.offer(component, snapshot).await?, &[])

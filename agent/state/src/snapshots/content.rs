@@ -5,10 +5,10 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{io, panic, thread};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_release::disk::sync_directory;
@@ -27,6 +27,8 @@ const BLOCK: usize = 64 * 1024;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 /// A segment is patched in memory. A larger one would make fewer patches, and a smaller one would need less memory.
 pub(super) const SEGMENT_MAX: usize = 8 << 20;
+/// Each thread has one segment in memory.
+const THREADS_MAX: usize = 4;
 
 /// Stores and reads the parts of one snapshot.
 pub(super) struct Content {
@@ -225,6 +227,32 @@ impl Content {
         let _ = fs::rename(&path, path.with_extension("damaged"));
         SnapshotError::Damaged { id: self.id, path }
     }
+}
+
+/// Works on the segments of the file `shown` in several threads, since a service waits. Returns the results in order.
+pub(super) fn side_by_side<T: Send>(
+    segments: &[Segment],
+    shown: &Path,
+    work: impl Fn(&Segment) -> Result<T, SnapshotError> + Sync,
+) -> Result<Vec<T>, SnapshotError> {
+    let work_on = |share: &[Segment]| share.iter().map(&work).collect::<Result<Vec<T>, SnapshotError>>();
+    if segments.len() < 2 {
+        return work_on(segments);
+    }
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let per_thread = segments.len().div_ceil(threads);
+    let (own, others) = segments.split_at(per_thread);
+    thread::scope(|scope| {
+        let mut workers = Vec::new();
+        for share in others.chunks(per_thread) {
+            workers.push(thread::Builder::new().spawn_scoped(scope, move || work_on(share)).at(shown)?);
+        }
+        let mut results = work_on(own)?;
+        for worker in workers {
+            results.extend(worker.join().unwrap_or_else(|payload| panic::resume_unwind(payload))?);
+        }
+        Ok(results)
+    })
 }
 
 /// Removes the pieces that are not `used`.

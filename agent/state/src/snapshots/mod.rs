@@ -16,6 +16,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod ahead;
 mod attributes;
 mod capture;
 mod compare;
@@ -55,6 +56,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_release::disk::{parent, sync_directory};
 use groundswell_units::clock::unix_ms;
 
+pub use ahead::Unpacked;
 pub(crate) use attributes::MARK_PREFIX;
 use content::Content;
 pub use draft::Draft;
@@ -252,11 +254,18 @@ impl Snapshots {
         self.restore_locked(id, None)
     }
 
+    /// Restores like [`Self::restore`], and writes only what differs from the files that were unpacked `ahead`.
+    pub fn restore_onto(&self, id: u64, ahead: Unpacked) -> Result<(), SnapshotError> {
+        let _lock = self.lock()?;
+        restore::restore(self, &self.get(id)?, ahead)?;
+        self.set_restoring(None)
+    }
+
     /// Afterwards [`Self::interrupted_restore`] returns `still_due`.
     fn restore_locked(&self, id: u64, still_due: Option<u64>) -> Result<(), SnapshotError> {
         let snapshot = self.get(id)?;
         self.thin(Some(id))?;
-        restore::restore(self, &snapshot)?;
+        restore::restore(self, &snapshot, Unpacked::default())?;
         self.set_restoring(still_due)
     }
 

@@ -6,16 +6,19 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::iter::Peekable;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, symlink};
 use std::path::{Component, Path, PathBuf};
-use std::{io, panic, thread};
 
 use groundswell_release::disk::{parent, sync_directory};
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, linkat, mknodat};
 use rustix::process::geteuid;
 
+use super::ahead::Unpacked;
 use super::attributes::{Attributes, clear_extended};
-use super::content::Content;
+use super::content::{Content, side_by_side};
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
 use super::folder::{self, FOREIGN_LINK_OWNER, STAGE, check_replaceable, remove_stage, state_names};
@@ -28,17 +31,20 @@ use groundswell_storage::listing::sorted_names;
 const NEW: &str = "new";
 /// The folder in a stage to which the present state is moved.
 const OLD: &str = "old";
-/// Each thread has one segment in memory.
-const THREADS_MAX: usize = 4;
-const SEGMENTS_AT_ONCE: usize = 64;
+/// The name in a stage that a file from [`Unpacked`] has on its way.
+const ARRIVING: &str = "arriving";
 
 /// Restores all state folders of a snapshot. If one cannot be swapped, the renames so far are undone.
 /// The caller removes the mark of an unfinished restore.
-pub(super) fn restore(snapshots: &Snapshots, snapshot: &Snapshot) -> Result<(), SnapshotError> {
+pub(super) fn restore(
+    snapshots: &Snapshots,
+    snapshot: &Snapshot,
+    ahead: Unpacked,
+) -> Result<(), SnapshotError> {
     let mut stages = Vec::new();
     let mut moves = Vec::new();
     let earlier = snapshots.interrupted_restore();
-    let swapped = unpack(snapshots, snapshot, &mut stages)
+    let swapped = unpack(snapshots, snapshot, ahead, &mut stages)
         // Without the mark, nothing would tell after a crash that the folders are half of each.
         .and_then(|()| snapshots.set_restoring(Some(snapshot.id)))
         .and_then(|()| stages.iter_mut().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
@@ -75,11 +81,15 @@ fn undo(moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
 }
 
 /// Fills a stage for each state folder. After a failure, `stages` has those that were begun.
-fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
+fn unpack(
+    snapshots: &Snapshots,
+    snapshot: &Snapshot,
+    mut ahead: Unpacked,
+    stages: &mut Vec<Stage>,
+) -> Result<(), SnapshotError> {
     let id = snapshot.id;
     let content = Content::of(snapshots, id);
     let damaged = || SnapshotError::Damaged { id, path: snapshots.folder(id) };
-    let threads = thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
     let mut records = index::read(snapshots, id)?.peekable();
     while let Some(record) = records.next() {
         match (record?, stages.last_mut()) {
@@ -107,20 +117,17 @@ fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -
                 if snapshot.reason == Reason::Fetched && would_pass_for_roots_link(&attributes, &kind) {
                     attributes.user = FOREIGN_LINK_OWNER;
                 }
-                stage.add(to_path(&path), attributes, &kind)?;
+                let path = to_path(&path);
+                stage.add(path, attributes, &kind)?;
+                if let Kind::File { length, .. } = kind {
+                    let segments = take_segments(&mut records);
+                    if !stage.adopt(path, length, &segments, &mut ahead, &content) {
+                        stage.write(&segments, &content)?;
+                    }
+                }
             }
             (Record::Part(part @ Part::Reflink { .. }), Some(Stage { file: Some(file), shown, .. })) => {
                 content.unpack_reflink(&part, file, shown)?;
-            }
-            (record, Some(Stage { file: Some(file), shown, .. })) => {
-                let mut segments = vec![record.segment().ok_or_else(damaged)?];
-                while segments.len() < SEGMENTS_AT_ONCE
-                    && let Some(next) = records.peek().and_then(|next| next.as_ref().ok()?.segment())
-                {
-                    segments.push(next);
-                    records.next();
-                }
-                write_segments(&content, &segments, threads, file, shown)?;
             }
             _ => return Err(damaged()),
         }
@@ -128,33 +135,16 @@ fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -
     stages.iter_mut().try_for_each(Stage::seal)
 }
 
-/// Unpacks segments of one file side by side, since its service is down meanwhile.
-fn write_segments(
-    content: &Content,
-    segments: &[Segment],
-    threads: usize,
-    file: &File,
-    shown: &Path,
-) -> Result<(), SnapshotError> {
-    let write = |share: &[Segment]| -> Result<(), SnapshotError> {
-        for segment in share {
-            file.write_all_at(&content.read_segment(segment)?, segment.offset).at(shown)?;
-        }
-        Ok(())
-    };
-    let per_thread = segments.len().div_ceil(threads);
-    let (own, others) = segments.split_at(per_thread);
-    thread::scope(|scope| {
-        let mut workers = Vec::new();
-        for share in others.chunks(per_thread) {
-            workers.push(thread::Builder::new().spawn_scoped(scope, move || write(share)).at(shown)?);
-        }
-        write(own)?;
-        for worker in workers {
-            worker.join().unwrap_or_else(|payload| panic::resume_unwind(payload))?;
-        }
-        Ok(())
-    })
+/// Takes the segments that come next, which are those of the latest file.
+fn take_segments(
+    records: &mut Peekable<impl Iterator<Item = Result<Record, SnapshotError>>>,
+) -> Vec<Segment> {
+    let mut segments = Vec::new();
+    while let Some(next) = records.peek().and_then(|next| next.as_ref().ok()?.segment()) {
+        segments.push(next);
+        records.next();
+    }
+    segments
 }
 
 /// Whether an entry is a link that can lead out of its directory, and that the agent would follow for its owner's sake.
@@ -247,6 +237,41 @@ impl Stage {
             Kind::HardLink { first } => fs::hard_link(self.staged(to_path(first)), path),
             Kind::Pipe => Ok(mknodat(CWD, path, FileType::Fifo, Mode::RUSR, 0)?),
         }
+    }
+
+    /// Unpacks the content of the latest entry, which is a file.
+    fn write(&self, segments: &[Segment], content: &Content) -> Result<(), SnapshotError> {
+        let Self { file: Some(file), shown, .. } = self else { return Ok(()) };
+        let write =
+            |segment: &Segment| file.write_all_at(&content.read_segment(segment)?, segment.offset).at(shown);
+        side_by_side(segments, shown, write).map(drop)
+    }
+
+    /// Replaces the latest entry, an empty file, by one that was unpacked ahead. Returns whether that has worked. If
+    /// not, unpacking it either works too or says what is wrong.
+    fn adopt(
+        &mut self,
+        path: &Path,
+        length: u64,
+        segments: &[Segment],
+        ahead: &mut Unpacked,
+        content: &Content,
+    ) -> bool {
+        let Some(earlier) = ahead.take(&self.shown.join(path), segments) else { return false };
+        let Ok(file) = earlier.update(length, segments, content, &self.shown) else { return false };
+        if self.link(&file, path).is_err() {
+            return false;
+        }
+        self.file = Some(file);
+        true
+    }
+
+    fn link(&self, file: &File, path: &Path) -> io::Result<()> {
+        let arriving = self.private.at(ARRIVING);
+        linkat(CWD, format!("/proc/self/fd/{}", file.as_raw_fd()), CWD, &arriving, AtFlags::SYMLINK_FOLLOW)?;
+        // It may have inherited a default ACL.
+        clear_extended(&arriving)?;
+        fs::rename(arriving, self.staged(path))
     }
 
     /// Gives the unfinished entries their attributes, except the folders above `next`.

@@ -735,3 +735,62 @@ fn history_leaves_room_for_a_restore_and_shrinks_as_the_data_grows() {
     machine.snapshots.tidy(0).unwrap();
     assert!(machine.snapshots.ids().unwrap().len() < kept.len());
 }
+
+/// Unpacks the machine's state as a standby does with its copy.
+fn unpack_ahead(machine: &Machine, files_max: usize) -> Unpacked {
+    let copy = Snapshot { is_standby_copy: true, ..machine.snapshot() };
+    machine.snapshots.commit(&copy).unwrap();
+    machine.snapshots.unpack_standby_copy(files_max).unwrap()
+}
+
+#[test]
+fn a_restore_onto_what_was_unpacked_ahead_has_every_later_change() {
+    let machine = Machine::new();
+    let bytes = noise(1_000_000);
+    for (index, name) in
+        ["same", "patched", "grown", "cut", "holed", "renamed", "gone", "other"].iter().enumerate()
+    {
+        machine.write(name, &bytes[index * 1_000..][..600_000]);
+    }
+    let ahead = unpack_ahead(&machine, 7);
+    assert_eq!(machine.state.read_dir().unwrap().count(), 8, "it has no names");
+
+    let open = |name: &str| File::options().write(true).open(machine.state.join(name)).unwrap();
+    open("patched").write_all_at(b"new", 300_000).unwrap();
+    open("grown").write_all_at(&bytes, 600_000).unwrap();
+    open("cut").set_len(1_234).unwrap();
+    open("holed").set_len(4_096).unwrap();
+    open("holed").write_all_at(b"end", 599_000).unwrap();
+    fs::rename(machine.state.join("renamed"), machine.state.join("a-new-name")).unwrap();
+    fs::remove_file(machine.state.join("gone")).unwrap();
+    fs::hard_link(machine.state.join("same"), machine.state.join("twin")).unwrap();
+    machine.write("new", "new");
+    let last = machine.snapshot();
+    let expected = picture(&machine.state);
+
+    machine.write("patched", "what the standby has from an earlier time");
+    machine.snapshots.restore_onto(last.id, ahead).unwrap();
+    assert_eq!(picture(&machine.state), expected);
+}
+
+#[test]
+fn what_was_unpacked_ahead_is_not_unpacked_again() {
+    let machine = Machine::new();
+    let mut bytes = noise(400_000);
+    let rows = machine.write("rows", &bytes);
+    let ahead = unpack_ahead(&machine, 1);
+    bytes[200_000] ^= 1;
+    machine.write("rows", &bytes);
+    let last = machine.snapshot();
+
+    let store = machine.snapshots.store(Format::Packed);
+    let records = index::read(&machine.snapshots, last.id).unwrap();
+    for segment in records.filter_map(|record| record.unwrap().segment()).collect::<Vec<_>>() {
+        for chunk in segment.chunks {
+            fs::remove_file(store.join(chunk.digest.to_string())).unwrap();
+        }
+    }
+    fs::remove_dir_all(&machine.state).unwrap();
+    machine.snapshots.restore_onto(last.id, ahead).unwrap();
+    assert!(fs::read(rows).unwrap() == bytes);
+}
