@@ -27,6 +27,7 @@ use super::Wanted;
 const REQUEST_TIME: Duration = Duration::from_secs(60);
 /// For this long a request is repeated if the authority asks for that. A failed order would cost a minute at least.
 const RETRY_TIME: Duration = Duration::from_secs(20);
+const ASKED_POLL_PAUSE_MAX: Duration = Duration::from_secs(15);
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// How many characters of the authority's words are kept.
 const QUOTED_MAX: usize = 400;
@@ -109,8 +110,10 @@ pub(super) struct Authority {
     directory: String,
     /// Our client takes its roots from a file.
     roots: Option<Arc<NamedTempFile>>,
-    /// The `Retry-After` of the last answer, in seconds.
+    /// The `Retry-After` of the last answer, in seconds, if that was an error.
     wait: Arc<AtomicU64>,
+    /// The same if it was none. It then says when to look at the order again, and nothing about the next order.
+    poll_after: Arc<AtomicU64>,
 }
 
 impl Authority {
@@ -123,7 +126,12 @@ impl Authority {
         let roots = roots.map_err(|error| {
             Setback::new(Cause::Local, format!("{} cannot be written: {error}", folder.display()))
         })?;
-        Ok(Self { directory: wanted.directory.clone(), roots, wait: Arc::default() })
+        Ok(Self {
+            directory: wanted.directory.clone(),
+            roots,
+            wait: Arc::default(),
+            poll_after: Arc::default(),
+        })
     }
 
     /// Reads the authority's directory, which also shows that it is up.
@@ -139,6 +147,11 @@ impl Authority {
 
     pub(super) fn asked_wait(&self) -> u64 {
         self.wait.load(Ordering::Relaxed)
+    }
+
+    /// ZeroSSL asks for a day while it issues a certificate within seconds, so this has a limit.
+    pub(super) fn asked_poll_pause(&self) -> Duration {
+        Duration::from_secs(self.poll_after.load(Ordering::Relaxed)).min(ASKED_POLL_PAUSE_MAX)
     }
 
     /// Waits out a short `Retry-After`. If the authority has used the nonce up, the library signs the request again.
@@ -163,7 +176,9 @@ impl Authority {
             response.unwrap_or_else(|_| Err(format!("no answer within {} s", REQUEST_TIME.as_secs())));
         let mut response = response.map_err(|why| Setback::unreachable(&why))?;
         let wait = retry_after(&response).unwrap_or(0);
-        self.wait.store(wait, Ordering::Relaxed);
+        let is_success = response.status().is_success();
+        self.wait.store(if is_success { 0 } else { wait }, Ordering::Relaxed);
+        self.poll_after.store(if is_success { wait } else { 0 }, Ordering::Relaxed);
         // The library would add it to this machine's clock, and panic if it is huge.
         response.headers_mut().remove(RETRY_AFTER);
 

@@ -182,8 +182,7 @@ async fn complete(order: &mut Order, authority: &Authority, request: &[u8]) -> R
             }
             OrderStatus::Invalid => return Err(why_invalid(order).await),
         }
-        let asked = Duration::from_secs(authority.asked_wait().min(ORDER_SECONDS_MAX));
-        sleep(pause.max(asked)).await;
+        sleep(pause.max(authority.asked_poll_pause())).await;
         pause = (pause * 2).min(POLL_PAUSE_MAX);
         order.refresh().await?;
     }

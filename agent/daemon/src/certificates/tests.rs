@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::authority::Authority;
 use super::name::Name;
 use super::{Certificates, Held, Wanted, keys, order, sharing};
 use crate::testing::TestMembers;
@@ -132,6 +133,8 @@ impl Server {
             response = response.status(503);
         } else if path == "/account" && self.is_busy.swap(false, Ordering::SeqCst) {
             response = response.status(503).header("retry-after", "1");
+        } else if path == "/directory" {
+            response = response.header("retry-after", "86400");
         } else if path == "/order" {
             self.orders.fetch_add(1, Ordering::SeqCst);
             if self.refuses.load(Ordering::SeqCst) {
@@ -182,6 +185,19 @@ async fn a_short_wait_that_the_authority_asks_for_fails_no_order() {
     let placed = order::place(&want(&part, &wanted), &wanted, &keys::new_account().unwrap().key).await;
     assert!(placed.is_err_and(|setback| setback.wait == 86_400), "only the limit of a day ends it");
     assert_eq!(server.orders.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_day_that_comes_with_a_success_delays_neither_this_order_nor_the_next() {
+    let members = TestMembers::new(1);
+    let part = open(&members, 0);
+    let server = Server::start(part).await;
+    server.is_up.store(true, Ordering::SeqCst);
+    let authority = Authority::new(&wanted(&members, 1, server.port), &members.config(0, "").data).unwrap();
+
+    authority.read_directory().await.unwrap();
+    assert_eq!(authority.asked_wait(), 0);
+    assert_eq!(authority.asked_poll_pause(), Duration::from_secs(15));
 }
 
 #[tokio::test]
