@@ -79,8 +79,8 @@ pub(super) async fn close(units: &Units, socket: &Socket) {
 async fn listen(units: &Units, unit: &str, spec: &SocketSpec) -> Result<(), ServiceError> {
     if let Some(placeholder) = units.names.companion(unit) {
         let mut text = UnitText::new(&format!("Placeholder for {unit}"));
-        // A socket does not start while its service is active.
-        text.set("StopPropagatedFrom", unit).section("Service");
+        // A socket does not start while its service is active. `StopPropagatedFrom=` would need systemd 249.
+        text.set("PartOf", unit).section("Service");
         text.set("Type", "oneshot").set("RemainAfterExit", true).set("ExecStop", "-true");
         write_unit(&placeholder, &text)?;
     }
