@@ -1,5 +1,6 @@
 //! The messages between the daemon and a component's task: a [`Job`] goes in, and a [`Report`] comes out.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use groundswell_api::access::Failure;
@@ -9,6 +10,7 @@ use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::HealthReport;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::node::DriverError;
@@ -176,8 +178,21 @@ pub enum Report {
     Event { step: ServiceStep, what: String },
     /// An upgrade has taken the machine out of service, or has put it back.
     Upgrading(UpgradePhase),
+    /// Asks what happens elsewhere while this upgraded machine is harmed, perhaps in the component `unwell`.
+    Inquire { unwell: Option<ComponentName>, answer: oneshot::Sender<Circumstances> },
     /// The agent must end, so that its launcher starts another.
     SwitchAgent,
     /// Asks for a slot's altered files to be rebuilt, for its next activation.
     Repair { tree: Digest, done: oneshot::Sender<Result<(), DriverError>> },
+}
+
+/// What may explain the harm of an upgraded machine, other than its upgrade.
+#[derive(Debug, Default)]
+pub struct Circumstances {
+    /// The other machines that have their turn in an upgrade, until their trial ends.
+    pub turns: BTreeSet<NodeId>,
+    /// Those of them that are out of service, or do not answer.
+    pub down: BTreeSet<NodeId>,
+    /// For how long the component has been unhealthy on a machine without the upgrade, the shortest time if on several.
+    pub troubled_without_upgrade: Option<Duration>,
 }

@@ -105,6 +105,9 @@ pub(crate) struct UpgradeRecord {
     pub(crate) failure: Option<String>,
     /// The processes that had broken a health rule by then. Without clients, they would soon pass for healthy.
     pub(crate) faulty: BTreeMap<ComponentName, BTreeSet<u32>>,
+    /// How often it has had clients again since, to see whether those have recovered.
+    #[serde(default)]
+    pub(crate) retrials: usize,
 }
 
 /// What was well before an upgrade, and must be again.

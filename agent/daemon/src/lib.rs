@@ -95,7 +95,7 @@
 //! | `copies` | encrypted copies of state on other members |
 //! | `datasets` | which machine owns each component's data, as its witnesses remember |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
-//! | `upgrades` | the operating system's pending updates |
+//! | `upgrades`, `circumstances` | the operating system's pending updates; what else may explain an upgraded machine's errors |
 //! | `failover` | standbys, and the lease of a service that has them |
 //! | `firewall` | who may connect to the ports of releases |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
@@ -171,6 +171,7 @@ mod blobs;
 mod busy;
 mod calls;
 mod certificates;
+mod circumstances;
 mod claims;
 mod components;
 pub mod control;

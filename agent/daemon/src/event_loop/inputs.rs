@@ -15,6 +15,7 @@ use groundswell_storage::store::journal::WriteOutcome;
 use groundswell_units::clock::unix_seconds;
 
 use super::Agent;
+use crate::circumstances;
 use crate::devices::{Device, DeviceEvent, take_check_in_answer};
 use crate::staging::{Built, FetchResult, Staged, StagingError};
 
@@ -195,6 +196,14 @@ impl Agent {
             Report::Checked { rollout, result } => self.feed(Input::Checked { rollout, result }),
             Report::Event { step, what } => self.report(Event::Service { component, step, what }),
             Report::Upgrading(phase) => self.feed(Input::Upgrading(phase)),
+            Report::Inquire { unwell, answer } => {
+                let peers = self.links.peers.clone();
+                let status = self.node.current_status();
+                tokio::spawn(async move {
+                    // The agent may be ending.
+                    let _ = answer.send(circumstances::find(&peers, status, unwell.as_ref()).await);
+                });
+            }
             Report::SwitchAgent => self.process.begin_handover(&self.config.socket),
             Report::Repair { tree, done } => {
                 self.staging.repair(component, tree, self.links.usual_holders(&self.node), done);

@@ -27,6 +27,18 @@ pub(super) struct Harm {
     pub(super) what: String,
     /// Otherwise a service may only be slow to start, or have missed one probe.
     pub(super) is_certain: bool,
+    /// The component that it concerns.
+    pub(super) unwell: Option<ComponentName>,
+}
+
+impl Harm {
+    fn of_machine(what: String, is_certain: bool) -> Self {
+        Self { what, is_certain, unwell: None }
+    }
+
+    fn of_service(name: &ComponentName, what: String, is_certain: bool) -> Self {
+        Self { what, is_certain, unwell: Some(name.clone()) }
+    }
 }
 
 pub(super) fn boot_id() -> String {
@@ -78,6 +90,18 @@ pub(super) fn find_faulty(statuses: &Statuses, view: &MachineView) -> BTreeMap<C
     faulty
 }
 
+/// Returns a service that has broken a health rule, and has not been restarted since. Only clients can show that it is well.
+pub(super) fn find_unproven<'a>(record: &'a UpgradeRecord, statuses: &Statuses) -> Option<&'a ComponentName> {
+    if record.boot_id != boot_id() {
+        return None;
+    }
+    let still_runs = |name: &ComponentName, pids: &BTreeSet<u32>| {
+        statuses.get(name).is_some_and(|status| !pids.is_disjoint(&processes_of(&status.borrow())))
+    };
+    let mut judged = record.faulty.iter().filter(|(name, _)| record.baseline.services.contains(*name));
+    judged.find(|(name, pids)| still_runs(name, pids)).map(|(name, _)| name)
+}
+
 fn processes_of(status: &ComponentStatus) -> BTreeSet<u32> {
     let Some(overview) = &status.overview else { return BTreeSet::new() };
     overview.borrow().serving().filter_map(|instance| instance.status.borrow().pid).collect()
@@ -88,10 +112,10 @@ pub(super) async fn find(record: &UpgradeRecord, statuses: &Statuses, view: &Mac
     let mut found = Vec::new();
     match units::describe(&Vec::from_iter(baseline.units.iter().cloned())).await {
         Ok(units) => found.extend(units.iter().filter_map(|unit| harm_to_unit(unit, record))),
-        Err(error) => found.push(Harm { what: error.to_string(), is_certain: false }),
+        Err(error) => found.push(Harm::of_machine(error.to_string(), false)),
     }
     if !view.is_linked {
-        found.push(Harm { what: "the agent does not reach the fleet".to_owned(), is_certain: false });
+        found.push(Harm::of_machine("the agent does not reach the fleet".to_owned(), false));
     }
     for name in &baseline.services {
         let Some(status) = statuses.get(name) else { continue };
@@ -111,11 +135,11 @@ pub(super) async fn find(record: &UpgradeRecord, statuses: &Statuses, view: &Mac
 fn harm_to_unit(unit: &Unit, record: &UpgradeRecord) -> Option<Harm> {
     let name = &unit.name;
     if unit.has_failed {
-        return Some(Harm { what: format!("{name} has failed"), is_certain: true });
+        return Some(Harm::of_machine(format!("{name} has failed"), true));
     }
     // Once the machine is in service again, somebody may have stopped it on purpose.
     if unit.is_left_stopped && record.step.is_out_of_service() {
-        return Some(Harm { what: format!("{name} is enabled, and runs no more"), is_certain: true });
+        return Some(Harm::of_machine(format!("{name} is enabled, and runs no more"), true));
     }
     None
 }
@@ -126,19 +150,14 @@ async fn harm_without_clients(
     status: &ComponentStatus,
     record: &UpgradeRecord,
 ) -> Option<Harm> {
-    let is_same_boot = record.boot_id == boot_id();
-    if is_same_boot && record.faulty.get(name).is_some_and(|pids| !pids.is_disjoint(&processes_of(status))) {
-        let what = format!("{name} has broken a health rule, and awaits `swell component restart {name}`");
-        return Some(Harm { what, is_certain: true });
-    }
     if !record.baseline.front_pages.contains(name) {
         return None;
     }
     match status.front_page.ask().await {
         Answer::NotAsked | Answer::Passes => None,
-        Answer::NotReady => Some(Harm { what: format!("{name} is not ready"), is_certain: false }),
+        Answer::NotReady => Some(Harm::of_service(name, format!("{name} is not ready"), false)),
         Answer::Fails(why) => {
-            Some(Harm { what: format!("{name} is unhealthy: {why}"), is_certain: !has_own_trial(status) })
+            Some(Harm::of_service(name, format!("{name} is unhealthy: {why}"), !has_own_trial(status)))
         }
     }
 }
@@ -163,7 +182,7 @@ fn harm_to(name: &ComponentName, status: &ComponentStatus, view: &MachineView) -
         Some(why) => format!("{name} is unhealthy: {}", without_output(&why).trim_end_matches('.')),
         None => format!("{name} is not ready"),
     };
-    Some(Harm { what, is_certain })
+    Some(Harm::of_service(name, what, is_certain))
 }
 
 /// Names the packages, and the command that brings the old ones back. A long one is left as a script in `folder`.

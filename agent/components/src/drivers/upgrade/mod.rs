@@ -7,7 +7,9 @@
 //! |---|---|
 //! | `steps` | drains, installs, restarts or reboots, and returns to service |
 //! | `harm` | whether the machine is worse than before, and what to tell the operator |
+//! | `alibi` | whether something else explains that |
 
+mod alibi;
 mod harm;
 mod steps;
 
@@ -75,7 +77,11 @@ impl Upgrader {
         let changes =
             downloaded.ok_or(ServiceError::Closed)?.map_err(|error| WorkError::Blocked(error.to_string()))?;
         restarts::check_not_inhibited().await.map_err(|error| WorkError::Blocked(error.to_string()))?;
-        let earlier = site.records().upgrade.as_ref().filter(|record| record.step == UpgradeStep::Recovering);
+        let earlier = site
+            .records()
+            .upgrade
+            .as_ref()
+            .filter(|record| record.step == UpgradeStep::Recovering || record.retrials > 0);
         let baseline = harm::take_baseline(statuses, &self.steps.view(), earlier).await;
         let record = UpgradeRecord {
             tree: release.tree,
@@ -88,6 +94,7 @@ impl Upgrader {
             baseline: baseline.map_err(|error| WorkError::Blocked(error.to_string()))?,
             failure: None,
             faulty: BTreeMap::new(),
+            retrials: 0,
         };
         self.steps.begin(site, record).await
     }

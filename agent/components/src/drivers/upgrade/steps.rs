@@ -5,17 +5,19 @@ use std::time::Duration;
 use groundswell_api::components::Action;
 use groundswell_protocol::bounds::{REBOOT_DRAIN_MAX, UPGRADE_INSTALL_MAX};
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::upgrade::installer::{Installer, Progress};
 use groundswell_running::upgrade::{apt, restarts};
 use groundswell_units::formatting::truncated_list;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::alibi::Alibi;
 use super::harm::{self, Harm, PACKAGES_SHOWN, SETTLING_TIME, boot_id};
 use crate::drivers::Site;
 use crate::drivers::services::{start_services, stop_services};
 use crate::error::WorkError;
-use crate::jobs::{Job, Report};
+use crate::jobs::{Circumstances, Job, Report};
 use crate::record::{StoppedBy, UpgradeRecord, UpgradeStep};
 use crate::upgrades::MachineView;
 
@@ -24,6 +26,11 @@ const STEADY_TIME: Duration = Duration::from_secs(5);
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
 /// A new agent needs so long to take over the units and the leases of the one before.
 const TAKEOVER_TIME: Duration = Duration::from_secs(15);
+/// A machine whose service has broken a health rule gets clients again after these times, since the cause may have been
+/// elsewhere. Each try fails some requests if it was not, so they are few.
+const RETRIAL_AFTER: [Duration; 3] = [RECOVERY_TIME, Duration::from_secs(600), Duration::from_secs(3_600)];
+/// A rule takes two minutes to fire.
+const RETRIAL_TIME: Duration = Duration::from_secs(180);
 const INSTALL_STARTS_MAX: u32 = 3;
 
 fn installer(site: &Site<'_>) -> Installer {
@@ -50,12 +57,20 @@ struct Attempt {
     starts: u32,
     well_since: Option<Instant>,
     doubt: Option<String>,
+    alibi: Alibi,
     way_back: Option<String>,
 }
 
 impl Attempt {
     fn new() -> Self {
-        Self { began: Instant::now(), starts: 0, well_since: None, doubt: None, way_back: None }
+        Self {
+            began: Instant::now(),
+            starts: 0,
+            well_since: None,
+            doubt: None,
+            alibi: Alibi::default(),
+            way_back: None,
+        }
     }
 
     fn is_first_start(&mut self) -> bool {
@@ -120,13 +135,17 @@ impl Steps {
     /// Follows the end of the rollout, or of the trial here. An installation that has begun goes on.
     pub(super) async fn call_off(&mut self, site: &mut Site<'_>) {
         let Some(record) = site.records().upgrade.clone() else { return };
+        // Whoever has passed is not blamed for the machine whose failure has stopped the rollout.
+        let is_excused = record.step == UpgradeStep::Passed && self.now.alibi.cause(Instant::now()).is_some();
         match record.step {
+            _ if record.retrials > 0 => {}
             UpgradeStep::Draining => {
                 self.enter(site, UpgradeRecord { changes: Vec::new(), ..record }, UpgradeStep::Recovering)
                     .await;
             }
-            UpgradeStep::OnTrial | UpgradeStep::Passed if self.now.doubt.is_some() => {
-                self.enter(site, record, UpgradeStep::Recovering).await;
+            UpgradeStep::OnTrial | UpgradeStep::Passed if self.now.doubt.is_some() && !is_excused => {
+                let faulty = harm::find_faulty(site.installed().statuses(), &self.view());
+                self.enter(site, UpgradeRecord { faulty, ..record }, UpgradeStep::Recovering).await;
             }
             UpgradeStep::OnTrial | UpgradeStep::Passed => {
                 let way_back =
@@ -164,6 +183,7 @@ impl Steps {
             UpgradeStep::Restarting => restart(site, &record).await,
             UpgradeStep::Rebooting => self.reboot(site, &record).await,
             UpgradeStep::Starting => self.await_services(site, &record).await,
+            UpgradeStep::OnTrial if record.retrials > 0 => self.watch_retrial(site, &record).await,
             UpgradeStep::OnTrial | UpgradeStep::Passed => self.watch(site, &record).await,
             UpgradeStep::Recovering => return self.recover(site, &record).await,
         };
@@ -255,15 +275,36 @@ impl Steps {
         harm
     }
 
+    /// Looks for harm, and asks the other machines what else may have caused it.
+    async fn investigate(&mut self, site: &Site<'_>, record: &UpgradeRecord) -> Option<Harm> {
+        let Some(harm) = self.look_for_harm(site, record).await else {
+            self.now.alibi.note_health(Instant::now());
+            return None;
+        };
+        self.now.alibi.note_harm(Instant::now());
+        if self.now.alibi.is_inquiry_due(Instant::now()) {
+            let circumstances = inquire(site, &harm).await;
+            self.now.alibi.learn(&circumstances, Instant::now());
+        }
+        if let Some(cause) = self.now.alibi.cause(Instant::now()) {
+            self.now.doubt = Some(format!("{}; {cause}", harm.what));
+        }
+        Some(harm)
+    }
+
+    fn is_proof(&self, harm: &Harm) -> bool {
+        harm.is_certain && self.now.alibi.is_lacking(Instant::now())
+    }
+
     async fn await_services(&mut self, site: &Site<'_>, record: &UpgradeRecord) -> Next {
         site.installed().outbox().show_activity("the machine's services are starting".to_owned());
         if self.time_in_step() >= STEADY_TIME && self.now.is_first_start() {
             undo_healing(site, record);
         }
-        let Some(harm) = self.look_for_harm(site, record).await else {
+        let Some(harm) = self.investigate(site, record).await else {
             return Ok(self.now.is_well_for(STEADY_TIME).then_some(UpgradeStep::OnTrial));
         };
-        let limit = if harm.is_certain { SETTLING_TIME.min(patience(record)) } else { patience(record) };
+        let limit = if self.is_proof(&harm) { SETTLING_TIME.min(patience(record)) } else { patience(record) };
         if self.time_in_step() >= limit { Err(harm.what) } else { Ok(None) }
     }
 
@@ -271,8 +312,8 @@ impl Steps {
         let is_on_trial = site.installed().outbox().status().is_on_trial();
         // Services may fail for a moment after a reboot that somebody else has asked for.
         let is_settling = boot_id() != record.boot_id && self.time_in_step() < SETTLING_TIME;
-        match self.look_for_harm(site, record).await {
-            Some(harm) if harm.is_certain && !is_settling => Err(harm.what),
+        match self.investigate(site, record).await {
+            Some(harm) if self.is_proof(&harm) && !is_settling => Err(harm.what),
             Some(_) => Ok(None),
             None if is_on_trial => Ok(None),
             None if site.installed().current() != Some(record.tree) => {
@@ -283,18 +324,41 @@ impl Steps {
         }
     }
 
+    async fn watch_retrial(&mut self, site: &mut Site<'_>, record: &UpgradeRecord) -> Next {
+        if let Some(harm) = self.investigate(site, record).await {
+            return if self.is_proof(&harm) { Err(harm.what) } else { Ok(None) };
+        }
+        if self.now.is_well_for(RETRIAL_TIME) {
+            self.return_to_service(site).await;
+        }
+        Ok(None)
+    }
+
+    async fn return_to_service(&mut self, site: &mut Site<'_>) {
+        site.note(ServiceStep::Traffic, "the machine is healthy, and in service again".to_owned()).await;
+        self.end(site).await;
+    }
+
     async fn recover(&mut self, site: &mut Site<'_>, record: &UpgradeRecord) {
         self.look_for_harm(site, record).await;
-        if self.now.is_well_for(RECOVERY_TIME) {
+        let unproven = harm::find_unproven(record, site.installed().statuses());
+        let wait = if unproven.is_some() { RETRIAL_AFTER.get(record.retrials) } else { Some(&RECOVERY_TIME) };
+        if wait.is_some_and(|wait| self.now.is_well_for(*wait)) {
             if record.changes.is_empty() || apt::check_finished().await.is_ok() {
-                site.note(ServiceStep::Traffic, "the machine is healthy, and in service again".to_owned())
-                    .await;
-                return self.end(site).await;
+                let Some(name) = unproven else { return self.return_to_service(site).await };
+                let what =
+                    format!("the machine gets clients again, to see whether the errors of {name} are over");
+                site.note(ServiceStep::Traffic, what).await;
+                let record = UpgradeRecord { retrials: record.retrials + 1, ..record.clone() };
+                return self.enter(site, record, UpgradeStep::OnTrial).await;
             }
             self.now.well_since = None;
         }
 
-        let Some(what) = self.now.doubt.as_ref().or(record.failure.as_ref()) else { return };
+        let awaited = unproven.map(|name| describe_wait(name, record.retrials));
+        let Some(what) = self.now.doubt.as_ref().or(awaited.as_ref()).or(record.failure.as_ref()) else {
+            return;
+        };
         if self.now.way_back.is_none() {
             self.now.way_back =
                 Some(harm::describe_way_back(&record.changes, &site.installed().service_folder()).await);
@@ -302,6 +366,23 @@ impl Steps {
         let text = self.now.way_back.as_ref().map(|way_back| format!("{what}; {way_back}"));
         site.installed().outbox().show(|status| &mut status.upgrade_harm, text);
     }
+}
+
+fn describe_wait(name: &ComponentName, retrials: usize) -> String {
+    let broken = format!("{name} has broken a health rule");
+    let restart = format!("awaits `swell component restart {name}`");
+    match RETRIAL_AFTER.get(retrials) {
+        Some(_) if retrials == 0 => format!("{broken}, and will soon be tried with clients again"),
+        Some(wait) => format!("{broken}, and {restart}, or its next try within {} min", wait.as_secs() / 60),
+        None => format!("{broken}, and {restart}"),
+    }
+}
+
+/// Without an answer, nothing else is known to explain the harm.
+async fn inquire(site: &Site<'_>, harm: &Harm) -> Circumstances {
+    let (answer, circumstances) = oneshot::channel();
+    site.installed().outbox().report(Report::Inquire { unwell: harm.unwell.clone(), answer }).await;
+    circumstances.await.unwrap_or_default()
 }
 
 /// Every application starts anew, since one that kept running would say nothing of the new packages.
