@@ -48,6 +48,8 @@ pub(super) fn of_element(element: ElementType) -> Record {
 }
 
 /// Returns the record of one of GGUF's quantised types, and the number of weights in it.
+///
+/// A delta spells out the record of each block, so a new type needs no new decoder while it uses the existing widths.
 pub(super) fn of_quantised(kind: u32) -> Option<(Record, u64)> {
     use Width::{Bit, Byte, Half, Nibble};
     Some(match kind {
@@ -60,6 +62,10 @@ pub(super) fn of_quantised(kind: u32) -> Option<(Record, u64)> {
         13 => (&[(Half, 4), (Byte, 8), (Nibble, 4), (Bit, 32), (Nibble, 128)], 256), // Q5_K
         14 => (&[(Nibble, 128), (Bit, 64), (Byte, 16), (Half, 2)], 256), // Q6_K
         39 => (&[(Nibble, 1), (Nibble, 16)], 32),        // MXFP4
+        40 => (&[(Byte, 4), (Nibble, 32)], 64),          // NVFP4
+        41 => (&[(Half, 2), (Bit, 16)], 128),            // Q1_0
+        42 => (&[(Half, 2), (Bit, 16)], 64),             // Q2_0
+        43 => (&[(Byte, 2)], 2),                         // F8_E4M3, in pairs
         _ => return None,
     })
 }

@@ -55,6 +55,22 @@ fn a_grown_fine_tune_gives_the_same_small_patch_on_any_number_of_threads() {
 }
 
 #[test]
+fn the_newer_quantised_types_are_cut_into_their_blocks() {
+    // Each is a type, and the weights and bytes in its block.
+    for (kind, weights, bytes) in [(40, 64, 36), (41, 128, 18), (42, 64, 18), (43, 2, 2)] {
+        let mut file = model(1, 0, 1);
+        file[37..45].copy_from_slice(&(100_u64 * weights).to_le_bytes());
+        file[45] = kind;
+        file.extend(noise(kind, 100 * bytes));
+        let blocks = plan(&file, &file);
+        let tensor = blocks.last().unwrap();
+        assert_eq!((tensor.bytes, record_bytes(tensor.record)), (100 * bytes as u64, bytes), "{kind}");
+        file.truncate(file.len() - 1);
+        assert!(is_truncated(&file));
+    }
+}
+
+#[test]
 fn renamed_weights_find_their_base_and_a_file_that_changed_is_noticed() {
     let old = MemoryTree::default().with("a", model(2, 32_000, 1)).with("b", model(1, 32_000, 1));
     let new = MemoryTree::default().with("c", model(1, 32_000, 3)).with("note", "text");
