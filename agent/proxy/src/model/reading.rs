@@ -365,7 +365,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_text_is_found_in_each_format_however_it_is_cut(piece in 1_usize..60) {
-            let formats: [(&[&str], Finish); 8] = [
+            let formats: [(&[&str], Finish); 13] = [
                 (&[r#"data: {"choices":[{"delta":{"reasoning_content":"Hm"}}]}"#, ": ping", r#"data: {"choices":[{"delta":{"content":"Köln"}}]}"#, "data: [DONE]"], Finish::Stop),
                 (&[r#"data: {"choices":[{"text":"Köln","finish_reason":"length"}]}"#, r#"data: {"choices":[]}"#, "data: [DONE]"], Finish::Length),
                 (&[r#"{"choices":[{"message":{"content":"Köln"},"finish_reason":"stop"}]}"#], Finish::Stop),
@@ -374,6 +374,11 @@ mod tests {
                 (&[r#"{"message":{"content":"","thinking":"Köln"},"done":true,"done_reason":"length"}"#], Finish::Length),
                 (&[r#"{"response":"Köln","thinking":"Hm","done":true}"#], Finish::Stop),
                 (&[r#"data: {"content":"Köln","stop":false}"#, r#"data: {"content":"","stop":true,"stop_type":"limit"}"#], Finish::Length),
+                (&[r#"{"object":"response","status":"completed","error":null,"output":[{"type":"reasoning","summary":[{"text":"Hm"}]},{"type":"message","content":[{"text":"Köln"}]}]}"#], Finish::Stop),
+                (&["event: response.created", r#"data: {"type":"response.created","response":{"status":"in_progress"}}"#, r#"data: {"type":"response.reasoning_text.delta","delta":"Hm"}"#, r#"data: {"type":"response.output_text.delta","delta":"Köln"}"#, r#"data: {"type":"response.output_text.done","text":"Köln"}"#, r#"data: {"type":"response.incomplete","response":{"status":"incomplete","output":[{"content":[{"text":"Köln"}]}]}}"#], Finish::Length),
+                (&[r#"{"type":"message","content":[{"thinking":"Hm"},{"text":"Köln"}],"stop_reason":"end_turn"}"#], Finish::Stop),
+                (&[r#"data: {"type":"content_block_delta","delta":{"text":"Köln"}}"#, r#"data: {"type":"message_delta","delta":{"stop_reason":"max_tokens"}}"#, r#"data: {"type":"message_stop"}"#], Finish::Length),
+                (&[r#"data: {"type":"content_block_start","content_block":{"name":"Kö"}}"#, r#"data: {"type":"content_block_delta","delta":{"partial_json":"ln"}}"#, r#"data: {"type":"message_delta","delta":{"stop_reason":"tool_use"}}"#], Finish::Stop),
             ];
             for (lines, finish) in formats {
                 let reply = read(&lines.join("\r\n"), piece);
@@ -404,6 +409,7 @@ mod tests {
             ("data: [DONE]\n\n", Flaw::NoEvent),
             (": ping\n\n", Flaw::NoEvent),
             (aborted, Flaw::Aborted),
+            ("data: {\"type\":\"response.failed\",\"response\":{\"status\":\"failed\"}}\n\n", Flaw::Aborted),
             (&format!("data: {aborted}\n\ndata: [DONE]\n\n"), Flaw::Aborted),
         ] {
             assert_eq!(read(body, 7).flaw, Some(flaw), "{body}");
@@ -438,6 +444,18 @@ mod tests {
             reply.generated.unwrap().figures(&Sampling::default());
         let values = [first_token, token_gap, answer_tokens, unfinished].map(Mean::value);
         assert_eq!(values, [2, 4, 3, 1].map(|whole| Some(whole * 1_000_000)));
+    }
+
+    #[test]
+    fn a_request_may_give_its_limit_under_several_names() {
+        for limits in
+            [r#""max_tokens":8,"max_completion_tokens":8"#, r#""max_output_tokens":8,"n_predict":-1"#]
+        {
+            let sampling = Sampling::of(format!(r#"{{"temperature":0,{limits}}}"#).as_bytes());
+            assert!(
+                sampling.is_deterministic() && sampling.explains_cut_at(8) && !sampling.explains_cut_at(2)
+            );
+        }
     }
 
     #[test]
