@@ -1,8 +1,10 @@
 //! Checks that a version fits into this machine's memory, and that of its GPUs.
 
+use std::collections::BTreeMap;
+
 use groundswell_measuring::container_memory;
 use groundswell_measuring::kernel_files::{field, read};
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, Runs};
 use groundswell_running::gpu::{self, Gpu};
 use groundswell_units::formatting::count;
 
@@ -10,6 +12,12 @@ use crate::installation::Installation;
 use crate::version::Version;
 
 const NO_GPU: &str = "it wants a GPU, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
+/// The default of llama.cpp's `--cache-ram`.
+const PROMPT_CACHE_MIB: u64 = 8192;
+/// llama.cpp leaves this much of a GPU free, by the default of its `--fit-target`.
+const GPU_MARGIN_MIB: u64 = 1024;
+/// A context and its buffers are taken to need this part of the weights' size.
+const CONTEXT_DIVISOR: u64 = 8;
 
 /// Reads a line of /proc/meminfo.
 pub(crate) fn memory_mib(key: &str) -> Option<u64> {
@@ -77,18 +85,51 @@ pub(crate) struct Footprint {
     memory_mib: u64,
     gpu_mib: u64,
     gpus: u64,
+    /// Its cache of prompts grows to this, on top of `memory_mib`.
+    cache_mib: u64,
+    /// The weights that it puts on a GPU unasked. What finds no room there stays on the processor until it restarts.
+    offloaded_mib: u64,
 }
 
 impl Footprint {
     pub(crate) fn of(version: &Version, installed: &Installation) -> Self {
         let definition = &version.definition;
         let instances = installed.instance_count(version);
-        let memory_mib = wanted_mib(definition, installed.record().bytes_of(version.tree), instances);
-        Self {
+        let release_bytes = installed.record().bytes_of(version.tree);
+        let memory_mib = wanted_mib(definition, release_bytes, instances);
+        let mut footprint = Self {
             memory_mib: if definition.runs.loads_release() { memory_mib.unwrap_or(0) } else { 0 },
             gpu_mib: definition.resources.gpu_memory.unwrap_or(0).saturating_mul(instances.into()) >> 20,
             gpus: definition.resources.gpus.map_or(0, u64::from) * u64::from(instances),
+            ..Self::default()
+        };
+
+        // Ollama runs on llama.cpp. What a definition requests replaces these estimates.
+        let Runs::Model { server, .. } = &definition.runs else { return footprint };
+        if definition.resources.memory.is_none() {
+            let each = prompt_cache_mib(server, &version.base.environment);
+            footprint.cache_mib = each.saturating_mul(instances.into());
         }
+        if !definition.resources.wants_gpu()
+            && runs_any(server, &["llama-server", "ollama", "ollama-serve.sh"])
+        {
+            footprint.offloaded_mib = (release_bytes >> 20) * u64::from(instances);
+        }
+        footprint
+    }
+}
+
+fn runs_any(server: &[String], programs: &[&str]) -> bool {
+    server.iter().filter_map(|word| word.rsplit('/').next()).any(|name| programs.contains(&name))
+}
+
+/// Returns how much memory a model's server keeps earlier prompts in. Without a limit, the default stands in.
+fn prompt_cache_mib(server: &[String], environment: &BTreeMap<String, String>) -> u64 {
+    let option = server.windows(2).rfind(|pair| pair[0] == "--cache-ram" || pair[0] == "-cram");
+    match option.map(|pair| &pair[1]).or(environment.get("LLAMA_ARG_CACHE_RAM")) {
+        Some(limit) => limit.parse().unwrap_or(PROMPT_CACHE_MIB),
+        None if runs_any(server, &["llama-server"]) => PROMPT_CACHE_MIB,
+        None => 0,
     }
 }
 
@@ -96,6 +137,8 @@ impl Footprint {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
     BesideOld,
+    /// It has what it has requested, but probably not all that it will take. An estimate refuses no version.
+    BetterInPlaceOfOld(String),
     InPlaceOfOld(String),
     /// Other programs take too much, or the old version takes more than it has requested.
     NotNow(String),
@@ -106,7 +149,9 @@ pub(crate) enum Fit {
 /// Compares what is free right now with what a new version wants. `old` is the version that runs.
 pub(crate) async fn measure_fit(new: Footprint, old: Footprint) -> Fit {
     if new.gpus == 0 && new.gpu_mib == 0 {
-        return fit(new, old, free_for_weights_mib(), &[]);
+        let may_offload = new.offloaded_mib > 0 && gpu::may_exist();
+        let gpus = if may_offload { gpu::all().await.unwrap_or_default() } else { Vec::new() };
+        return fit(new, old, free_for_weights_mib(), &gpus);
     }
     match gpu::all().await {
         Ok(gpus) if gpus.is_empty() => Fit::Never(NO_GPU.to_owned()),
@@ -161,7 +206,41 @@ fn fit(new: Footprint, old: Footprint, free_memory_mib: Option<u64>, gpus: &[Gpu
             fit = Fit::InPlaceOfOld(why);
         }
     }
-    fit
+    if fit != Fit::BesideOld {
+        return fit;
+    }
+    let crowding = lacks_room_for_cache(new, old, free_memory_mib)
+        .or_else(|| lacks_room_on_gpus(new, old, free_mib, total_mib));
+    crowding.map_or(Fit::BesideOld, Fit::BetterInPlaceOfOld)
+}
+
+fn lacks_room_for_cache(new: Footprint, old: Footprint, free_mib: Option<u64>) -> Option<String> {
+    let free = free_mib?;
+    if old.memory_mib == 0 || new.memory_mib.saturating_add(new.cache_mib) <= free {
+        return None;
+    }
+    Some(format!(
+        "it wants {} MiB of memory and {} MiB for its cache of prompts (LLAMA_ARG_CACHE_RAM), and {free} are free",
+        new.memory_mib, new.cache_mib
+    ))
+}
+
+fn lacks_room_on_gpus(new: Footprint, old: Footprint, free_mib: u64, total_mib: u64) -> Option<String> {
+    if new.offloaded_mib == 0 || total_mib == 0 {
+        return None;
+    }
+    // If the GPUs are nearly empty, the old version runs on the processor, and stopping it would free nothing.
+    let old_mib = old.offloaded_mib.max(old.gpu_mib).min(total_mib);
+    if old_mib == 0 || total_mib - free_mib < old_mib / 2 {
+        return None;
+    }
+    let wanted = new.offloaded_mib + new.offloaded_mib / CONTEXT_DIVISOR + GPU_MARGIN_MIB;
+    if wanted <= free_mib {
+        return None;
+    }
+    Some(format!(
+        "it would run partly on the processor: it takes about {wanted} MiB of GPU memory, and {free_mib} are free"
+    ))
 }
 
 #[cfg(test)]
@@ -189,5 +268,36 @@ mod tests {
         assert_matches!(fit(part(16), part(16), None, &[card]), Fit::InPlaceOfOld(_));
         assert_matches!(fit(part(16), part(4), None, &[card]), Fit::NotNow(_));
         assert_matches!(fit(part(25), part(16), None, &[card]), Fit::Never(_));
+    }
+
+    #[test]
+    fn a_model_that_would_stay_on_the_processor_gets_the_old_versions_place_on_the_gpu() {
+        let model = Footprint { offloaded_mib: 13_000, ..Footprint::default() };
+        let card =
+            |used: u64, total: u64| [Gpu { memory: Some((used << 30, total << 30)), millidegrees: None }];
+        assert_matches!(fit(model, model, None, &card(15, 24)), Fit::BetterInPlaceOfOld(_));
+        assert_matches!(fit(model, model, None, &card(7, 8)), Fit::BetterInPlaceOfOld(_));
+        assert_eq!(fit(model, model, None, &card(15, 48)), Fit::BesideOld);
+        assert_eq!(fit(model, model, None, &card(0, 8)), Fit::BesideOld);
+        assert_eq!(fit(model, model, None, &[]), Fit::BesideOld);
+        assert_eq!(fit(model, Footprint::default(), None, &card(15, 24)), Fit::BesideOld);
+    }
+
+    #[test]
+    fn the_cache_of_prompts_counts_but_refuses_nothing() {
+        let cache_mib = |line: &str, variable: Option<&str>| {
+            let server: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let environment = variable.map(|limit| ("LLAMA_ARG_CACHE_RAM".to_owned(), limit.to_owned()));
+            prompt_cache_mib(&server, &environment.into_iter().collect())
+        };
+        assert_eq!(cache_mib("/opt/llama-server", None), 8192);
+        assert_eq!(cache_mib("llama-server", Some("1024")), 1024);
+        assert_eq!(cache_mib("llama-server --cache-ram 0", Some("1024")), 0);
+        assert_eq!(cache_mib("python3 serve.py", None), 0);
+
+        let model = Footprint { memory_mib: 4000, cache_mib: 8192, ..Footprint::default() };
+        assert_eq!(fit(model, model, Some(13_000), &[]), Fit::BesideOld);
+        assert_matches!(fit(model, model, Some(5000), &[]), Fit::BetterInPlaceOfOld(_));
+        assert_eq!(fit(model, Footprint::default(), Some(5000), &[]), Fit::BesideOld);
     }
 }

@@ -101,7 +101,7 @@ async fn check_memory(
     let old_version_ends_first =
         processes.supervisor().current().is_some() && !processes.can_overlap(drivers, version).await;
     match measure_fit(Footprint::of(version, installed), processes.footprint(installed)).await {
-        Fit::BesideOld => Ok(()),
+        Fit::BesideOld | Fit::BetterInPlaceOfOld(_) => Ok(()),
         Fit::Never(why) => Err(WorkError::Blocked(why)),
         _ if old_version_ends_first => Ok(()),
         Fit::InPlaceOfOld(_) if version.definition.overlaps_only_if_it_fits() => Ok(()),

@@ -38,7 +38,7 @@ impl Processes {
         // One that is still finishing its requests is about to free its part.
         self.supervisor.wait_for_retired().await;
         let fit = measure_fit(Footprint::of(version, installed), old).await;
-        let (Fit::InPlaceOfOld(why) | Fit::NotNow(why)) = fit else { return };
+        let (Fit::BetterInPlaceOfOld(why) | Fit::InPlaceOfOld(why) | Fit::NotNow(why)) = fit else { return };
 
         let what = format!("version {} starts in turn, and connections wait, since {why}", version.name);
         installed.note(ServiceStep::Traffic, what).await;
