@@ -1,14 +1,17 @@
-//! `swell init`: writes a project's first definition.
+//! `swell init`: writes a project's first definition, and later updates the files that it has written.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
+use groundswell_project::companion::Companion;
 use groundswell_project::compose;
 use groundswell_project::postgres::{self, Postgres, Programs};
-use groundswell_project::recognition::{Clients, Companion, Recognised, heading, recognise};
+use groundswell_project::recognition::{Clients, Recognised, heading, recognise};
+use groundswell_project::renewal::{Renewal, Rewrite};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, FRONT_PORTS, Host, read_text, template};
-use groundswell_release::disk::write_new;
+use groundswell_release::disk::{write_atomic, write_new};
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
@@ -28,7 +31,9 @@ Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Mode
 If several match, it picks one and lists the others. A Compose file needs no component.toml.
 
 It can also write a PostgreSQL for an application: `--use postgres` runs Debian's package, and
-`--use postgres:image` the official image. In an existing one, it replaces a deleted postgres.sh.
+`--use postgres:image` the official image.
+
+Run it again to update the scripts that it has written. It never replaces one that you have edited.
 
 EXAMPLES:
   swell init
@@ -59,6 +64,12 @@ pub struct InitArgs {
     client: Option<ComponentName>,
 }
 
+impl InitArgs {
+    fn describes_project(&self) -> bool {
+        self.name.is_some() || self.port.is_some() || self.choice.is_some() || !self.hosts.is_empty()
+    }
+}
+
 /// A definition that is yet to be written.
 struct Draft {
     /// The kind of project that was found, in words.
@@ -84,10 +95,8 @@ impl Project {
         Some(Self { text, definition })
     }
 
-    /// Returns the variable that the heading of the database `name` tells its owner to set.
-    fn url_variable(&self, name: &ComponentName) -> String {
-        let own = postgres::own_variable(name);
-        if self.text.contains(&own) { own } else { postgres::VARIABLE.to_owned() }
+    fn database(&self) -> Option<Postgres> {
+        Postgres::of(&self.definition, &self.text)
     }
 }
 
@@ -105,15 +114,11 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
     let next = context.next(&format!("deploy{place}"));
 
-    if let Some((programs, client)) = database
-        && let Some(project) = Project::read(&folder)
-        && postgres::client_of(&project.definition) == Some(client.as_str())
-        && folder.join(postgres::SCRIPT).symlink_metadata().is_err()
-        && let (Some(name), Some(port)) = (&project.definition.name, project.definition.ports.first())
+    // Options ask for a new definition. They may also be the first command, repeated to get the current scripts.
+    if let Some(renewal) = Renewal::of(&folder)
+        && (!args.describes_project() || !renewal.is_empty())
     {
-        let variable = project.url_variable(name);
-        let database = Postgres { programs, name, client, port: port.address.port(), variable: &variable };
-        return renew_script(&database, &args.folder, &next, context);
+        return renew(&renewal, args, &next, context);
     }
 
     let wants_definition = args.name.is_some()
@@ -137,7 +142,7 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
             let port = args.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
             let variable = free_variable_beside(&folder, &name, client);
             draft_database(
-                &Postgres { programs, name: &name, client, port, variable: &variable },
+                &Postgres { programs, name: name.clone(), client: client.clone(), port, variable },
                 &args.folder,
             )?
         }
@@ -165,30 +170,107 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
 fn write_companions(folder: &Path, companions: Vec<Companion>) -> Result<String, CliError> {
     let mut lines = String::new();
     for companion in companions {
-        let path = folder.join(companion.path);
+        let path = folder.join(&companion.path);
         // One from an earlier run may have been edited.
         if path.symlink_metadata().is_err() {
-            write_new(&path, companion.text.as_bytes(), 0o644)?;
+            write_new(&path, companion.stamped().as_bytes(), 0o644)?;
             lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
         }
     }
     Ok(lines)
 }
 
-/// Gives an existing database the current script in place of a deleted one, and leaves its definition alone.
-fn renew_script(
-    database: &Postgres<'_>,
-    folder: &Path,
+/// Updates the files of an existing project, but for those that have been edited.
+fn renew(
+    renewal: &Renewal,
+    args: &InitArgs,
     deploy: &str,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let what = describe_database(database);
-    let written = write_companions(folder, database.companions())?;
-    // The server must offer TLS before a URL requires it.
-    let lines = format!("found   {what}\n{written}{deploy}{}", context.next(&set_url(database, folder)));
-    let file = folder.join(DEFINITION_FILE);
-    let report = serde_json::json!({ "file": file.to_string_lossy(), "name": database.name, "found": what });
-    Ok(CommandOutput::new(lines, &report))
+    let folder = &args.folder;
+    let had_tls = std::fs::read(folder.join(postgres::SCRIPT))
+        .is_ok_and(|script| !postgres::is_script_without_tls(&script));
+
+    let mut lines = String::new();
+    for Rewrite { path, text } in &renewal.missing {
+        let path = folder.join(path);
+        write_new(&path, text.as_bytes(), 0o644)?;
+        lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
+    }
+    for Rewrite { path, text } in &renewal.outdated {
+        let path = folder.join(path);
+        replace(&path, text)?;
+        lines += &format!("updated {}\n", path.trim_prefix(".").display());
+    }
+
+    let mut notes: Vec<String> = renewal.edited.iter().map(|path| describe_edited(folder, path)).collect();
+    if args.describes_project() {
+        notes.push(format!("the options had no effect, since {DEFINITION_FILE} exists"));
+    }
+    lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
+
+    let project = Project::read(folder);
+    let database = project.as_ref().and_then(Project::database);
+    if renewal.is_empty() {
+        lines += "The files that `swell init` has written are up to date.\n";
+    } else if renewal.edited.is_empty() {
+        lines += deploy;
+        // The server must offer TLS before a URL requires it.
+        if !had_tls && let Some(database) = &database {
+            lines += &context.next(&set_url(database, folder));
+        }
+    }
+
+    let written: Vec<&str> =
+        renewal.missing.iter().chain(&renewal.outdated).map(|file| file.path.as_str()).collect();
+    let report = serde_json::json!({
+        "file": folder.join(DEFINITION_FILE).to_string_lossy(),
+        "name": project.and_then(|project| project.definition.name),
+        "found": database.as_ref().map(describe_database),
+        "updated": written,
+        "edited": renewal.edited,
+        "notes": notes,
+    });
+    let failure = if renewal.edited.is_empty() { None } else { Some(Code::Refused) };
+    Ok(CommandOutput::new(lines, &report).with_failure(failure))
+}
+
+/// Keeps the file's permissions, and any link that leads to it.
+fn replace(path: &Path, text: &str) -> Result<(), Problem> {
+    let file = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
+    let metadata = file.metadata().map_err(|error| Problem::reading(path, &error))?;
+    write_atomic(&file, text.as_bytes(), metadata.permissions().mode() & 0o777)
+}
+
+/// Says which of a project's files lack later fixes, and how they get them.
+pub(crate) fn outdated_files(folder: &Path) -> Vec<String> {
+    let Some(renewal) = Renewal::of(folder) else { return Vec::new() };
+    let mut warnings: Vec<String> = renewal.edited.iter().map(|path| describe_edited(folder, path)).collect();
+    if !renewal.outdated.is_empty() {
+        let paths: Vec<&str> = renewal.outdated.iter().map(|file| file.path.as_str()).collect();
+        warnings.push(format!(
+            "`{}` has fixes for {}: run it, and deploy again",
+            command_for(folder),
+            paths.join(" and ")
+        ));
+    }
+    warnings
+}
+
+fn describe_edited(folder: &Path, path: &str) -> String {
+    format!(
+        "{} is outdated, and is not replaced since it has been edited: rename it, run `{}`, and repeat your edits in the new one",
+        folder.join(path).trim_prefix(".").display(),
+        command_for(folder)
+    )
+}
+
+fn command_for(folder: &Path) -> String {
+    if folder == Path::new(".") {
+        "swell init".to_owned()
+    } else {
+        format!("swell init {}", path_word(folder))
+    }
 }
 
 fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput {
@@ -226,14 +308,14 @@ fn wanted_database(args: &InitArgs) -> Result<Option<(Programs, &ComponentName)>
     }
 }
 
-fn draft_database(database: &Postgres<'_>, folder: &Path) -> Result<Draft, CliError> {
+fn draft_database(database: &Postgres, folder: &Path) -> Result<Draft, CliError> {
     let Postgres { programs, name, client, variable, .. } = database;
     if name == client {
         let todo = format!("give it its own directory and name, such as {client}-db");
         return Err(CliError::new(Code::Usage, NO_DATABASE, "it has the name of its application", todo));
     }
     let mut notes = vec![programs.requirement().to_owned()];
-    if *variable != postgres::VARIABLE {
+    if variable != postgres::VARIABLE {
         notes.push(format!("{client} has a database already, so it finds this one in {variable}"));
     }
     Ok(Draft {
@@ -247,12 +329,12 @@ fn draft_database(database: &Postgres<'_>, folder: &Path) -> Result<Draft, CliEr
     })
 }
 
-fn describe_database(database: &Postgres<'_>) -> String {
+fn describe_database(database: &Postgres) -> String {
     format!("PostgreSQL, for {} on port {}", database.client, database.port)
 }
 
 /// Returns the command that gives a database and its client a new URL.
-fn set_url(database: &Postgres<'_>, folder: &Path) -> String {
+fn set_url(database: &Postgres, folder: &Path) -> String {
     let Postgres { name, client, variable, .. } = database;
     let new_url = format!("sh {} new-url", path_word(folder.join(postgres::SCRIPT)));
     format!("env set {name},{client} {variable} --from-command {}", shell_word(&new_url))
@@ -323,10 +405,8 @@ fn free_port_beside(folder: &Path, first: u16) -> u16 {
 
 /// Returns the usual variable for the URL of the database `name`, unless another one beside `folder` gives that to `client`.
 fn free_variable_beside(folder: &Path, name: &ComponentName, client: &ComponentName) -> String {
-    for project in projects_beside(folder) {
-        let Some(other) = &project.definition.name else { continue };
-        let has_same_client = postgres::client_of(&project.definition) == Some(client.as_str());
-        if other != name && has_same_client && project.url_variable(other) == postgres::VARIABLE {
+    for other in projects_beside(folder).iter().filter_map(Project::database) {
+        if other.name != *name && other.client == *client && other.variable == postgres::VARIABLE {
             return postgres::own_variable(name);
         }
     }

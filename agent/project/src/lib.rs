@@ -23,6 +23,7 @@
 //! | [`compose`] | translates a Compose file |
 //! | [`recognition`] | guesses a first definition, for `swell init` |
 //! | [`postgres`] | the files of a database, for `swell init` |
+//! | [`companion`], [`renewal`] | a file that `swell init` copies; which of a project's copies are out of date; `former/` has their earlier texts |
 //! | [`built_in`] | whether a build has used a variable |
 //! | [`git`] | a project's version |
 //! | [`tools`] | runs a build's programs, and shows their output |
@@ -36,6 +37,7 @@
 
 pub mod built_in;
 mod cache;
+pub mod companion;
 pub mod compose;
 pub mod container;
 mod contents;
@@ -51,6 +53,7 @@ pub mod postgres;
 mod processors;
 mod python;
 pub mod recognition;
+pub mod renewal;
 mod runtime;
 pub mod tools;
 

@@ -233,7 +233,16 @@ impl DeployArgs {
         parts.add_project_settings(&project.definition, self)?;
 
         let withheld = parts.add_variables_to_build(project, name)?;
-        let output = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen)?;
+        let outdated = crate::init::outdated_files(&self.folder);
+        let output = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen);
+        let output = output.map_err(|mut error| {
+            // An outdated script may be why the build has failed.
+            for warning in &outdated {
+                error.todo += &format!("; {warning}");
+            }
+            error
+        })?;
+        parts.warnings.extend(outdated);
         if let Some(image) = &output.image {
             parts.refuse_moved_tag(name, &project.definition, image)?;
         }

@@ -70,8 +70,7 @@ fn check_database(
     let options = audiences::options(environment);
     let remedy = format!(
         "in its directory, run `swell env set {name},{client} {variable} --from-command 'sh {SCRIPT} \
-         new-url'{options}`; if that script is from 0.5.0, first delete it, and run `swell init --use postgres --for \
-         {client}` and `swell deploy{}`",
+         new-url'{options}`; if that script is from 0.5.0, first run `swell init` and `swell deploy{}`",
         audiences::options(deployed_to)
     );
     findings.add(CHECK, Level::Warning, what, remedy);

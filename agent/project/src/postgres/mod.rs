@@ -4,7 +4,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Runs, variable_name};
 use groundswell_release::users::own_user_of;
 
-use crate::recognition::Companion;
+use crate::companion::Companion;
 
 /// Debian's package starts a cluster of its own on 5432.
 pub const FIRST_PORT: u16 = 5433;
@@ -65,17 +65,29 @@ impl Programs {
     }
 }
 
-pub struct Postgres<'a> {
+pub struct Postgres {
     pub programs: Programs,
-    pub name: &'a ComponentName,
+    pub name: ComponentName,
     /// The application that may connect. Its role and its database have this name too.
-    pub client: &'a ComponentName,
+    pub client: ComponentName,
     pub port: u16,
     /// The variable in which both get the URL.
-    pub variable: &'a str,
+    pub variable: String,
 }
 
-impl Postgres<'_> {
+impl Postgres {
+    /// Reads an existing database from its definition, which is written as `text`.
+    pub fn of(definition: &Definition, text: &str) -> Option<Self> {
+        let client = ComponentName::new(client_of(definition)?).ok()?;
+        let name = definition.name.clone()?;
+        let programs = if definition.container().is_some() { Programs::Image } else { Programs::Package };
+        let port = definition.ports.first()?.address.port();
+        // Only the heading names the variable.
+        let own = own_variable(&name);
+        let variable = if text.contains(&own) { own } else { VARIABLE.to_owned() };
+        Some(Self { programs, name, client, port, variable })
+    }
+
     pub fn definition(&self) -> String {
         let keys = match self.programs {
             Programs::Package => include_str!("package.toml"),
@@ -86,10 +98,15 @@ impl Postgres<'_> {
 
     pub fn companions(&self) -> Vec<Companion> {
         vec![
-            Companion { path: SCRIPT.to_owned(), text: self.fill(include_str!("postgres.sh")) },
+            Companion {
+                path: SCRIPT.to_owned(),
+                text: self.fill(include_str!("postgres.sh")),
+                former: vec![self.fill(include_str!("../former/postgres.sh.0.5.0"))],
+            },
             Companion {
                 path: "postgresql.conf".to_owned(),
                 text: include_str!("postgresql.conf").to_owned(),
+                former: vec![include_str!("../former/postgresql.conf.0.5.0").to_owned()],
             },
         ]
     }
@@ -97,10 +114,10 @@ impl Postgres<'_> {
     fn fill(&self, template: &str) -> String {
         template
             .replace("@NAME@", self.name.as_str())
-            .replace("@USER@", &own_user_of(self.name))
+            .replace("@USER@", &own_user_of(&self.name))
             .replace("@CLIENT@", self.client.as_str())
-            .replace("@VARIABLE@", self.variable)
-            .replace("@OWN_VARIABLE@", &own_variable(self.name))
+            .replace("@VARIABLE@", &self.variable)
+            .replace("@OWN_VARIABLE@", &own_variable(&self.name))
             .replace("@PORT@", &self.port.to_string())
     }
 }
@@ -113,8 +130,13 @@ mod tests {
     fn both_definitions_are_valid_as_they_are() {
         let [name, client] = ["db", "shop"].map(|name| ComponentName::new(name).unwrap());
         for programs in [Programs::Package, Programs::Image] {
-            let database =
-                Postgres { programs, name: &name, client: &client, port: FIRST_PORT, variable: VARIABLE };
+            let database = Postgres {
+                programs,
+                name: name.clone(),
+                client: client.clone(),
+                port: FIRST_PORT,
+                variable: VARIABLE.to_owned(),
+            };
             let definition = Definition::parse_for(&database.definition(), None).unwrap();
             assert!(definition.replayed_log().is_some());
             assert_eq!(client_of(&definition), Some("shop"));

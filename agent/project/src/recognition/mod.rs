@@ -33,11 +33,14 @@ use std::path::Path;
 
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::contents::file_with_state_variable;
+use groundswell_release::definition::Definition;
 use groundswell_terminal::failure::{CliError, Code};
 
+pub(crate) use self::model::amended;
 use self::procfile::Procfile;
 pub(crate) use self::python::{DjangoExposure, django_exposure};
 pub use self::template::{Clients, heading};
+use crate::companion::Companion;
 
 const UNDESCRIBED: &str = "cannot describe the project";
 /// The choice that asks for no guess, but for a definition to fill in.
@@ -126,14 +129,6 @@ struct FurtherProcess {
     name: String,
     run: Vec<String>,
     is_scheduler: bool,
-}
-
-/// A file to write with the definition.
-#[derive(Clone, Debug)]
-pub struct Companion {
-    /// Its path within the project.
-    pub path: String,
-    pub text: String,
 }
 
 /// What goes into `[build]`.
@@ -243,6 +238,13 @@ pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognise
     found.look_for_state_directory(folder);
     found.choices = choices;
     Ok(Some(found))
+}
+
+/// Returns the files that an existing definition uses, as they would be written now.
+pub(crate) fn companions_of(folder: &Path, definition: &Definition) -> Vec<Companion> {
+    let mut companions = model::companions_of(definition);
+    companions.extend(python::settings_wrapper_of(folder, definition));
+    companions
 }
 
 fn unknown_choice(word: &str, mut choices: Vec<String>) -> CliError {

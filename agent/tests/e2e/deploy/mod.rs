@@ -29,5 +29,6 @@ mod schedules;
 mod showing;
 mod switches;
 mod takeover;
+mod templates;
 mod users;
 mod variables;

@@ -7,4 +7,4 @@ mod going_back;
 mod listeners;
 mod nginx;
 mod secrets;
-mod steps;
+pub(crate) mod steps;

@@ -21,7 +21,7 @@ pub(super) fn begin(machines: usize) -> Fleet {
 }
 
 /// The status and the body.
-pub(super) fn http(at: SocketAddr, request: &str, body: &str) -> Option<(u16, String)> {
+pub(crate) fn http(at: SocketAddr, request: &str, body: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(at).ok()?;
     let mut answer = String::new();
     let head =

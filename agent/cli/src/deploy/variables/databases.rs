@@ -60,7 +60,9 @@ fn refuse_old_agents(targets: &[Target], session: &Session) -> Result<(), CliErr
 fn refuse_old_script(database: &Target, session: &Session) -> Result<(), CliError> {
     let Target { application, environment, .. } = database;
     for release in session.model.present(application, environment) {
-        let Some(client) = postgres::client_of(&release.definition) else { continue };
+        if postgres::client_of(&release.definition).is_none() {
+            continue;
+        }
         let facts = session.daemon.request(async |agent| agent.release(release.rollout).await)?;
         let signed = facts.into_iter().find_map(|fact| PastRelease::of(fact, &session.fleet));
         let holders = Holders { local: &[], agent: Some(session.agent()) };
@@ -69,10 +71,7 @@ fn refuse_old_script(database: &Target, session: &Session) -> Result<(), CliErro
         let offers_no_tls = script.is_some_and(|script| postgres::is_script_without_tls(&script));
         if offers_no_tls {
             let why = format!("the URL requires TLS, and {database} runs a {} without it", postgres::SCRIPT);
-            let todo = format!(
-                "first deploy it with the script that `swell init --use postgres --for {client}` writes in its \
-                 directory once the old one is deleted"
-            );
+            let todo = "in its directory, first run `swell init` and `swell deploy`";
             return Err(CliError::new(Code::Refused, UNCHANGED, why, todo));
         }
     }

@@ -5,11 +5,13 @@ mod gguf;
 use std::path::Path;
 
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Definition, Runs, ValidationBy};
 use toml::Value;
 
 use self::gguf::Weights;
 use super::sources::{file_name, folders, paths_in};
-use super::{Candidate, Clients, Companion, Evidence, Recognised, heading, shell};
+use super::{Candidate, Clients, Evidence, Recognised, heading, shell};
+use crate::companion::Companion;
 
 const VALIDATION_FILE: &str = "validation.jsonl";
 const OLLAMA_SCRIPT: &str = "ollama-create.sh";
@@ -20,6 +22,26 @@ const RESOURCES: &str = "
 # gpus = 1
 # gpu_memory = \"16 GiB\"
 ";
+
+const CONTEXT_SIZE: &str = r#"LLAMA_ARG_CTX_SIZE = "8192" # in tokens; a model's full context can take more memory than its weights"#;
+const CACHE_SIZE: &str = r#"LLAMA_ARG_CACHE_RAM = "1024" # MiB for earlier prompts; by default they take up to 8 GiB beside the weights"#;
+const LLAMA_CPP_PATHS: &str =
+    r#"path = ["/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/completion"]"#;
+const OLLAMA_PATHS: &str = r#"path = ["/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/api/chat", "/api/generate"]"#;
+const OLLAMA_RUN: &str = r#"run = ["sh", "ollama-serve.sh"] # the build writes this script"#;
+const OLLAMA_NEEDS: &str = r#"needs_programs = ["ollama"]"#;
+const NO_CLOUD: &str = r#"OLLAMA_NO_CLOUD = "1""#;
+
+/// Lines that 0.5.0 wrote into definitions, and those that take their place.
+const AMENDMENTS: [(&str, &[&str]); 6] = [
+    (r#"run = ["ollama", "serve"]"#, &[OLLAMA_RUN, OLLAMA_NEEDS]),
+    // This is for a definition that has `needs_programs` already.
+    (r#"run = ["ollama", "serve"]"#, &[OLLAMA_RUN]),
+    (r#"path = ["/v1/chat/completions", "/v1/completions", "/completion"]"#, &[LLAMA_CPP_PATHS]),
+    (r#"path = ["/v1/chat/completions", "/v1/completions", "/api/chat", "/api/generate"]"#, &[OLLAMA_PATHS]),
+    (CONTEXT_SIZE, &[CONTEXT_SIZE, CACHE_SIZE]),
+    (NO_CLOUD, &[NO_CLOUD, CACHE_SIZE]),
+];
 
 #[derive(Debug)]
 pub(super) enum ModelServer {
@@ -93,24 +115,81 @@ impl ModelServer {
         text + RESOURCES
     }
 
-    /// Each validation file has questions, and texts to continue. Those suit a model that is not made for chat too, and
-    /// one that reasons at length before it answers.
     pub(super) fn companions(&self, name: &ComponentName) -> Vec<Companion> {
-        let validation = |lines: &str| Companion {
-            path: VALIDATION_FILE.to_owned(),
-            text: lines.replace("NAME", name.as_str()),
-        };
         match self {
-            Self::LlamaCpp(_) => vec![validation(include_str!("llama-cpp.jsonl"))],
-            Self::Ollama { .. } => vec![
-                validation(include_str!("ollama.jsonl")),
-                Companion {
-                    path: OLLAMA_SCRIPT.to_owned(),
-                    text: include_str!("ollama-create.sh").to_owned(),
-                },
-            ],
+            Self::LlamaCpp(_) => vec![validation(include_str!("llama-cpp.jsonl"), name)],
+            Self::Ollama { .. } => vec![validation(include_str!("ollama.jsonl"), name), ollama_script()],
         }
     }
+}
+
+/// Each validation file has questions, and texts to continue. Those suit a model that is not made for chat too, and
+/// one that reasons at length before it answers.
+fn validation(lines: &str, name: &ComponentName) -> Companion {
+    Companion {
+        path: VALIDATION_FILE.to_owned(),
+        text: lines.replace("NAME", name.as_str()),
+        former: Vec::new(),
+    }
+}
+
+fn ollama_script() -> Companion {
+    Companion {
+        path: OLLAMA_SCRIPT.to_owned(),
+        text: include_str!("ollama-create.sh").to_owned(),
+        former: vec![include_str!("../../former/ollama-create.sh.0.5.0").to_owned()],
+    }
+}
+
+fn is_built_by_script(definition: &Definition) -> bool {
+    let command = definition.build.as_ref().and_then(|build| build.command.as_deref());
+    command
+        .is_some_and(|command| command.split_whitespace().any(|word| word.trim_prefix("./") == OLLAMA_SCRIPT))
+}
+
+/// Returns the files that the existing definition of a model uses.
+pub(super) fn companions_of(definition: &Definition) -> Vec<Companion> {
+    let Runs::Model { server, model } = &definition.runs else { return Vec::new() };
+    let mut companions = Vec::new();
+    let lines = if is_built_by_script(definition) {
+        companions.push(ollama_script());
+        include_str!("ollama.jsonl")
+    } else if server.first().is_some_and(|program| program == "llama-server") {
+        include_str!("llama-cpp.jsonl")
+    } else {
+        return Vec::new();
+    };
+    if let Some(name) = &definition.name
+        && let Some(ValidationBy::File(file)) = model.validation.as_ref().map(|validation| &validation.by)
+        && file == Path::new(VALIDATION_FILE)
+    {
+        companions.push(validation(lines, name));
+    }
+    companions
+}
+
+/// Returns a model's definition with today's lines in place of those that 0.5.0 wrote, if it still has any.
+pub(crate) fn amended(definition: &Definition, text: &str) -> Option<String> {
+    let Runs::Model { server, .. } = &definition.runs else { return None };
+    let has_cache_option = server.iter().any(|word| word == "--cache-ram" || word == "-cram");
+    let line_end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+
+    let mut amended = text.to_owned();
+    for (old, new) in AMENDMENTS {
+        if has_cache_option && new.contains(&CACHE_SIZE) {
+            continue;
+        }
+        let changed = amended.replacen(
+            &format!("\n{old}{line_end}"),
+            &format!("\n{}{line_end}", new.join(line_end)),
+            1,
+        );
+        // A key that its owner has set already would now be there twice.
+        if Definition::parse(&changed).is_ok() {
+            amended = changed;
+        }
+    }
+    if amended == text { None } else { Some(amended) }
 }
 
 fn llama_cpp_keys(name: &ComponentName, weights: &Weights) -> String {
@@ -132,13 +211,14 @@ fn llama_cpp_keys(name: &ComponentName, weights: &Weights) -> String {
 files = {files} # even if git ignores them
 
 [environment]
-LLAMA_ARG_CTX_SIZE = "8192" # in tokens; a model's full context can take more memory than its weights
+{CONTEXT_SIZE}
+{CACHE_SIZE}
 
 [ready]
 http = "/health"
 
 [model]
-path = ["/v1/chat/completions", "/v1/completions", "/completion"]
+{LLAMA_CPP_PATHS}
 validation = "{VALIDATION_FILE}"
 "#
     )
@@ -148,7 +228,8 @@ fn ollama_keys(name: &ComponentName, modelfile: &str, clients: Clients<'_>) -> S
     let command = Value::from(format!("sh {OLLAMA_SCRIPT} {name} {}", shell::quote(modelfile)));
     let address = if clients.hosts.is_empty() { "127.0.0.1" } else { "0.0.0.0" };
     format!(
-        r#"run = ["ollama", "serve"]
+        r#"{OLLAMA_RUN}
+{OLLAMA_NEEDS}
 
 [build] # the command puts the model into the release, under the name that clients ask for
 command = {command}
@@ -159,13 +240,14 @@ files = ["{VALIDATION_FILE}"]
 OLLAMA_HOST = "{address}:${{SWELL_PORT_HTTP}}"
 OLLAMA_MODELS = "${{SWELL_SLOT}}/models"
 OLLAMA_KEEP_ALIVE = "-1" # the weights stay loaded
-OLLAMA_NO_CLOUD = "1"
+{NO_CLOUD}
+{CACHE_SIZE}
 
 [ready]
 http = "/"
 
 [model]
-path = ["/v1/chat/completions", "/v1/completions", "/api/chat", "/api/generate"]
+{OLLAMA_PATHS}
 validation = "{VALIDATION_FILE}"
 "#
     )

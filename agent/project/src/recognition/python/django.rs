@@ -2,15 +2,19 @@
 
 use std::path::Path;
 
+use groundswell_release::definition::Definition;
+
 use super::application::{Application, Server};
 use super::django_exposure::DjangoExposure;
 use super::django_modules::{module_file, pieces};
+use crate::companion::Companion;
 use crate::files::read_or_empty;
+use crate::recognition::procfile::Procfile;
 use crate::recognition::shell::quote;
 use crate::recognition::sources::{
-    SourceFile, capture, captures, file_name, folder_of, mentions, read_sources, without_comments,
+    SourceFile, capture, captures, file_name, folder_of, folders, mentions, read_sources, without_comments,
 };
-use crate::recognition::{Companion, Recognised, written_paths};
+use crate::recognition::{Recognised, written_paths};
 
 const SETTINGS_VARIABLE: &str = "DJANGO_SETTINGS_MODULE";
 /// The module that adds WhiteNoise to a project's settings, and the folder that it collects into.
@@ -19,6 +23,31 @@ const COLLECTED: &str = "collected_static";
 const NOT_FOR_PRODUCTION: [&str; 6] = ["dev", "develop", "development", "local", "base", "common"];
 /// Settings may import each other in a circle.
 const SETTINGS_FILES_MAX: usize = 12;
+
+/// Returns the module that extends the settings in `module`.
+fn settings_wrapper(path: String, module: &str) -> Companion {
+    let fill = |text: &str| text.replace("PROJECT_SETTINGS", module).replace("COLLECTED_FOLDER", COLLECTED);
+    let former = [
+        include_str!("../../former/swell_settings.py.0.4.0"),
+        include_str!("../../former/swell_settings.py.0.5.0"),
+    ];
+    Companion { path, text: fill(include_str!("swell_settings.py")), former: former.map(fill).into() }
+}
+
+/// Returns the wrapper that an existing definition uses. It stays where it is, and extends the same settings.
+pub(crate) fn settings_wrapper_of(folder: &Path, definition: &Definition) -> Option<Companion> {
+    if definition.environment.get(SETTINGS_VARIABLE)? != WRAPPER {
+        return None;
+    }
+    let mut paths = vec![format!("{WRAPPER}.py")];
+    paths.extend(folders(folder).iter().map(|inner| format!("{inner}/{WRAPPER}.py")));
+    let Some(path) = paths.into_iter().find(|path| folder.join(path).is_file()) else {
+        let candidates = super::candidates(folder, &Procfile::read(folder));
+        return candidates.into_iter().find_map(|candidate| candidate.outcome.ok()?.companion);
+    };
+    let module = capture(r"from ([\w.]+) import \*", &read_or_empty(folder, &path))?;
+    Some(settings_wrapper(path, &module))
+}
 
 pub(super) struct Django {
     pub(super) application: Application,
@@ -197,16 +226,13 @@ impl Django {
     /// Has WhiteNoise serve the static files, which Django does only for developers. Returns their folder.
     fn wrap_settings(&self, found: &mut Recognised) -> String {
         let root = &self.application.root;
-        let path = format!("{root}{WRAPPER}.py");
+        let wrapper = settings_wrapper(format!("{root}{WRAPPER}.py"), &self.module);
         let collected = format!("{root}{COLLECTED}");
-        let text = include_str!("swell_settings.py")
-            .replace("PROJECT_SETTINGS", &self.module)
-            .replace("COLLECTED_FOLDER", COLLECTED);
         found.note(format!(
-            "{path} extends {} to serve the static files: commit it, and let git ignore {collected}",
-            self.module
+            "{} extends {} to serve the static files: commit it, and let git ignore {collected}",
+            wrapper.path, self.module
         ));
-        found.companion = Some(Companion { path, text });
+        found.companion = Some(wrapper);
         found.build.add.push("whitenoise".to_owned());
         // A project without any static file would leave the folder unmade.
         found.build.add_step(format!("mkdir -p {}", quote(&collected)));

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use self::application::Application;
 use self::django::Django;
+pub(super) use self::django::settings_wrapper_of;
 pub(crate) use self::django_exposure::DjangoExposure;
 use self::listed::{has_list, is_listed};
 use super::procfile::{Procfile, runs_beat};
