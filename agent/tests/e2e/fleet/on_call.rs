@@ -1,13 +1,16 @@
 //! Trouble on one machine, as it is seen, read, mended and told from another.
 
+use std::cell::RefCell;
 use std::io::{BufRead, BufReader};
+use std::process::{Child, Stdio};
+use std::time::Duration;
 
 use std::process::Stdio;
 
 use rustix::process::Signal;
 
 use super::release_web;
-use crate::support::{Fleet, set_mode, until};
+use crate::support::{Fleet, assert_holds_for, set_mode, until};
 
 /// It is ready unless its cache has the file `ill`, which a start and the task remove.
 pub(crate) const SERVER: &str = r#"rm -f "$CACHE_DIRECTORY/ill"; echo "Started with a timeout"; echo other"#;
@@ -184,4 +187,55 @@ fn the_doctor_remembers_a_backup_of_the_keys_until_there_is_a_new_one() {
     assert!(fleet.ok("doctor").contains("a backup of each key was verified"));
     fleet.ok("fleet rotate --new operator");
     fleet.says("doctor", 1, &["the backup has no copy of fleet/keys/operator-2.key"]);
+}
+
+const TASKS: &str = r#"
+tasks.count = ["sh", "-c", "echo >>\"$CACHE_DIRECTORY/runs\""]
+tasks.hang = ["sh", "-c", "echo >>\"$CACHE_DIRECTORY/runs\"; sleep 60"]
+"#;
+const RUNS: &str = "b/data/cache/web/runs";
+/// One attempt to get a link takes five seconds.
+const ABSENCE: Duration = Duration::from_secs(7);
+
+fn fleet_of_two() -> Fleet {
+    let fleet = Fleet::joined(&["a", "b"]);
+    release_web(&fleet, "1", "echo greeting", TASKS);
+    fleet
+}
+
+fn begin(fleet: &Fleet, line: &str) -> Child {
+    fleet.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+#[test]
+fn commands_wait_for_an_agent_that_restarts() {
+    let mut fleet = fleet_of_two();
+    for (round, signal) in [Signal::HUP, Signal::KILL].into_iter().enumerate() {
+        fleet.stop("b", signal);
+        let lines = ["component task web count", "component clean", "logs web"];
+        let commands = lines.map(|line| RefCell::new(begin(&fleet, &format!("{line} --machine b @a"))));
+        assert_holds_for(ABSENCE, "the commands wait", || {
+            commands.iter().all(|command| command.borrow_mut().try_wait().unwrap().is_none())
+        });
+
+        fleet.start("b");
+        for (line, command) in lines.into_iter().zip(commands) {
+            let output = command.into_inner().wait_with_output().unwrap();
+            assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        }
+        assert_eq!(fleet.read(RUNS).lines().count(), round + 1);
+    }
+}
+
+#[test]
+fn a_task_whose_answer_is_lost_is_not_run_again() {
+    let mut fleet = fleet_of_two();
+    let command = begin(&fleet, "component task web hang --machine b @a");
+    until("the task's start", || fleet.path(RUNS).exists());
+    fleet.crash_and_restart("b");
+
+    let output = command.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(5) && said.contains("it was not repeated"), "{said}");
+    assert_eq!(fleet.read(RUNS).lines().count(), 1);
 }
