@@ -88,10 +88,17 @@ impl Keyring {
 
     /// Deletes the key that another member or an operator has given this machine.
     pub fn forget(&self, binding: &Binding) -> std::io::Result<()> {
-        match std::fs::remove_file(self.path_of(binding)) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+        remove_if_present(&self.path_of(binding))?;
+        remove_if_present(&self.unused_mark_of(binding))
+    }
+
+    /// Whether an operator has given this machine the key, and it has not used that yet. Nobody else may have it.
+    pub fn has_unused(&self, binding: &Binding) -> bool {
+        self.unused_mark_of(binding).exists()
+    }
+
+    fn unused_mark_of(&self, binding: &Binding) -> PathBuf {
+        self.path_of(binding).with_extension("unused")
     }
 
     fn path_of(&self, binding: &Binding) -> PathBuf {
@@ -113,6 +120,8 @@ impl Keyring {
     pub async fn key(&self, envelope: &Envelope<'_>) -> Result<DataKey, String> {
         let binding = &envelope.binding;
         if let Some(key) = self.open(binding, envelope.sealed_for(&self.node())) {
+            // If the mark stays, the next use removes it.
+            let _ = remove_if_present(&self.unused_mark_of(binding));
             return Ok(key);
         }
 
@@ -135,7 +144,11 @@ impl Keyring {
             let binding =
                 Binding::parse(header).filter(|binding| binding.open(sealed, &self.identity).is_some());
             let binding = binding.ok_or_else(|| std::io::Error::other("a key does not fit its secret"))?;
-            write_atomic(&self.path_of(&binding), sealed, 0o600).map_err(std::io::Error::other)?;
+            let path = self.path_of(&binding);
+            if !path.exists() {
+                write_atomic(&self.unused_mark_of(&binding), &[], 0o600).map_err(std::io::Error::other)?;
+            }
+            write_atomic(&path, sealed, 0o600).map_err(std::io::Error::other)?;
         }
         Ok(())
     }
@@ -208,5 +221,12 @@ impl Keyring {
         let sealed = sealed.and_then(|text| BASE64.decode(text.as_bytes()).ok());
         let key = self.open(binding, sealed.as_deref())?;
         Some(BASE64.encode(&binding.seal(&key, to)?))
+    }
+}
+
+fn remove_if_present(path: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }

@@ -71,7 +71,12 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
         Some(_) => (Digest::of_parts(WITHHELD, &[&id.0]), Secrets { are_closed, ..Secrets::default() }),
         None if are_closed => {
             remove_rendered(installed, &[]);
-            installed.forget_keys().await?;
+            // A restored machine may get a certificate before the release that makes it a front.
+            let is_restored =
+                secrets::bindings(&folder).any(|(_, binding)| installed.keyring().has_unused(&binding));
+            if !is_restored {
+                installed.forget_keys().await?;
+            }
             (id, Secrets { are_closed: true, ..Secrets::default() })
         }
         None => (id, open_secrets(installed, &folder, &machine).await?),
