@@ -11,6 +11,7 @@
 //! | Which releases does a command sign? | [`plan`], [`variables`], [`volumes`], [`certificates`], [`compose`], [`promotion`] |
 //! | Which environments are they for? | `audience`; [`replicas`] says what several would share |
 //! | Which machine keeps the state? | [`homes`] |
+//! | Who keeps the files of a release for one machine? | [`keepers`] |
 //! | Whose data can a migration change? | [`migration`] |
 //! | May a release claim its hosts? | [`hosts`] |
 //! | What may a limited key release? | [`keys`] |
@@ -33,6 +34,7 @@ pub mod compose;
 mod fleet;
 pub mod homes;
 pub mod hosts;
+pub mod keepers;
 pub mod keys;
 pub mod lookup;
 pub mod migration;

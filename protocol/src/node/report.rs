@@ -173,6 +173,12 @@ impl Node {
         self.rollouts.of_component(component).map(|rollout| (rollout.id, &*rollout.manifest))
     }
 
+    /// The manifests of the tracked rollouts that are done.
+    pub fn done_manifests(&self) -> impl Iterator<Item = (RolloutId, &Manifest)> {
+        let done = self.rollouts.iter().filter(|rollout| rollout.is_done());
+        done.map(|rollout| (rollout.id, &*rollout.manifest))
+    }
+
     /// Those that are configured, or that this machine has taken since.
     pub fn components(&self) -> impl Iterator<Item = &ComponentName> {
         self.components.keys()

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, request};
+use groundswell_application::keepers::{KEEPERS, keepers};
 use groundswell_delta::{
     CHUNK_BYTES_MIN, ChunkRef, Entry, EntryKind, Listed, Private, ReadAt, ReadTree, TREE_ENCODING_BYTES_MAX,
     Tree, TreePath,
@@ -110,7 +111,8 @@ fn may_be_encrypted(manifest: &Manifest) -> bool {
     !manifest.needs_agent.is_first() && manifest.index_bytes <= ENCRYPTED_NAMES_BYTES + of_chunks
 }
 
-/// Returns whom to ask for a release: the agent itself, then those that run it, then others that it was for.
+/// Returns whom to ask for a release: the agent itself, then those that run it, then others that it was for, and
+/// last those that may keep it for a successor.
 fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
     let manifest = &release.manifest;
     let mut members = Vec::new();
@@ -129,7 +131,17 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
 
     // It is not known which build each has, so more are asked if there are several.
     members.truncate(MEMBERS_ASKED_MAX + manifest.other_builds().len() * MEMBERS_ASKED_MAX * 4);
-    std::iter::once(node.node).chain(members.iter().map(|member| member.enrolment.node)).collect()
+    let mut holders = vec![node.node];
+    holders.extend(members.iter().map(|member| member.enrolment.node));
+
+    let mut keepers = keepers(manifest, node.members.iter().map(|member| &member.enrolment));
+    keepers.extend(node.placement.grantors.iter().take(KEEPERS));
+    for member in node.members.iter().filter(|member| keepers.contains(&member.enrolment.node)) {
+        if may_answer(member, node) && !holders.contains(&member.enrolment.node) {
+            holders.push(member.enrolment.node);
+        }
+    }
+    holders
 }
 
 impl Blobs<'_> {

@@ -6,6 +6,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Event, Work};
 use groundswell_protocol::recording::{Effect, Effects};
+use groundswell_protocol::trust::census::Enrolment;
 
 use super::Agent;
 use crate::devices::Device;
@@ -149,7 +150,8 @@ impl Agent {
 
     fn choose_holders(&self, work: &Work, mut holders: Vec<NodeId>) -> Result<Vec<NodeId>, DriverError> {
         if self.node.is_done(work.rollout) {
-            homes::add_keepers(&self.node, self.links.peers.own_node(), &mut holders);
+            let own = self.links.peers.own_node();
+            homes::add_keepers(&self.node, own, work.rollout, &self.enrolments(), &mut holders);
             // Machines that joined after a rollout have no vote in it, and may be all that is left.
             self.links.add_linked_holders(&mut holders);
         }
@@ -161,6 +163,10 @@ impl Agent {
             Some(device) => device.holders_within_budget(&self.node, &self.staging.fetcher, work, holders),
             None => Ok(holders),
         }
+    }
+
+    fn enrolments(&self) -> Vec<Enrolment> {
+        self.links.peers.census().map(|census| census.enrolments()).unwrap_or_default()
     }
 
     /// Tells a device's link which connections to keep open.
@@ -226,10 +232,11 @@ impl Agent {
         self.retention.clean(&self.node, in_use, request, responder);
     }
 
-    /// Tells the hub which releases devices, and the successors of machines with state, may want from this machine.
+    /// Tells the hub which releases devices, and the successors of other machines, may want from this machine.
     pub(super) fn update_hub(&mut self) {
         let is_hub = self.node.hubs().contains(&self.links.peers.own_node()) && !self.process.is_drill;
-        let for_successors = homes::releases_to_keep(&self.node, self.links.peers.own_node());
+        let for_successors =
+            homes::releases_to_keep(&self.node, self.links.peers.own_node(), &self.enrolments());
         let mut releases = if is_hub { self.node.releases_for_devices() } else { Vec::new() };
         if !self.process.is_drill {
             releases.extend(for_successors.iter().map(|(rollout, kept)| (*rollout, &kept.manifest)));
