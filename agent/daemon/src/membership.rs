@@ -59,7 +59,9 @@ impl Membership {
 
         // Guests must leave links for members.
         let guests_max = config.links_max as usize / 2;
-        let components = config.component_names().into_iter().collect();
+        // A request to join lists the only components that the machine takes, and none if it takes all.
+        let components =
+            if config.allow.is_some() { Vec::new() } else { config.component_names().into_iter().collect() };
         let hearing = Hearing::new(identity.clone(), documents.subscribe(), record, guests_max, components);
 
         let mut membership = Self {
