@@ -315,6 +315,7 @@ impl Agent {
         let offences = self.staging.content.transfer.offences();
         metrics.set_counters(&self.uplink.counters());
         metrics.set_offences(|offence| offences.of(offence));
+        metrics.set_hosts(&self.fronts.reports());
         self.reporting.refresh(&self.node);
         self.review_maintenance();
         self.uplink.save_budgets();

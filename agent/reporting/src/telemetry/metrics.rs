@@ -4,6 +4,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use groundswell_api::hosts::HostReport;
 use groundswell_api::messages::Counters;
 use groundswell_api::network::Offence;
 use groundswell_explain::describe::describe_event;
@@ -18,6 +19,7 @@ use super::behind::BehindMetrics;
 use super::components::ComponentMetrics;
 use super::events::EventMetrics;
 use super::gates::GateMetrics;
+use super::hosts::HostMetrics;
 use super::lost_pins::PinTracker;
 use super::maintenance::MaintenanceMetrics;
 use super::measured::MeasuredMetrics;
@@ -38,6 +40,7 @@ struct MetricGroups {
     measured: MeasuredMetrics,
     maintenance: MaintenanceMetrics,
     behind: BehindMetrics,
+    hosts: HostMetrics,
     gates: GateMetrics,
     pins: PinTracker,
     outputs: OutputMetrics,
@@ -55,6 +58,7 @@ impl Metrics {
         components.register(&mut registry);
         let measured = MeasuredMetrics::registered_in(&mut registry);
         let behind = BehindMetrics::registered_in(&mut registry);
+        let hosts = HostMetrics::registered_in(&mut registry);
         let gates = GateMetrics::registered_in(&mut registry);
         let maintenance = MaintenanceMetrics::registered_in(&mut registry);
         let outputs = OutputMetrics::registered_in(&mut registry);
@@ -68,6 +72,7 @@ impl Metrics {
             measured,
             maintenance,
             behind,
+            hosts,
             gates,
             pins,
             outputs,
@@ -89,6 +94,10 @@ impl Metrics {
     /// Sets the part of [`Self::set_status`] that changes with every measurement.
     pub fn set_conditions<'a>(&self, conditions: impl Iterator<Item = (&'a ComponentName, Condition)>) {
         self.groups.measured.set_conditions(conditions);
+    }
+
+    pub fn set_hosts(&self, hosts: &[HostReport]) {
+        self.groups.hosts.set(hosts);
     }
 
     pub fn maintenance(&self) -> &MaintenanceMetrics {

@@ -9,6 +9,7 @@ mod behind;
 mod components;
 mod events;
 mod gates;
+mod hosts;
 pub mod logs;
 mod lost_pins;
 mod maintenance;
