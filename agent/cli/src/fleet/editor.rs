@@ -93,6 +93,11 @@ impl Editor {
         })
     }
 
+    /// Ends the editing, which frees the directory's lock.
+    pub(super) fn into_daemon(self) -> Daemon {
+        self.daemon
+    }
+
     pub(super) fn members(&self) -> Vec<Enrolment> {
         self.bundle.census().map(|census| census.enrolments()).unwrap_or_default()
     }

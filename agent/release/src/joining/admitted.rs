@@ -40,6 +40,9 @@ struct Entry {
     /// The machine whose state this one took over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaces: Option<NodeId>,
+    /// The machine that `swell fleet replace` has put in its place, with or without state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    successor: Option<NodeId>,
 }
 
 impl Admitted {
@@ -170,12 +173,23 @@ impl Admitted {
     pub fn add(&mut self, Request { machine, invitation, .. }: &Request) {
         self.entries.insert(
             machine.node,
-            Entry { name: machine.name.clone(), token: invitation.key, replaces: None },
+            Entry { name: machine.name.clone(), token: invitation.key, replaces: None, successor: None },
         );
     }
 
     pub fn record_replacement(&mut self, old: NodeId, new: NodeId) {
         self.entries.entry(new).and_modify(|entry| entry.replaces = Some(old));
+    }
+
+    pub fn record_successor(&mut self, old: NodeId, new: NodeId) {
+        // A machine that was enrolled by its id has used no token.
+        let entry = Entry { name: self.name_or_id(&old), token: old, replaces: None, successor: None };
+        self.entries.entry(old).or_insert(entry).successor = Some(new);
+    }
+
+    /// Returns each replaced machine with its successor.
+    pub fn successors(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+        self.entries.iter().filter_map(|(old, entry)| Some((*old, entry.successor?)))
     }
 
     /// The machine, then the one whose state it took, and so on.
@@ -200,7 +214,12 @@ mod tests {
     fn only_whole_and_unambiguous_short_ids_get_a_name() {
         let mut twin = [0xcd; 32];
         twin[31] = 0;
-        let entry = |name: &str| Entry { name: name.to_owned(), token: PublicKey([0; 32]), replaces: None };
+        let entry = |name: &str| Entry {
+            name: name.to_owned(),
+            token: PublicKey([0; 32]),
+            replaces: None,
+            successor: None,
+        };
         let all = [([0xab; 32], "web-1"), ([0xcd; 32], "db-1"), (twin, "db-2")];
         let entries = all.map(|(key, name)| (PublicKey(key), entry(name))).into();
         let names = Admitted { entries, ..Admitted::default() };

@@ -30,6 +30,7 @@ mod remote;
 mod retirement;
 mod s3;
 mod self_update;
+mod serving_again;
 mod standing_orders;
 mod undeclared_state;
 mod unknown_versions;

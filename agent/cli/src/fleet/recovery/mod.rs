@@ -9,16 +9,19 @@
 //! | `heirs` | gives them the replicas with state that the lost ones had |
 //! | `orders` | saves kills, pins and other standing orders, and gives them again |
 //! | `upload` | hands a backup's releases and history to an agent |
+//! | `outcome`, `serving` | watch the machines afterwards; decide whether every application serves |
 //! | `scratch` | runs the agents of a drill |
 
 pub(super) mod backup;
 pub(super) mod drill;
 mod heirs;
 mod orders;
+mod outcome;
 mod plan;
 pub(super) mod replace;
 mod reseal;
 pub(super) mod restore;
 mod scratch;
+mod serving;
 mod successors;
 mod upload;

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::calls::permit::Permit;
 use groundswell_api::calls::{CallError, CallErrorKind, request};
-use groundswell_explain::health::member;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::Claim;
@@ -34,14 +33,11 @@ use groundswell_units::formatting::{bytes, when};
 use serde_json::{Value, json};
 
 use crate::backups::{copy_error, timestamp};
-use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryKey, undone};
-use crate::fleet::departures::expected_state;
 use crate::fleet::editor::{Applicant, Editor};
 use crate::members::{Machine, fingerprint};
 use crate::risks::Risk;
-use crate::saving::{Saved, Start};
 
 /// How long an admitted machine may take to learn of that, and to link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);
@@ -275,24 +271,6 @@ impl Plan {
             return Err(Problem::refused(format!("cannot replace {}", lost.named), why, todo));
         }
         Ok(())
-    }
-
-    /// Waits until the state that has been brought has snapshots and copies of its own. What no release uses is left out.
-    pub(super) fn wait_until_saved(&self, editor: &Editor, screen: Screen) -> Result<Saved, CliError> {
-        let mut saved = Saved::default();
-        if self.transfers().next().is_none() {
-            return Ok(saved);
-        }
-        let status = editor.daemon.status()?.node;
-        let fleet = model::read(Agent { daemon: &editor.daemon, node: &status })?;
-        for (new, found) in self.transfers() {
-            let component = &found.copy.head.component;
-            let Some(member) = member(&status, &new.named.node) else { continue };
-            if expected_state(&member.enrolment, &fleet, &status).contains(component) {
-                saved.wait_for(component, &new.named, Start::Ordered, &editor.daemon, screen);
-            }
-        }
-        Ok(saved)
     }
 
     /// Refuses if a machine had state of which there is no copy.

@@ -3,7 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_api::calls::request;
 use groundswell_application::homes::yields;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
@@ -16,9 +20,11 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 
 use super::heirs::{check_movable, member_as_heir};
+use super::outcome::{Outcome, releases_run_by};
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
-use super::restore::report_outcome;
+use super::serving::Scope;
+use super::upload::upload_files_of;
 use crate::backups::{Place, backup_error, parse_at};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey};
@@ -35,6 +41,7 @@ const HOLDERS_ASKED: usize = 256;
 #[command(
     after_help = "Run `swell join` on the new machine first, with the same components, and do not admit it.
 Or name an existing member, which then takes over the dead machine's stateful replicas.
+It waits until the applications serve there, and exits with 1 if one does not. Running it again continues.
 
 EXAMPLES:
   swell fleet replace db-1 --agent ssh://web-1
@@ -46,7 +53,7 @@ pub struct ReplaceArgs {
     /// The new machine or a member, by name or fingerprint [default: the waiting machine with the same name, else the
     /// only waiting machine]
     new: Option<String>,
-    /// Take state from this backup, if no member has a newer copy
+    /// Take releases from this backup, and state if no member has a newer copy
     #[arg(long, value_name = "FOLDER", value_parser = parse_directory)]
     backup: Option<PathBuf>,
     /// Take the newest copies up to this time, such as "2 hours ago" or 2027-01-31T12:00Z [default: now]
@@ -78,6 +85,19 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
     let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose().map_err(backup_error)?;
     let backup = backup.map(|(folder, _)| folder);
 
+    if let Some((old, new)) = args.find_earlier_run(&editor)? {
+        let mut scope = scope_of(old, new, &editor.status.node);
+        let text = format!(
+            "{} was replaced by {} already\n",
+            editor.named(old).with_id(),
+            editor.named(new).with_id()
+        );
+        // Its labels went with it, but its successor has them unless that was a member before.
+        let successor = editor.members().into_iter().find(|member| member.node == new);
+        scope.left.extend(successor.iter().flat_map(|member| releases_for(member, &editor.status.node)));
+        return args.conclude(editor, &Plan::default(), backup.as_ref(), scope, text, context);
+    }
+
     let plan = {
         let _spinner = spinner("asking the members", screen);
         let mut lost = args.find_lost(&editor, backup.as_ref())?;
@@ -107,23 +127,77 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
     plan.bring_state(&mut editor, &resources, &operator_keys)?;
     // The command can be repeated for as long as the dead machine is a member.
     plan.move_replicas(&editor, &[], context)?;
+    let (lost, new) = &plan.replaced[0];
+    editor.admitted.record_successor(lost.named.node, new.named.node);
     plan.finish(&mut editor, &resources)?;
-    let gaps = reseal::hand_over(&editor, &plan, backup.as_ref(), &args.secrets_key, context);
 
-    let shown = if args.yes { plan.describe() } else { String::new() };
-    let saved = plan.wait_until_saved(&editor, screen)?;
-    Ok(report_outcome(
-        shown,
-        &plan,
-        Vec::new(),
-        gaps,
-        &saved,
-        "it now installs the completed releases",
-        context,
-    ))
+    let mut scope = scope_of(lost.named.node, new.named.node, &editor.status.node);
+    scope.left.extend(releases_for(&lost.enrolment, &editor.status.node));
+    if plan.has_working_member() {
+        // A member has its own components, and takes only the state.
+        scope.inherited.clear();
+    }
+    let text = if args.yes { plan.describe() } else { String::new() };
+    args.conclude(editor, &plan, backup.as_ref(), scope, text, context)
+}
+
+fn scope_of(old: NodeId, new: NodeId, status: &Status) -> Scope {
+    let releases = releases_run_by(old, status);
+    Scope {
+        heirs: Some([new].into()),
+        left: releases.keys().copied().collect(),
+        inherited: releases.into_values().map(|component| (new, component)).collect(),
+        ..Scope::default()
+    }
+}
+
+fn releases_for(machine: &Enrolment, status: &Status) -> Vec<RolloutId> {
+    let rollouts = status.rollouts.iter().filter(|rollout| rollout.select.selects(machine));
+    rollouts.map(|rollout| rollout.rollout).collect()
 }
 
 impl ReplaceArgs {
+    /// Does what is left once the dead machine is retired. All of it can be repeated.
+    fn conclude(
+        &self,
+        editor: Editor,
+        plan: &Plan,
+        backup: Option<&BackupFolder>,
+        scope: Scope,
+        text: String,
+        context: &Context,
+    ) -> Result<CommandOutput, CliError> {
+        if let Some(folder) = backup {
+            upload_files_of(&scope.left, &editor.daemon, folder, context.screen)?;
+        }
+        let losses = reseal::hand_over(&editor, plan, backup, &self.secrets_key, context);
+        let again = "run this command again";
+        Outcome { text, report: plan.to_json(), notes: Vec::new(), losses, scope, again }
+            .observe(editor, context)
+    }
+
+    /// Returns the dead machine and its successor, if this command has got as far as retiring it before.
+    fn find_earlier_run(&self, editor: &Editor) -> Result<Option<(NodeId, NodeId)>, CliError> {
+        let is_meant = |text: &str, node| find(text, [editor.named(node)], "machine").is_ok();
+        let mut successions = editor.admitted.successors();
+        let found = successions.find(|(old, new)| {
+            let has_ended = !editor.is_member(old) && editor.is_member(new);
+            has_ended
+                && is_meant(&self.dead, *old)
+                && self.new.as_ref().is_none_or(|text| is_meant(text, *new))
+        });
+        let Some((old, new)) = found else { return Ok(None) };
+
+        // The successor usually has the same name, and may be the one to replace by now.
+        for namesake in editor.members().iter().filter(|member| is_meant(&self.dead, member.node)) {
+            let answers = || editor.daemon.ask(new, &request::Challenge).is_ok();
+            if namesake.node != new || !Newcomer::all(editor)?.is_empty() || !answers() {
+                return Ok(None);
+            }
+        }
+        Ok(Some((old, new)))
+    }
+
     /// Finds the dead member and its state. Fails if it still answers, or if a member that may keep its state does not.
     fn find_lost(&self, editor: &Editor, backup: Option<&BackupFolder>) -> Result<Lost, Problem> {
         let mut members = editor.members();

@@ -5,13 +5,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_api::calls::request;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
 use groundswell_state::backup::BackupFolder;
 use groundswell_state::backup::s3::Extent;
 use groundswell_state::copies::RESTORING_RING;
@@ -23,8 +26,10 @@ use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use groundswell_units::formatting::shell_word;
 
 use super::orders::MissingOrders;
+use super::outcome::{Outcome, releases_run_by};
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
+use super::serving::Scope;
 use super::upload::upload_releases;
 use crate::backups::{OpenBackup, Place, at_text, backup_error, parse_at};
 use crate::catalog::{Agent, model};
@@ -37,7 +42,6 @@ use crate::fleet::editor::Editor;
 use crate::losses::bound_to;
 use crate::members::{find, list};
 use crate::risks::Risk;
-use crate::saving::Saved;
 use crate::secrets_key::SecretsKeyArgs;
 
 /// Restores the fleet from a surviving machine or from a backup
@@ -46,7 +50,7 @@ use crate::secrets_key::SecretsKeyArgs;
     after_help = "Run `swell join` on the new machines first, and do not admit them. Each replaces the lost member \
 with the same name. If the fleet directory is lost too, the first run recreates it; then put your keys into it.
 It leaves the data of members that answer as it is; `swell snapshot restore` takes that back to an earlier time.
-Exits with 1 if it could not restore everything.
+It waits until every application serves, and exits with 1 if one does not. Running it again continues.
 
 EXAMPLES:
   swell fleet restore --agent ssh://survivor
@@ -120,7 +124,8 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
         let _spinner = spinner("asking the members", screen);
         check_no_data_stays(&editor, folder, at, place)?;
     }
-    let plan = make_plan(&editor, folder, &args.pair, args.at, screen)?;
+    let mut plan = make_plan(&editor, folder, &args.pair, args.at, screen)?;
+    keep_last_machines(&mut plan, &editor, folder)?;
     if !args.without_state {
         check_state_is_taken(&plan)?;
         if let Some(OpenBackup { contents, .. }) = &backup {
@@ -162,43 +167,71 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     let mut notes = notes_on_running_rollouts(&editor.status.node);
     // Orders and keys come first, so that no release starts with a killed flag on, or fails for want of its secrets.
     orders.submit(&editor)?;
-    let mut gaps = reseal::hand_over(&editor, &plan, folder, &args.secrets_key, context);
+    let mut losses = reseal::hand_over(&editor, &plan, folder, &args.secrets_key, context);
     if let Some(OpenBackup { folder, contents, .. }) = &backup {
-        gaps.extend(upload_releases(&editor, folder, contents, screen)?);
+        losses.extend(upload_releases(&editor, folder, contents, screen)?);
     }
     plan.move_replicas(&editor, &folder.map(BackupFolder::state).unwrap_or_default(), context)?;
     if matches!(args.backup, Some(Place::Bucket(_))) {
         notes.push("backups go on only if one machine has [backup] in its agent.toml".to_owned());
     }
-    text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     // The agent that was remembered may be among the lost.
     text += &agent::remember(context);
-    let done = "the machines now install the completed releases; see `swell status`";
-    let saved = plan.wait_until_saved(&editor, screen)?;
-    Ok(report_outcome(text, &plan, notes, gaps, &saved, done, context))
+
+    let mut scope = scope_of(&plan, &editor.status.node);
+    if let Some(OpenBackup { contents, .. }) = &backup {
+        scope.saved.extend(contents.releases.iter().filter(|release| release.is_completed()).cloned());
+    }
+    // The new machines have data by now, so `--at` would be refused.
+    let again = if args.at.is_some() {
+        "run `swell fleet restore` without a backup"
+    } else {
+        "run this command again"
+    };
+    Outcome { text, report: plan.to_json(), notes, losses, scope, again }.observe(editor, context)
 }
 
-/// Ends the report of a plan that was carried out. It is a failure if there are gaps, unless the operator accepts them.
-pub(super) fn report_outcome(
-    mut text: String,
-    plan: &Plan,
-    mut notes: Vec<String>,
-    gaps: Vec<String>,
-    saved: &Saved,
-    done: &str,
-    context: &Context,
-) -> CommandOutput {
-    text.extend(gaps.iter().map(|gap| context.screen.bad(&format!("missing: {gap}\n"))));
-    text += &saved.describe(context.screen);
-    let verdict = if gaps.is_empty() && saved.is_complete() { "done" } else { "incomplete" };
-    let success = saved.is_complete() && (gaps.is_empty() || context.accepts(Risk::LostData));
+/// A restore answers for the whole fleet, also when an earlier run has replaced the machines.
+fn scope_of(plan: &Plan, before: &Status) -> Scope {
+    let mut scope =
+        Scope { lost: plan.kept.iter().map(|lost| lost.named.node).collect(), ..Scope::default() };
+    for (lost, new) in &plan.replaced {
+        let components = releases_run_by(lost.named.node, before).into_values();
+        scope.inherited.extend(components.map(|component| (new.named.node, component)));
+    }
+    scope
+}
 
-    let mut report = plan.to_json();
-    report["gaps"] = gaps.clone().into();
-    saved.add_to(&mut report);
-    notes.extend(gaps);
-    report["notes"] = notes.into();
-    CommandOutput::new(format!("{text}{verdict}: {done}\n"), &report).with_success(success)
+/// Keeps the lost machines without which a release would have none. The fleet then goes on reporting that, and
+/// `swell fleet replace` can pass their labels on.
+fn keep_last_machines(
+    plan: &mut Plan,
+    editor: &Editor,
+    backup: Option<&BackupFolder>,
+) -> Result<(), CliError> {
+    let done = editor.status.node.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done));
+    let mut audiences: Vec<Select> = done.map(|rollout| rollout.select.clone()).collect();
+    if let Some(folder) = backup
+        && let Some(contents) = folder.contents().map_err(backup_error)?
+    {
+        for saved in contents.releases.iter().filter(|saved| saved.is_completed()) {
+            let mut facts = folder.facts(saved).map_err(backup_error)?.into_iter();
+            let release = facts.find_map(|fact| PastRelease::of(fact, &editor.bundle));
+            audiences.extend(release.map(|release| release.manifest.select.clone()));
+        }
+    }
+
+    // A replaced machine stands for its successor, which gets its labels.
+    let mut staying = editor.members();
+    staying.retain(|member| plan.retired.iter().chain(&plan.kept).all(|lost| lost.named.node != member.node));
+    let applicants = editor.applicants()?.into_iter().map(|applicant| applicant.request.machine.enrolment());
+    staying
+        .extend(applicants.filter(|machine| plan.admitted.iter().any(|new| new.named.node == machine.node)));
+    audiences.retain(|audience| !staying.iter().any(|member| audience.selects(member)));
+
+    let is_last = |lost: &mut Lost| audiences.iter().any(|audience| audience.selects(&lost.enrolment));
+    plan.kept.extend(plan.retired.extract_if(.., is_last));
+    Ok(())
 }
 
 /// Refuses to begin if no member is left that could hand over the secrets, and the operator's key cannot either.
@@ -366,6 +399,9 @@ pub(super) fn make_plan(
 
     let mut plan = Plan::default();
     for (old, successor) in pairs {
+        if is_paired_already(old, successor, editor) {
+            continue;
+        }
         let old = find(old, lost.iter().map(|machine| machine.named.clone()), "lost member")?;
         let successor = find(successor, new.iter().map(|machine| machine.named.clone()), "waiting machine")?;
         let old = lost.extract_if(.., |machine| machine.named == old);
@@ -383,6 +419,19 @@ pub(super) fn make_plan(
     };
     plan.kept.extend(plan.retired.extract_if(.., has_data));
     Ok(plan)
+}
+
+/// Whether an earlier run has carried this pair out: `new` is a settled member, and `old` is no other member.
+fn is_paired_already(old: &str, new: &str, editor: &Editor) -> bool {
+    let mut members = editor.members();
+    members.retain(|member| member.ring != RESTORING_RING);
+    let named = || members.iter().map(|member| editor.named(member.node));
+    let Ok(successor) = find(new, named(), "member") else { return false };
+    // A lost machine may have the name of one that still waits.
+    let is_awaited = Newcomer::all(editor).is_ok_and(|waiting| {
+        waiting.into_iter().any(|machine| find(new, [machine.named], "waiting machine").is_ok())
+    });
+    !is_awaited && named().all(|member| member == successor || find(old, [member], "member").is_err())
 }
 
 /// The lost and the new machines that have one name.

@@ -1,7 +1,10 @@
-//! Hands the releases and the history of a backup to an agent, for `swell fleet restore` and `drill`.
+//! Hands the releases and the history of a backup to an agent, for `swell fleet restore`, `replace` and `drill`.
+
+use std::collections::BTreeSet;
 
 use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, request};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_state::backup::{BackupFolder, Contents, SavedRelease};
 use groundswell_terminal::failure::{CliError, Code};
@@ -43,11 +46,31 @@ pub(super) fn upload_releases(
             }
             // A later policy may have voided the manifest, or a command after it.
             if index == MANIFEST_INDEX && release.is_completed() {
-                notes.push(format!("the fleet did not take {name}: {}", error.why));
+                notes.push(format!(
+                    "the fleet did not take {name}: {}; run `swell deploy --force`",
+                    error.why
+                ));
             }
         }
     }
     Ok(notes)
+}
+
+/// Uploads the files of those completed releases of a backup that are `wanted`. The fleet has their manifests.
+pub(super) fn upload_files_of(
+    wanted: &BTreeSet<RolloutId>,
+    daemon: &Daemon,
+    folder: &BackupFolder,
+    screen: Screen,
+) -> Result<(), CliError> {
+    let contents = folder.contents().map_err(backup_error)?;
+    for release in contents.iter().flat_map(|contents| &contents.releases) {
+        if wanted.contains(&release.rollout) {
+            let digests = folder.files_of(release).map_err(backup_error)?;
+            upload_files(daemon, folder, &digests, &release.name(), screen)?;
+        }
+    }
+    Ok(())
 }
 
 /// Uploads the blobs that the agent lacks: large ones singly, and small ones in batches.
