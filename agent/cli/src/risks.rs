@@ -13,6 +13,8 @@ pub enum Risk {
     LostOrders,
     /// Settings that somebody else has published are replaced
     LostSettings,
+    /// A promotion leaves a service without its failover
+    LostFailover,
     /// Files that were encrypted, or plain variables, are published in clear
     Unencrypted,
     /// Weights are shorter than their header says

@@ -226,6 +226,7 @@ impl CallServer {
 
             // Releases
             Call::Platform => request::Platform::answer(&platform::find().await),
+            Call::HasRecoveryKey => request::HasRecoveryKey::answer(&self.membership.recovery_key.is_some()),
             Call::Upgrades { with_packages } => {
                 let places = self.mailbox.ask(Request::UpgradePlaces).await?;
                 request::Upgrades::answer(&self.upgrades.offer(with_packages, places).await)

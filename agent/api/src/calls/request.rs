@@ -151,6 +151,17 @@ impl Request for Platform {
     }
 }
 
+/// Asks whether the member has a key for which to encrypt its snapshots.
+pub struct HasRecoveryKey;
+
+impl Request for HasRecoveryKey {
+    type Answer = bool;
+
+    fn to_call(&self) -> Call {
+        Call::HasRecoveryKey
+    }
+}
+
 /// Asks the member to try what a deployment will need.
 pub struct Inspect;
 

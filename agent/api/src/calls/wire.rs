@@ -94,6 +94,7 @@ pub enum Call {
         question: scheduled::Question,
     },
     Platform,
+    HasRecoveryKey,
     Inspect,
     Upgrades {
         with_packages: bool,

@@ -2,10 +2,12 @@
 //!
 //! This file reads from an agent's status where components are bound. [`location`] weighs that against the machines' claims
 //! to data. [`choice`] decides for the next release of one component, and [`project`] for all services of a Compose project.
+//! [`standbys`] says which machines could take a home's place.
 
 pub mod choice;
 pub mod location;
 pub mod project;
+pub mod standbys;
 #[cfg(test)]
 mod tests;
 

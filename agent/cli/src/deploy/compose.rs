@@ -524,6 +524,8 @@ impl<'a> Deployment<'a> {
                 let todo = "give it a value, or deploy without --same-as";
                 return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
             }
+            let written = Definition::parse(&translated.definition).ok();
+            parts.refuse_lost_failover(&original.manifest, written.as_ref(), environment)?;
             if !definition.config.is_empty() {
                 parts.add_values(&service.values, &translated.values)?;
             }

@@ -30,6 +30,7 @@ use crate::catalog::released_files::{LocalFiles, ReleasedFiles};
 use crate::catalog::variables::Record;
 use crate::catalog::{definition_of, title_of};
 use crate::following::is_failing;
+use crate::risks::Risk;
 
 const NAMES_SHOWN: usize = 20;
 
@@ -64,6 +65,7 @@ impl<'a> Parts<'a> {
         if let Some(written) = written {
             refuse_wider_ports(manifest, written, environment)?;
         }
+        self.refuse_lost_failover(manifest, written, environment)?;
         let project = args.has_definition_file().then_some(args.folder.as_path());
         self.refuse_built_in(manifest, environment, &trees, project)?;
         refuse_credentials(&trees, &definition, &args.folder, environment)?;
@@ -82,6 +84,34 @@ impl<'a> Parts<'a> {
         code.args.note = self.args.note.clone().unwrap_or_else(|| manifest.note.clone());
         self.build_code(code)?;
         Ok(())
+    }
+
+    /// Refuses a release without `failover`, if the project asks for that, or the machines that it is to go to have it.
+    pub(super) fn refuse_lost_failover(
+        &self,
+        original: &Manifest,
+        written: Option<&Definition>,
+        environment: &str,
+    ) -> Result<(), CliError> {
+        let has_failover = |definition: &Definition| definition.failover().is_some();
+        let keeps_it = definition_of(original).as_ref().is_some_and(has_failover);
+        if keeps_it || self.session.context.accepts(Risk::LostFailover) {
+            return Ok(());
+        }
+        let replaced = self.session.model.done(&original.component, &self.audience);
+        let other = if written.is_some_and(has_failover) {
+            "the project"
+        } else if replaced.iter().any(|release| has_failover(&release.definition)) {
+            "the release that it would replace"
+        } else {
+            return Ok(());
+        };
+        let why = format!("{} in {environment} has no `failover`, and {other} has", title_of(original));
+        let todo = format!(
+            "deploy it to {environment} with `failover` first, which works on one machine too; or add {}",
+            Risk::LostFailover
+        );
+        Err(refused(why, &todo))
     }
 
     /// Warns of the variables that the application was tried with in `origin`, and would now run without.

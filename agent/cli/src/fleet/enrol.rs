@@ -114,6 +114,7 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
         Some(survey) => args.relabel.prepare(&named, bundle.newest_policy(), survey, context)?,
         None => args.relabel.prepare_without_agent(&named, &members_before)?,
     };
+    notes.extend(handover.lost_failovers(&bundle, context)?);
     census_change::save(&bundle, &handover, context)?;
     if let Some(survey) = &survey {
         notes.extend(args.relabel.finish(&named, survey, context));

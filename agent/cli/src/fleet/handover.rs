@@ -8,6 +8,7 @@ use groundswell_terminal::screen::Screen;
 use super::departures;
 use crate::context::{AgentSource, Context, other_fleet};
 use crate::daemon::Daemon;
+use crate::replicas::standbys;
 
 /// The agent that a change goes to, if there is one.
 pub(super) struct Handover {
@@ -44,6 +45,16 @@ impl Handover {
             Some(daemon) => departures::check(daemon, bundle, context),
             None => Ok(()),
         }
+    }
+
+    /// Names the services whose failover the bundle's member list ends. The agent must not have that list yet.
+    pub(super) fn lost_failovers(
+        &self,
+        bundle: &FleetBundle,
+        context: &Context,
+    ) -> Result<Vec<String>, CliError> {
+        let (Some(status), Some(census)) = (self.status()?, bundle.census()) else { return Ok(Vec::new()) };
+        Ok(standbys::lost_under(census, &status.node, &context.wording(&status.node)))
     }
 
     /// Hands the bundle to the agent. Returns false if there is no agent.

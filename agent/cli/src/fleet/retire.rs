@@ -46,11 +46,12 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     handover.check_departures(&bundle, context)?;
 
     let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
+    let notes = handover.lost_failovers(&bundle, context)?;
     census_change::save(&bundle, &handover, context)?;
     if retires_agent && context.uses_remembered_agent() && !context.screen.json {
         print_labelled_note(
             "this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",
         );
     }
-    Ok(census_change::report(&bundle, change, "", Vec::new(), &handover, context))
+    Ok(census_change::report(&bundle, change, "", notes, &handover, context))
 }

@@ -7,7 +7,7 @@ use groundswell_release::definition::schedule_warnings;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, environments, homes, hosts, ports, space, state};
+use super::{Publication, acceptance, admission, environments, failover, homes, hosts, ports, space, state};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -47,6 +47,11 @@ impl Publication<'_> {
         if checks.contents_and_losses {
             for manifest in self.set.manifests() {
                 state::check_built_release(manifest, agent, self.what)?;
+            }
+        }
+        if checks.failover {
+            for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
+                warnings.extend(failover::check(release, agent, self.publisher, self.what)?);
             }
         }
         if checks.boundaries

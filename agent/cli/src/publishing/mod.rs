@@ -12,6 +12,7 @@ mod admission;
 mod checks;
 pub(crate) mod component_checks;
 pub(crate) mod environments;
+mod failover;
 mod homes;
 mod hosts;
 pub(crate) mod obstacles;

@@ -9,6 +9,7 @@ pub(crate) const DEPLOY: Procedure = Procedure {
         admission: true,
         acceptance: Acceptance::ReportAllRefusals,
         boundaries: true,
+        failover: true,
         ..NO_CHECKS
     },
     keys: KeyChoice::AllInPolicy,
@@ -27,6 +28,7 @@ pub(crate) const RELEASE: Procedure = Procedure {
         admission: true,
         acceptance: Acceptance::ReportFirstRefusal,
         boundaries: true,
+        failover: true,
         contents_and_losses: true,
         needs: Needs::RefuseFatal,
         reads_neighbours: true,
@@ -56,7 +58,7 @@ pub(crate) const SETTINGS: Procedure = Procedure {
 /// `swell rollback` repeats a release that the fleet has had, and lists obstacles in its review. It does not follow the
 /// rollout.
 pub(crate) const ROLLBACK: Procedure = Procedure {
-    first_checks: Checks { needs: Needs::Warn, boundaries: true, ..NO_CHECKS },
+    first_checks: Checks { needs: Needs::Warn, boundaries: true, failover: true, ..NO_CHECKS },
     keys: KeyChoice::AllInPolicy,
     // The prompts may have taken long, and two releases of one sequence stop each other.
     last_checks: Checks { overtaken: true, ..NO_CHECKS },
@@ -103,6 +105,8 @@ pub(super) struct Checks {
     /// No host may be another component's, no environments may merge, and ports must be closed as they are meant to be:
     /// see `hosts.rs`, `environments.rs` and `ports.rs`.
     pub(super) boundaries: bool,
+    /// Machines must be able to carry a failover out, and none may end unnoticed: see `failover.rs`.
+    pub(super) failover: bool,
     /// The release may hold no private key, and take nothing away unless its builder asked for that.
     pub(super) contents_and_losses: bool,
     pub(super) needs: Needs,
@@ -115,6 +119,7 @@ pub(super) const NO_CHECKS: Checks = Checks {
     admission: false,
     acceptance: Acceptance::Skip,
     boundaries: false,
+    failover: false,
     contents_and_losses: false,
     needs: Needs::Skip,
     reads_neighbours: false,

@@ -67,16 +67,22 @@ pub(crate) fn choose(
     if definition.failover().is_none() {
         return Ok(placement);
     }
-    if let Err(refusal) = standbys::check(placement.as_ref(), wanted.audience, census) {
-        // A fleet that has lost machines must still be able to fix the service.
-        let id = GroupId::of(wanted.component, wanted.audience);
-        let status = fleet.daemon.map(Daemon::status).transpose()?;
-        let mut groups = status.iter().flat_map(|status| &status.node.placement.groups);
-        if placement.is_none() || !groups.any(|group| group.id == id && group.failover.is_some()) {
-            return Err(refusal);
+    let refusal = match standbys::check(wanted.component, placement.as_ref(), wanted.audience, census) {
+        Ok(warning) => {
+            warnings.extend(warning);
+            return Ok(placement);
         }
-        warnings.push(format!("its failover may not work: {}", refusal.why));
+        Err(refusal) => refusal,
+    };
+
+    // A fleet that has lost machines must still be able to fix the service.
+    let id = GroupId::of(wanted.component, wanted.audience);
+    let status = fleet.daemon.map(Daemon::status).transpose()?;
+    let mut groups = status.iter().flat_map(|status| &status.node.placement.groups);
+    if placement.is_none() || !groups.any(|group| group.id == id && group.failover.is_some()) {
+        return Err(refusal);
     }
+    warnings.push(format!("its failover may not work: {}", refusal.why));
     Ok(placement)
 }
 

@@ -12,7 +12,7 @@ pub(crate) mod rebalance;
 pub(crate) mod recommend;
 pub(crate) mod relocation;
 pub(crate) mod scale;
-mod standbys;
+pub(crate) mod standbys;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

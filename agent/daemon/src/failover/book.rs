@@ -1,12 +1,13 @@
 //! This machine's participant for each service with failover, and all that those are told. Its methods block.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use groundswell_protocol::failover::{CopyId, LEASE, Participant, Record, Request, Situation, Stored};
 use groundswell_protocol::identity::KeyPair;
-use groundswell_protocol::time::Time;
+use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::read_json;
@@ -20,6 +21,10 @@ use super::plan::{Plan, Service};
 use crate::duties::now;
 
 const FOLDER: &str = "failover";
+/// A disk with less than this counts as full.
+const FREE_BYTES_MIN: u64 = 1 << 20;
+/// An owner with a full disk gives up this long before its standbys would stop being ready.
+const YIELD_MARGIN: Span = Span::seconds(5);
 
 pub(super) struct Book {
     data: PathBuf,
@@ -36,6 +41,8 @@ pub(super) struct Entry {
     pub(super) participant: Participant,
     pub(super) service: Arc<Service>,
     pub(super) facts: Facts,
+    /// The service began here in an environment of one machine, which has never had a second one since.
+    pub(super) was_always_alone: bool,
 }
 
 /// What the slow work has found. Most fields are those of [`Situation`].
@@ -55,6 +62,8 @@ pub(super) struct Facts {
     pub(super) standby_problem: Option<String>,
     /// The owner has lost the data of this part, and so leaves the service to a standby.
     pub(super) lost_part: Option<ComponentName>,
+    /// The owner has no room for the data of this part, and so leaves the service to a standby.
+    pub(super) full_part: Option<ComponentName>,
     pub(super) troubled_since: Option<Time>,
     pub(super) took_over_at: Option<Time>,
 }
@@ -116,9 +125,16 @@ impl Book {
         let group = stored.group;
         let component = stored.component.clone();
         let participant = Participant::new(now(), self.key.clone(), stored);
+        let was_always_alone = alone_mark(&self.data, group).exists();
         self.entries.insert(
             group,
-            Entry { component, participant, service: Arc::default(), facts: Facts::default() },
+            Entry {
+                component,
+                participant,
+                service: Arc::default(),
+                facts: Facts::default(),
+                was_always_alone,
+            },
         );
     }
 
@@ -128,12 +144,20 @@ impl Book {
         }
         for (group, service) in &plan.services {
             if !self.entries.contains_key(group) {
+                if service.is_alone_here {
+                    // Without the mark, the missing standby counts as a trouble.
+                    let _ = fs::write(alone_mark(&self.data, *group), []);
+                }
                 let random = getrandom::u32().expect("BUG: the agent has had random numbers before");
                 self.add(Stored::new(*group, service.parts[0].component.clone(), random));
             }
         }
         for (group, entry) in &mut self.entries {
             entry.service = plan.services.get(group).cloned().unwrap_or_default();
+            if entry.was_always_alone && entry.service.terms.is_some() && !entry.service.is_alone_here {
+                entry.was_always_alone = false;
+                let _ = fs::remove_file(alone_mark(&self.data, *group));
+            }
         }
         self.plan = plan;
     }
@@ -219,17 +243,25 @@ impl Book {
         Some(output)
     }
 
-    /// Returns the calls that are due. An owner that has lost its data makes none, so that a ready standby takes over.
+    /// Returns the calls that are due. An owner that has lost its data or has no room for it makes none, so that a ready
+    /// standby takes over.
     pub(super) fn tick(&mut self, group: GroupId) -> Vec<Request> {
         let Some(Entry { participant, service, facts, .. }) = self.entries.get_mut(&group) else {
             return Vec::new();
         };
         facts.lost_part = None;
+        facts.full_part = None;
         let has_successor = participant.is_owner()
             && service.terms.is_some()
             && participant.record().is_some_and(|record| !record.ready.is_empty());
         if has_successor {
+            // Until then it waits for room, since a takeover loses writes.
+            let is_last_chance = is_about_to_be_stale(facts, service);
             for part in service.parts_with_state() {
+                if is_last_chance && is_full(&self.data.join("state").join(part.component.as_str())) {
+                    facts.full_part = Some(part.component.clone());
+                    return Vec::new();
+                }
                 match self.fences.has_lost_data(&part.component) {
                     Some(true) => {
                         facts.lost_part = Some(part.component.clone());
@@ -308,6 +340,23 @@ impl Entry {
         }
         Some(participant.lease_until().map_or(Fence::Unrenewed, Fence::Until))
     }
+}
+
+/// Whether the newest copy will soon be too old for a takeover after one more lease.
+fn is_about_to_be_stale(facts: &Facts, service: &Service) -> bool {
+    let (Some((_, made)), Some(terms)) = (facts.copies.last(), service.terms) else { return true };
+    now() + LEASE + YIELD_MARGIN > *made + terms.lose_at_most
+}
+
+fn is_full(folder: &Path) -> bool {
+    let Ok(disk) = rustix::fs::statvfs(folder) else { return false };
+    // Some file systems count no inodes.
+    let lacks_inodes = disk.f_files > 0 && disk.f_favail == 0;
+    lacks_inodes || disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN
+}
+
+fn alone_mark(data: &Path, group: GroupId) -> PathBuf {
+    data.join(FOLDER).join(format!("{}.alone", group.0))
 }
 
 fn store(data: &Path, stored: &Stored) -> bool {

@@ -79,13 +79,18 @@ fn outage(entry: &Entry, plan: &Plan) -> Option<String> {
 
 /// Says why the service would not survive the loss of its owner, as far as this machine is concerned.
 fn weakness(entry: &Entry) -> Option<String> {
-    let Entry { participant, facts, .. } = entry;
+    let Entry { participant, service, facts, .. } = entry;
     if let Some(problem) = &facts.standby_problem {
         return Some(format!("this standby is not ready: {problem}"));
     }
     if let Some(part) = &facts.lost_part {
         return Some(format!(
             "the data of {part} is gone from this machine, so it leaves the service to a standby"
+        ));
+    }
+    if let Some(part) = &facts.full_part {
+        return Some(format!(
+            "the disk of {part} is full on this machine, so it leaves the service to a standby"
         ));
     }
     if facts.needs_operator {
@@ -95,8 +100,15 @@ fn weakness(entry: &Entry) -> Option<String> {
             entry.component
         ));
     }
-    let record = participant.record()?;
+    let Some(record) = participant.record() else {
+        let why = "its failover has not begun, since too few voters answer";
+        return service.is_bound_here.then(|| why.to_owned());
+    };
     if participant.is_barred() {
+        return None;
+    }
+    // The deployment has said so, and nothing was lost since. `swell status` still shows that it has no standby.
+    if entry.was_always_alone {
         return None;
     }
     if record.standbys.is_empty() {

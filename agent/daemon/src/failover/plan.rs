@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use groundswell_api::takeover::MARK;
+use groundswell_application::homes::standbys::{NoStandby, possible_standbys};
 use groundswell_application::homes::uses_files_of;
 use groundswell_protocol::committee::failover_voters;
 use groundswell_protocol::failover::{Binding, Record, Terms};
@@ -50,6 +51,8 @@ pub(super) struct Service {
     pub(super) voters: Vec<NodeId>,
     pub(super) is_for_this_machine: bool,
     pub(super) is_bound_here: bool,
+    /// It is here, and this is the only machine of an environment such as staging.
+    pub(super) is_alone_here: bool,
 }
 
 pub(super) struct Part {
@@ -137,6 +140,13 @@ fn read_service(
         is_bound_here: group.fixed == Some(vec![me]),
         ..Service::default()
     };
+
+    if service.is_bound_here
+        && let Some(home) = home
+    {
+        let standbys = possible_standbys(home, &group.manifest.select, group.replicas(), census);
+        service.is_alone_here = matches!(standbys, Err(NoStandby::Alone));
+    }
 
     // Of several with failover that move together, the first by name speaks for all.
     let is_led = party

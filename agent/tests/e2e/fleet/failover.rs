@@ -78,6 +78,75 @@ fn two_machines_are_too_few() {
 }
 
 #[test]
+fn failover_is_refused_until_the_machines_have_a_recovery_key() {
+    let mut fleet = Fleet::founded();
+    std::fs::rename(fleet.path("fleet/keys/recovery.key"), fleet.path("apart.key")).unwrap();
+    fleet.new_token("");
+    for name in MACHINES {
+        fleet.join(name, "");
+    }
+    fleet.admit(&MACHINES);
+    write_web(&fleet, FAILOVER);
+    fleet.says(&format!("{DEPLOY} --force"), 6, &["no `recovery_key`", "swell fleet key --new"]);
+
+    let key = fleet.ok("fleet key --new fleet/keys/recovery.key");
+    let line = format!("recovery_key = \"{}\"", key.trim());
+    for name in MACHINES {
+        // A standby needs the key too, once it has taken over.
+        until("a refusal with the key", || {
+            let output = fleet.run(&format!("{DEPLOY} --dry-run"));
+            String::from_utf8_lossy(&output.stderr).contains(&line)
+        });
+        fleet.stop(name, Signal::TERM);
+        fleet.machine(name).prepend(&line);
+        fleet.start(name);
+    }
+    until("a deployment", || fleet.run(DEPLOY).status.success());
+    until("a write", || !writers(&fleet).is_empty());
+    until_ready(&fleet, writers(&fleet)[0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_staging_of_one_machine_shares_its_definition_and_no_failover_ends_silently() {
+    let names = ["a", "b", "c", "d"];
+    let mut fleet = Fleet::founded_for(names.len());
+    for (name, ring) in names.into_iter().zip(["production", "production", "staging", "production"]) {
+        fleet.join(name, &format!("--labels ring={ring}"));
+    }
+    fleet.admit(&names);
+    let to_staging = format!("{DEPLOY} --ring staging");
+    let promote = format!("{DEPLOY} --ring production --same-as staging");
+
+    write_web(&fleet, "");
+    fleet.ok(&to_staging);
+    write_web(&fleet, FAILOVER);
+    fleet.says(&promote, 6, &["has no `failover`, and the project has"]);
+    fleet.says(&to_staging, 0, &["no standby in staging"]);
+    fleet.until_prints("status @c", "on c: none");
+    fleet.ok(&promote);
+    fleet.until_output("status @a", |text| text.matches("(ready)").count() == 2);
+    assert_holds_for(Duration::from_secs(20), "no alarm for staging", || {
+        !fleet.ok("status --json @c").contains("it has no standby")
+    });
+
+    write_web(&fleet, "");
+    fleet.says(&to_staging, 0, &["no standby will take it over any more"]);
+    fleet.says(&promote, 6, &["the release that it would replace", "--accept lost-failover"]);
+    fleet.says(&format!("{promote} --accept lost-failover --dry-run"), 0, &["no standby will take it over"]);
+
+    // Production shrinks to one machine, while another environment has several.
+    let status = fleet.status("a");
+    let mut records = status.node.placement.groups.iter().flat_map(|group| &group.failover);
+    let record = records.find(|record| record.ready.len() == 2).unwrap();
+    let owner = names[fleet.place_of(&record.owner.node)];
+    let relabel = |node| format!("fleet enrol {node} --labels ring=spare @{owner}");
+    assert!(!fleet.ok(&relabel(record.ready[0])).contains("has no failover"));
+    fleet.says(&relabel(record.ready[1]), 0, &["has no failover until you add a machine"]);
+    fleet.until_prints(&format!("status --json @{owner}"), "it has no standby");
+}
+
+#[test]
 #[ignore = "long"]
 fn a_standby_takes_over_from_a_dead_agent_and_keeps_the_service() {
     let mut fleet = deployed();
