@@ -335,6 +335,9 @@ impl Task {
         if self.component.installed().current() != Some(release.tree) {
             self.switch_began_unix_ms = began_unix_ms;
         }
+        if release.manifest.as_ref().is_some_and(|manifest| manifest.rolls_back) {
+            self.stop_tasks_before_going_back(Some(release.tree)).await;
+        }
         let starts_before = self.component.processes().fresh_starts();
         let outcome = if release.is_trial {
             self.try_release(release, queue).await
@@ -384,9 +387,19 @@ impl Task {
         }
     }
 
+    /// Stops the tasks of a version whose data is restored when it is left for the version `to`.
+    async fn stop_tasks_before_going_back(&mut self, to: Option<Digest>) {
+        let installed = self.component.installed_mut();
+        let Some(current) = installed.current() else { return };
+        if to.is_some_and(|to| to != current) && installed.definition_of(current).restores_state() {
+            self.one_offs.stop_for_restore(installed).await;
+        }
+    }
+
     /// Goes back to a release, keeps the last output of the version that leaves, and tells the core.
     async fn revert(&mut self, to: Option<&Release>) {
         let tree = to.map(|release| release.tree);
+        self.stop_tasks_before_going_back(tree).await;
         let outcome = if self.component.installed().current() == tree {
             self.component.revert(to).await
         } else {

@@ -17,6 +17,7 @@ use prometheus_client::registry::Registry;
 
 use super::behind::BehindMetrics;
 use super::components::ComponentMetrics;
+use super::copies::CopyMetrics;
 use super::events::EventMetrics;
 use super::gates::GateMetrics;
 use super::hosts::HostMetrics;
@@ -39,6 +40,7 @@ struct MetricGroups {
     components: ComponentMetrics,
     measured: MeasuredMetrics,
     maintenance: MaintenanceMetrics,
+    copies: CopyMetrics,
     behind: BehindMetrics,
     hosts: HostMetrics,
     gates: GateMetrics,
@@ -61,6 +63,7 @@ impl Metrics {
         let hosts = HostMetrics::registered_in(&mut registry);
         let gates = GateMetrics::registered_in(&mut registry);
         let maintenance = MaintenanceMetrics::registered_in(&mut registry);
+        let copies = CopyMetrics::registered_in(&mut registry);
         let outputs = OutputMetrics::registered_in(&mut registry);
         usage.register(&mut registry);
 
@@ -71,6 +74,7 @@ impl Metrics {
             components,
             measured,
             maintenance,
+            copies,
             behind,
             hosts,
             gates,
@@ -98,6 +102,10 @@ impl Metrics {
 
     pub fn set_hosts(&self, hosts: &[HostReport]) {
         self.groups.hosts.set(hosts);
+    }
+
+    pub fn copies(&self) -> &CopyMetrics {
+        &self.groups.copies
     }
 
     pub fn maintenance(&self) -> &MaintenanceMetrics {

@@ -7,6 +7,7 @@
 
 mod behind;
 mod components;
+mod copies;
 mod events;
 mod gates;
 mod hosts;

@@ -254,3 +254,89 @@ fn a_mistaken_purge_is_undone_from_the_copies() {
     fleet.ok(&format!("snapshot restore web --at {earlier} --yes @a"));
     until("its start", || fleet.read("b/data/cache/web/starts").ends_with("[one]\n"));
 }
+
+/// Deploys `web` to `b` without a schedule, and gives it the snapshots 1 of "good" and 2 of "mistake".
+fn with_a_mistake(machines: &[&str], rest: &str) -> Fleet {
+    let fleet = Fleet::joined(machines);
+    fleet.ok("fleet enrol b --labels class=db @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", DEFINITION.replace("'1s'", "'0s'") + rest);
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
+    for orders in ["good", "mistake"] {
+        fleet.write(ORDERS, orders);
+        let made = fleet.json("snapshot create web --json @b")["snapshot_unix_ms"].as_u64();
+        fleet.until_status("b", "its copy", |status| {
+            status.membership.copies.iter().any(|copy| copy.unix_ms == made)
+        });
+    }
+    fleet
+}
+
+#[test]
+fn a_restore_outlasts_a_machine_that_is_lost_just_afterwards() {
+    let mut fleet = with_a_mistake(&["a", "b", "c"], "");
+    // An import is in no earlier copy, so only a new one can have it.
+    fleet.write("mended/orders", "mended");
+    fleet.ok("snapshot import web mended --yes @a");
+    fleet.destroy("b");
+
+    fleet.ok("fleet replace b c --yes @a");
+    assert_eq!(fleet.read("c/data/state/web/orders"), "mended");
+    let copies = fleet.json("snapshot copies --json @a");
+    let successor = serde_json::json!(fleet.machine("c").node());
+    assert!(copies["copies"].as_array().unwrap().iter().any(|copy| copy["owner"] == successor));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_restore_without_a_copy_is_not_called_done_and_its_mistake_needs_consent() {
+    let mut fleet = with_a_mistake(&["a", "b", "c"], "");
+    // With a file in the place of their directory, the holders take nothing more.
+    let holders = ["a", "c"].map(|name| fleet.path(&format!("{name}/data/copies")));
+    for folder in &holders {
+        fs::rename(folder, folder.with_extension("away")).unwrap();
+        fs::write(folder, "").unwrap();
+    }
+    fleet.write("mended/orders", "mended");
+    fleet.says("snapshot import web mended --yes @a", 1, &["filled", "web on b has no copy", "took no copy"]);
+    fleet.until_prints("status @a", "its data was restored or moved, and has no copy yet");
+
+    fleet.destroy("b");
+    for folder in &holders {
+        fs::remove_file(folder).unwrap();
+        fs::rename(folder.with_extension("away"), folder).unwrap();
+    }
+    fleet.says("fleet backup backup @a", 1, &["has had no copy since"]);
+    for command in ["fleet replace b c --yes", "snapshot restore web --at now --machine b --to out"] {
+        fleet.says(&format!("{command} @a"), 6, &["may have writes that were undone", "--accept lost-data"]);
+    }
+    fleet.ok("fleet replace b c --yes --accept lost-data @a");
+    assert_eq!(fleet.read("c/data/state/web/orders"), "mistake");
+}
+
+#[test]
+fn a_time_just_after_a_restore_can_be_restored_and_no_task_writes_meanwhile() {
+    let task = "\n[tasks]\nslow = ['sh', '-c', 'touch $CACHE_DIRECTORY/began; exec sleep 600']";
+    let fleet = with_a_mistake(&["a", "b"], &format!("{REPLAY}{task}"));
+    fleet.write("b/data/cache/web/trouble", "mkdir -p log.later");
+    let mut task = fleet.command("component task web slow --machine b @a").spawn().unwrap();
+    until("the task", || fleet.path("b/data/cache/web/began").exists());
+    fleet.ok("snapshot restore web 1 --yes @b");
+    assert!(!task.wait().unwrap().success());
+
+    let now = jiff::Timestamp::now();
+    fleet.write(&format!("b/data/state/web/log/{}", now.as_millisecond()), "late");
+    fleet.write(ORDERS, "second mistake");
+    fleet.ok(&format!("snapshot restore web --at {now} --yes @a"));
+    assert_eq!(fleet.read(ORDERS), "late");
+}
+
+#[test]
+fn the_last_writes_before_a_removal_are_copied() {
+    let fleet = with_a_mistake(&["a", "b"], "");
+    fleet.write(ORDERS, "last");
+    fleet.ok("component remove web --yes --plan plan.toml --class db @a");
+    until("a third copy", || {
+        fleet.json("snapshot copies --json @a")["copies"].as_array().unwrap().len() == 3
+    });
+}
