@@ -5,8 +5,6 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use std::process::Stdio;
-
 use rustix::process::Signal;
 
 use super::release_web;
