@@ -25,6 +25,10 @@ pub enum Risk {
     TakenName,
     /// Another environment's value is in the built files
     BuiltInValues,
+    /// Security updates that are held, pinned or otherwise kept back stay uninstalled
+    HeldUpdates,
+    /// Machines that are off, or allow no upgrades, are not known to be up to date
+    SkippedMachines,
 }
 
 /// Shows the option that accepts the risk, for a remedy.

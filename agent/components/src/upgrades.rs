@@ -54,6 +54,7 @@ pub async fn wait_for_lock() {
 /// Downloads what the upgrade changes here, and checks that it can be installed.
 pub(crate) async fn download(
     upgrade: &Upgrade,
+    own: NodeId,
     statuses: &Statuses,
 ) -> Result<Vec<PackageUpdate>, UpgradeError> {
     if upgrade.packages.is_empty() || !apt::is_present() {
@@ -61,7 +62,8 @@ pub(crate) async fn download(
     }
     wait_for_lock().await;
     let mut apt = open_apt(statuses).await?;
-    let changes = apt.changes_for(&upgrade.packages).await?;
+    let versions = apt.signed_versions(upgrade, &own).await?;
+    let changes = apt.changes_for(&versions).await?;
     if !changes.is_empty() {
         apt::check_ready(&changes, statuses.is_out_of_service()).await?;
         apt.download(&changes).await?;
@@ -73,7 +75,7 @@ pub(crate) async fn download(
 pub async fn stage(manifest: &Manifest, own: NodeId, statuses: &Statuses) -> Result<bool, UpgradeError> {
     let definition = parse_definition(manifest.definition.as_deref()).ok().flatten().unwrap_or_default();
     let Some(upgrade) = definition.upgrade().filter(|upgrade| upgrade.is_for(&own)) else { return Ok(false) };
-    let changes = download(upgrade, statuses).await?;
+    let changes = download(upgrade, own, statuses).await?;
     let must_reboot = proc::boot_id().is_ok_and(|boot| upgrade.ends_boot(&boot));
     if changes.is_empty() && !must_reboot {
         return Ok(false);

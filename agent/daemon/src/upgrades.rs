@@ -54,29 +54,41 @@ impl Upgrades {
         loop {
             beat::wait(LOOK_EVERY).await;
             let state = Some((apt::changed_at(), Path::new(restarts::REBOOT_FLAG).exists()));
+            // Whoever has mended a repository has probably changed its source, or updated the lists by hand.
+            let may_be_mended = state != counted && self.has_problem();
             // Without the permission, even the lists are left to the machine's owner.
-            let refreshes = self.is_allowed && Instant::now() >= refresh_at;
+            let refreshes = self.is_allowed && (Instant::now() >= refresh_at || may_be_mended);
             let is_upgrading = self.statuses.is_out_of_service() && self.statuses.upgrade_harm().is_none();
             if (state == counted && !refreshes) || package::is_busy() || is_upgrading {
                 continue;
             }
             counted = state;
-            let outcome = self.count(refreshes).await;
-            if refreshes || outcome.is_err() {
-                refresh_at = Instant::now() + if outcome.is_ok() { REFRESH_EVERY } else { REFRESH_RETRY };
+            let has_failed = self.count(refreshes).await.is_err() || self.has_problem();
+            if refreshes || has_failed {
+                refresh_at = Instant::now() + if has_failed { REFRESH_RETRY } else { REFRESH_EVERY };
             }
-            if outcome.is_err() {
-                // A failed refresh touches the lists too, and counting the old ones would hide it.
+            if has_failed {
+                // A failed refresh touches the lists too, which must not cause the next.
                 counted = Some((apt::changed_at(), Path::new(restarts::REBOOT_FLAG).exists()));
             }
         }
     }
 
+    fn has_problem(&self) -> bool {
+        self.updates.borrow().as_ref().is_some_and(|updates| updates.problem.is_some())
+    }
+
     /// Asks apt, and keeps the result for status and metrics.
     async fn count(&self, refreshes: bool) -> Result<Pending, UpgradeError> {
         let mut apt = open_apt(&self.statuses).await?;
-        let refreshed = if refreshes { apt.refresh().await } else { Ok(()) };
-        let pending = apt.pending().await;
+        if refreshes {
+            apt.refresh().await;
+        }
+        let list_error = apt.list_errors().first().map(|error| format!("`apt-get update` fails: {error}"));
+        let pending = apt.pending().await.map_err(|error| match (error, &list_error) {
+            (UpgradeError::NoLists, Some(cause)) => UpgradeError::Tool(cause.clone()),
+            (error, _) => error,
+        });
         if pending.is_err() && !self.is_allowed {
             self.updates.send_replace(None);
             return pending;
@@ -84,13 +96,16 @@ impl Upgrades {
 
         let packages = Vec::from_iter(pending.iter().flat_map(|pending| &pending.packages));
         let fixes = packages.iter().filter(|package| package.is_security);
+        let withheld = pending.iter().flat_map(|pending| &pending.withheld).filter(|one| one.is_security);
+        let withheld = withheld.cloned().collect();
         self.updates.send_replace(Some(SystemUpdates {
             pending: packages.len(),
             security: fixes.map(|package| package.name.clone()).collect(),
+            withheld,
             reboot: restarts::reason_to_reboot().await,
-            problem: refreshed.as_ref().err().or(pending.as_ref().err()).map(ToString::to_string),
+            problem: pending.as_ref().err().map(ToString::to_string).or(list_error),
         }));
-        refreshed.and(pending)
+        pending
     }
 
     pub(crate) async fn offer(&self, with_packages: bool, places: Vec<NodeId>) -> UpgradeOffer {
@@ -113,7 +128,8 @@ impl Upgrades {
         wait_for_lock().await;
         offer.pending = self.count(true).await?;
         if offer.pending.packages.is_empty() {
-            return Ok(());
+            // A version counts as installed as soon as it is unpacked. While apt is at work, that is no fault.
+            return if package::is_busy() || offer.is_harmed { Ok(()) } else { apt::check_finished().await };
         }
         apt::check_ready(&offer.pending.packages, offer.is_harmed).await
     }

@@ -107,6 +107,10 @@ impl Exception {
     }
 }
 
+fn is_stuck(vote: &VoteStatus) -> bool {
+    has_failed(vote) || vote.state == Some(VoteState::Skip(SkipReason::NoSpace))
+}
+
 /// How a rollout has gone, up to the moment when the command stopped following it.
 #[derive(Serialize)]
 pub(crate) struct Followed {
@@ -138,6 +142,9 @@ pub(crate) struct Followed {
     /// The version before has failed too, and the release is tried again when that one is well.
     #[serde(skip)]
     is_in_doubt: bool,
+    /// It is an upgrade that a machine has failed at, or cannot install.
+    #[serde(skip)]
+    leaves_machine_out: bool,
 }
 
 impl Followed {
@@ -176,6 +183,7 @@ impl Followed {
             has_version_before: has_version_before(part, status),
             is_final: !matches!(outcome, Outcome::Failed | Outcome::Waiting),
             is_in_doubt: has_version_before(part, status) && part.votes.iter().any(awaits_retry),
+            leaves_machine_out: part.component.is_os() && part.votes.iter().any(is_stuck),
         }
     }
 
@@ -203,6 +211,7 @@ impl Followed {
             has_version_before: false,
             is_final: true,
             is_in_doubt: false,
+            leaves_machine_out: false,
         }
     }
 
@@ -269,7 +278,7 @@ impl Followed {
 
     pub(crate) fn failure(&self) -> Option<Code> {
         match self.outcome {
-            Outcome::Done => None,
+            Outcome::Done if !self.leaves_machine_out => None,
             _ if self.is_final => Some(Code::Bad),
             _ => Some(Code::Waiting),
         }

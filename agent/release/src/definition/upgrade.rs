@@ -20,7 +20,8 @@ pub struct Upgrade {
     /// A machine reboots if its boot id begins with one of these.
     #[serde(default)]
     pub reboot: Vec<String>,
-    /// For each distribution, architecture and set of repositories, the version of each package.
+    /// For each distribution, architecture and set of repositories, the version of each package. A list named `for`
+    /// and the beginnings of ids has those machines' exceptions: another version, or `kept`.
     #[serde(default)]
     pub packages: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -28,9 +29,36 @@ pub struct Upgrade {
 impl Upgrade {
     pub const DRAIN_MAX_S: u32 = 900;
 
+    /// In a list of exceptions, this stands for the installed version. Debian's versions begin with a digit.
+    pub const KEPT: &str = "kept";
+    const EXCEPTIONS: &str = "for ";
+
     pub fn is_for(&self, node: &NodeId) -> bool {
+        self.machines.is_empty() || self.names(node)
+    }
+
+    pub fn names(&self, node: &NodeId) -> bool {
         let id = node.to_string();
-        self.machines.is_empty() || self.machines.iter().any(|beginning| id.starts_with(beginning))
+        self.machines.iter().any(|beginning| id.starts_with(beginning))
+    }
+
+    /// Returns the name of the list with these machines' exceptions.
+    pub fn exceptions_of(beginnings: &[String]) -> String {
+        format!("{}{}", Self::EXCEPTIONS, beginnings.join(" "))
+    }
+
+    /// Returns the versions that are signed for a machine, or `None` if its system has no list.
+    pub fn versions_for(&self, node: &NodeId, system: &str) -> Option<BTreeMap<String, String>> {
+        let mut versions = self.packages.get(system)?.clone();
+        let id = node.to_string();
+        for (name, exceptions) in &self.packages {
+            let Some(beginnings) = name.strip_prefix(Self::EXCEPTIONS) else { continue };
+            if beginnings.split_whitespace().any(|beginning| id.starts_with(beginning)) {
+                versions.extend(exceptions.clone());
+            }
+        }
+        versions.retain(|_, version| version != Self::KEPT);
+        Some(versions)
     }
 
     pub fn ends_boot(&self, boot_id: &str) -> bool {

@@ -17,12 +17,14 @@ const TOKEN: &str = "token_expires_timestamp_seconds";
 const RUNNING_OUT: &str = "running_out";
 const UPDATES: &str = "os_updates_pending";
 const SECURITY_UPDATES: &str = "os_security_updates_pending";
+const WITHHELD_UPDATES: &str = "os_security_updates_kept_back";
 const REBOOT: &str = "os_reboot_required";
 const UPDATES_KNOWN: &str = "os_updates_known";
 
-const HELP: [(&str, &str); 12] = [
+const HELP: [(&str, &str); 13] = [
     (UPDATES, "How many packages an upgrade of the operating system would install"),
-    (SECURITY_UPDATES, "How many of the pending packages belong to security updates"),
+    (SECURITY_UPDATES, "How many packages of security updates are pending or kept back"),
+    (WITHHELD_UPDATES, "How many packages have a security update that an upgrade would not install"),
     (REBOOT, "1 if installed updates take effect only after a reboot"),
     (UPDATES_KNOWN, "0 if the package manager has failed, so that more updates may be pending"),
     (OK, "1 if a job's last run succeeded, 0 if it failed or was missed"),
@@ -72,7 +74,9 @@ impl MaintenanceMetrics {
         }
         if let Some(updates) = &view.updates {
             series.insert((UPDATES, Vec::new()), updates.pending as f64);
-            series.insert((SECURITY_UPDATES, Vec::new()), updates.security.len() as f64);
+            let withheld = updates.withheld.len();
+            series.insert((SECURITY_UPDATES, Vec::new()), (updates.security.len() + withheld) as f64);
+            series.insert((WITHHELD_UPDATES, Vec::new()), withheld as f64);
             series.insert((REBOOT, Vec::new()), f64::from(updates.reboot.is_some()));
             series.insert((UPDATES_KNOWN, Vec::new()), f64::from(updates.problem.is_none()));
         }

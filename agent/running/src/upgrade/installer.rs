@@ -48,6 +48,7 @@ impl Installer {
         fs::write(self.0.join("install.sh"), include_str!("install.sh"))
             .map_err(|error| UpgradeError::Tool(format!("cannot write to {}: {error}", self.0.display())))?;
         let mut words = vec![
+            format!("--setenv=OLD_KERNELS={}", apt::kernels_to_remove(changes).await.join(" ")),
             format!("--property=WorkingDirectory={}", self.0.display()),
             format!("--setenv=INSTALL_SECONDS={INSTALL_S}"),
             format!("--setenv=REPAIR_SECONDS={REPAIR_S}"),

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`apt`] | what is pending, and what the signed versions would change |
 //! | `apt_output` | reads what apt and dpkg print |
+//! | `sources` | names the machine's system, and updates its package lists |
+//! | `kernels` | which old kernels can be removed |
 //! | `room` | whether the disks can take an upgrade |
 //! | [`installer`] | runs apt in a unit that outlives the agent |
 //! | [`units`] | what systemd says of the system's services |
@@ -12,8 +14,10 @@
 pub mod apt;
 mod apt_output;
 pub mod installer;
+mod kernels;
 pub mod restarts;
 mod room;
+mod sources;
 pub mod units;
 
 use std::time::Duration;
@@ -34,15 +38,21 @@ pub enum UpgradeError {
     Inhibited,
     #[error("apt has no package lists: run `apt-get update` there")]
     NoLists,
+    #[error(
+        "nothing is signed for its present repositories and pins: `swell fleet upgrade --force` signs that"
+    )]
+    NotListed,
     #[error("dpkg has not finished with {0}: run `dpkg --configure -a; apt-get --fix-broken install` there")]
     Unfinished(String),
     #[error("{0} is not in its repositories: `swell fleet upgrade --force` signs what they have now")]
     Gone(String),
+    #[error("{version} is not in its package lists, and `apt-get update` fails: {error}")]
+    Unlisted { version: String, error: String },
     #[error("it would also need {0}, which is not signed: `swell fleet upgrade --force` signs what it needs")]
     Unsigned(String),
     #[error("it would have to change {0}, which is held or belongs to a release")]
     Held(String),
-    #[error("{path} has {free_mib} MiB free, and needs {needed_mib}: make room, as with `apt autoremove`")]
+    #[error("{path} has {free_mib} MiB free, and needs {needed_mib}: make room there")]
     Full { path: &'static str, free_mib: u64, needed_mib: u64 },
     #[error("{0}")]
     Tool(String),
@@ -56,9 +66,14 @@ pub fn check_machine() -> Result<(), UpgradeError> {
     Ok(())
 }
 
-/// Runs `words` and then `operands` as one command, and returns its output in English.
-async fn run(words: &[&str], operands: &[String], limit: Duration) -> Result<String, UpgradeError> {
+/// Makes one command of `words` and then `operands`, which speaks English.
+fn command(words: &[&str], operands: &[String]) -> Command {
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).args(operands).env("PATH", tool::SYSTEM_PATH).env("LC_ALL", "C");
-    tool::output(&mut command, limit).await.map_err(UpgradeError::Tool)
+    command
+}
+
+/// Runs such a command, and returns its output.
+async fn run(words: &[&str], operands: &[String], limit: Duration) -> Result<String, UpgradeError> {
+    tool::output(&mut command(words, operands), limit).await.map_err(UpgradeError::Tool)
 }

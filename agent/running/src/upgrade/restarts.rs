@@ -6,14 +6,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use groundswell_storage::listing::paths_in;
+use rustix::process::Pid;
 
-use super::room::boot_files;
+use super::room::{boot_files, dpkg_records};
 use super::units::{self, LEFT_ALONE, Unit, is_among};
 use super::{UpgradeError, run};
+use crate::service::proc;
 use crate::service::tool::{QUICK, SLOW};
 
 /// The distribution's packages create this file to ask for a reboot.
 pub const REBOOT_FLAG: &str = "/run/reboot-required";
+const MICROCODE: [&str; 2] = ["intel-microcode", "amd64-microcode"];
 /// A restart of a unit whose name begins like this breaks other services, sessions or the network.
 const RENEWED_BY_REBOOT: [&str; 11] = [
     "dbus",
@@ -34,6 +37,9 @@ pub async fn reason_to_reboot() -> Option<String> {
     if has_new_kernel() {
         return Some("a new kernel is installed".to_owned());
     }
+    if has_new_microcode() {
+        return Some("new microcode is installed".to_owned());
+    }
     if Path::new(REBOOT_FLAG).exists() {
         return Some("a package asks for it".to_owned());
     }
@@ -50,6 +56,14 @@ fn has_new_kernel() -> bool {
     // A container runs on the kernel of its host.
     !Path::new("/run/systemd/container").exists()
         && boot_files("vmlinu").iter().any(|kernel| kernel.ctime() > booted)
+}
+
+/// The processor loads microcode at boot, and Debian's packages do not create the flag.
+fn has_new_microcode() -> bool {
+    let Some(uptime) = proc::age(Pid::INIT) else { return false };
+    let records = MICROCODE.iter().flat_map(|package| dpkg_records(package, &["list"]));
+    let mut ages = records.filter_map(|path| fs::metadata(path).ok()?.modified().ok()?.elapsed().ok());
+    ages.any(|age| age < uptime)
 }
 
 /// A timer's job is left to finish. Its next run has the new files.

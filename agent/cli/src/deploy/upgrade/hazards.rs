@@ -15,7 +15,8 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::{count, shell_word, truncated_list};
 
 use super::UNCHANGED;
-use super::survey::{Survey, Work};
+use super::survey::Survey;
+use super::work::Work;
 
 fn voters(status: &Status) -> Vec<NodeId> {
     let voting = status.members.iter().filter(|member| member.enrolment.elector);

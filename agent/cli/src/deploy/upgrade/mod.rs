@@ -2,17 +2,22 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `survey` | asks the machines, and works out what to sign |
+//! | `survey` | asks the machines, before and after |
+//! | `work` | which machines change, and the versions to sign |
+//! | `gaps` | what is left out, which decides the exit code |
 //! | `hazards` | what must be mended first, what will be down, and what has failed over |
 
+mod gaps;
 mod hazards;
 mod survey;
+mod work;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_explain::Wording;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
@@ -28,26 +33,29 @@ use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
-use self::survey::{Survey, Wanted, Work};
+use self::gaps::Gap;
+use self::survey::{Survey, Wanted};
+use self::work::Work;
 use super::FleetArgs;
 use super::overview::State;
 use super::parts::Parts;
 use super::publication::leave_for_signers;
 use super::session::{ScratchLocation, Session, parse_fleet};
 use crate::context::Context;
-use crate::following::Followed;
+use crate::following::{Followed, Outcome};
 use crate::options::AudienceArgs;
 use crate::orders::find_member;
 use crate::publishing::{Publication, Publisher, Signatures, procedure};
 use crate::secrets_key::SecretsKeyArgs;
 
 const UNCHANGED: &str = "no machine was changed";
+const PACKAGES_SHOWN: usize = 5;
 
 /// Upgrades the operating system's packages in waves, and reboots where that is needed
 #[derive(Args, Debug)]
 #[command(
     after_help = "Each machine must allow this, with `swell join --allow upgrades`. One that gets worse stops the waves.
-Exits with 0 when it is done or has nothing to do, with 1 when it was stopped, and with 8 when it waits.
+Exits with 0 when the machines have the signed versions and no security update remains, with 1 when it was stopped or has left something out, with 6 when it can do nothing about what is left out, and with 8 when it waits.
 
 EXAMPLES:
   swell fleet upgrade --dry-run
@@ -125,6 +133,8 @@ struct Report<'a> {
     #[serde(flatten)]
     work: &'a Work,
     warnings: Vec<String>,
+    /// What keeps a rollout that is done from being a success.
+    left_out: Vec<Gap>,
     rollout: Option<RolloutId>,
     /// Where the release waits for other signers.
     directory: Option<PathBuf>,
@@ -159,24 +169,30 @@ fn run(wanted: Wanted, args: &WaveArgs, context: &Context) -> Result<ExitCode, C
     }
     let wording = context.wording(&session.node);
     let survey = Survey::take(session, &parts.audience, named, wanted, &wording)?;
-    let work = survey.work(&wording)?;
-    let warnings = survey.warnings(&wording);
+    let work = Work::of(&survey, &wording)?;
+    let foreseen = gaps::foreseen(&survey);
     let mut report = Report {
         state: State::Unchanged,
         work: &work,
-        warnings,
+        warnings: foreseen.iter().map(|gap| gap.describe(&wording)).collect(),
+        left_out: Vec::new(),
         rollout: None,
         directory: None,
         result: None,
     };
     if work.machines.is_empty() && !args.force {
-        survey.check_complete(&wording)?;
-        let text = format!("nothing to do: {}\n", wanted.describe_nothing());
-        let text = text + &render_warnings(&report.warnings, context.screen);
+        check_nothing_left_out(foreseen, &survey, args, context, &wording)?;
+        let headline = if report.warnings.is_empty() {
+            format!("nothing to do: {}\n", wanted.describe_nothing())
+        } else {
+            "nothing to do\n".to_owned()
+        };
+        let text = headline + &render_warnings(&report.warnings, context.screen);
         return context.screen.print(&CommandOutput::new(text, &report));
     }
 
-    parts.add_upgrade(&survey.to_upgrade(&work, args.drain), work.note(), args)?;
+    let upgrade = work.to_upgrade(&survey, args.drain);
+    parts.add_upgrade(&upgrade, work.note(), args)?;
     let release = parts.built[0].release.clone();
     let status = session.daemon.fleet_status(context.screen)?;
     match hazards::check(&survey, &work, &release.manifest().plan, &status.node, &wording) {
@@ -192,7 +208,37 @@ fn run(wanted: Wanted, args: &WaveArgs, context: &Context) -> Result<ExitCode, C
     let publication = publisher.check(release.into(), &session.daemon, &status, UNCHANGED)?;
     report.warnings.extend(publication.warnings().concat());
     let overview = overview + &render_warnings(&report.warnings, context.screen);
-    publish(publisher, publication, overview, report, args, &status.node)
+    let before = Before { status: &status.node, survey: &survey, upgrade: &upgrade };
+    publish(publisher, publication, overview, report, args, &before)
+}
+
+/// A weekly run must not report that all is well because nobody could tell, or nothing could be done.
+fn check_nothing_left_out(
+    mut gaps: Vec<Gap>,
+    survey: &Survey,
+    args: &WaveArgs,
+    context: &Context,
+    wording: &Wording,
+) -> Result<(), CliError> {
+    let has_willing = survey.willing().next().is_some();
+    // These options promise no result, so only faults count.
+    let promises_nothing = args.dry_run || args.detach;
+    if has_willing {
+        gaps.retain(|gap| gap.counts(|risk| promises_nothing || context.accepts(risk)));
+        if gaps.is_empty() {
+            return Ok(());
+        }
+    }
+    let why = Vec::from_iter(gaps.iter().map(|gap| gap.describe(wording))).join("\n  ");
+    let todo = if has_willing { gaps::remedy(&gaps) } else { "fix that, and try again".to_owned() };
+    Err(CliError::new(Code::Refused, UNCHANGED, why, todo))
+}
+
+/// What the outcome is compared with.
+struct Before<'a> {
+    status: &'a Status,
+    survey: &'a Survey,
+    upgrade: &'a Upgrade,
 }
 
 fn publish(
@@ -201,7 +247,7 @@ fn publish(
     overview: String,
     mut report: Report<'_>,
     args: &WaveArgs,
-    before: &Status,
+    before: &Before<'_>,
 ) -> Result<ExitCode, CliError> {
     let context = publisher.context;
     let screen = context.screen;
@@ -238,14 +284,48 @@ fn publish(
             .show(&CommandOutput::new(screen.faint("rolling out; Ctrl-C leaves it running") + "\n", &()))?;
     }
     let followed = publisher.follow(context.daemon()?, &[rollout])?;
+    conclude(&followed, report, before, context)
+}
+
+/// Votes say that machines are healthy, but not what they have. So they are asked before success is reported.
+fn conclude(
+    followed: &Followed,
+    mut report: Report<'_>,
+    before: &Before<'_>,
+    context: &Context,
+) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
     let mut failovers = Vec::new();
     // The outcome matters more than these warnings, which `swell status` has too.
     if let Ok(after) = context.daemon().and_then(|daemon| daemon.status()) {
-        failovers = hazards::failovers_between(before, &after.node, &context.wording(&after.node));
+        failovers = hazards::failovers_between(before.status, &after.node, &context.wording(&after.node));
     }
-    let text = render_warnings(&failovers, screen);
+    let mut text = render_warnings(&failovers, screen);
     report.warnings.extend(failovers);
-    followed.print(text, &Report { result: Some(&followed), ..report }, context)
+    if followed.outcome != Outcome::Done {
+        return followed.print(text, &Report { result: Some(followed), ..report }, context);
+    }
+
+    let mut again = report.work.participants();
+    let has_obstacle = before.survey.willing().filter(|(_, offer)| offer.obstacle.is_some());
+    again.extend(has_obstacle.map(|(node, _)| node).chain(before.survey.errors.keys().copied()));
+    again.sort_unstable();
+    again.dedup();
+    let after = before.survey.repeat(&again, context);
+    report.left_out = gaps::remaining(before.survey, &after, report.work, before.upgrade);
+    report.left_out.retain(|gap| gap.counts(|risk| context.accepts(risk)));
+
+    text += &followed.describe(context);
+    let mut code = ExitCode::SUCCESS;
+    if !report.left_out.is_empty() {
+        let wording = context.wording(before.status);
+        let mut lines = Vec::from_iter(report.left_out.iter().map(|gap| gap.describe(&wording)));
+        lines.push(gaps::remedy(&report.left_out));
+        text += &format!("{} {}\n", screen.bad("missing"), lines.join("\n        "));
+        code = ExitCode::from(Code::Bad as u8);
+    }
+    screen.show(&CommandOutput::new(text, &Report { result: Some(followed), ..report }))?;
+    Ok(code)
 }
 
 impl WaveArgs {

@@ -73,7 +73,8 @@ impl Upgrader {
         release: &Release,
     ) -> Result<(), WorkError> {
         let statuses = site.installed().statuses();
-        let downloaded = self.shutdown.run_until_cancelled(download(upgrade, statuses)).await;
+        let own = site.installed().keyring().node();
+        let downloaded = self.shutdown.run_until_cancelled(download(upgrade, own, statuses)).await;
         let changes =
             downloaded.ok_or(ServiceError::Closed)?.map_err(|error| WorkError::Blocked(error.to_string()))?;
         restarts::check_not_inhibited().await.map_err(|error| WorkError::Blocked(error.to_string()))?;
