@@ -70,6 +70,20 @@ publish_tool() {
     package_publish stable
 }
 
+# publish_kernel: a new image of 20 MB, and the metapackage that needs it. The image's name is left in $kernel.
+publish_kernel() {
+    local release
+    release=1.$(wc -l <versions).0-test
+    kernel=linux-image-$release
+    package_begin "$kernel"
+    mkdir package/boot
+    head -c 20M /dev/zero >"package/boot/vmlinuz-$release"
+    package_publish stable
+    package_begin linux-image-test
+    echo "Depends: $kernel" >>package/DEBIAN/control
+    package_publish stable
+}
+
 # republish FILE: with a later version.
 republish() {
     rm -rf package

@@ -111,17 +111,14 @@ step_obstacles() {
     quietly dpkg-deb --build package "$top/web-3/root/newer.deb"
     quietly ssh web-3 dpkg --install /newer.deb
     quietly ssh web-2 apt-mark hold tool
-    quietly ssh web-4 'mount -t tmpfs -o size=3M boot /boot && head -c 2M /dev/zero >/boot/initrd.img-1'
     quietly ssh web-5 "systemd-run --collect --unit lock python3 -c \"import fcntl, time
 lock = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); time.sleep(9999)\""
     exits 0 upgrade --detach
     has_said 'kept back: tool'
-    has_said '/boot has 1 MiB free'
     has_said "holds dpkg's lock"
-    within 300 is_on web-1 tool "$signed"
-
-    ssh web-4 umount /boot
-    exits 0 swell rollout wait swell.os
+    has_said 'later   web-5'
+    exits 1 swell rollout wait swell.os
+    has_said 'not on web-5'
     within 240 is_on 'web-1 web-4' tool "$signed"
     withdraw "tool_${signed}_*"
     within 60 ssh web-5 'apt-get update && systemctl stop lock'
@@ -130,10 +127,114 @@ lock = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(lock, fcntl.LOCK_EX
 
     ssh lb systemctl stop mirror
     exits 6 upgrade
-    has_said 'Failed to fetch'
+    has_said 'so more may be pending: http://lb:8000/test'
     mirror_start
     quietly ssh web-2 apt-mark unhold tool
     has_working_dpkg web-5
+}
+
+step_sources() {
+    local vendor=$top/web-1/root/etc/apt/sources.list.d/vendor.list
+    package_begin gadget
+    mkdir -p "$(mirror)/vendor"
+    quietly dpkg-deb --build package "$(mirror)/vendor"
+    quietly ssh web-1 "curl -fsO http://lb:8000/vendor/gadget_${version}_all.deb && dpkg --install gadget_*.deb"
+    package_begin gadget
+    quietly dpkg-deb --build package "$(mirror)/vendor"
+    (cd "$(mirror)/vendor" && apt-ftparchive packages . >Packages)
+    echo 'deb [trusted=yes] http://lb:8000/vendor ./' >"$vendor"
+    within 60 ssh web-1 apt-get update
+
+    # The old list still offers a newer gadget, which cannot be downloaded.
+    rm -r "$(mirror)/vendor"
+    publish_library 200
+    exits 1 upgrade --machine web-1
+    has_said 'so more may be pending: http://lb:8000/vendor'
+    has_said 'gadget (its repository fails)'
+    is_on web-1 libgreeting "$version"
+    within 60 metrics_have 'os_updates_known.* 0'
+    rm "$vendor"
+    within 90 metrics_have 'os_updates_known.* 1'
+
+    publish_library 200
+    quietly ssh web-1 swell busy 10m
+    exits 0 upgrade --machine web-1 --detach
+    echo 'deb [trusted=yes] http://lb:8000/vendor ./' >"$vendor"
+    quietly ssh web-1 swell busy off
+    exits 1 swell rollout wait swell.os
+    has_said 'nothing is signed for its present repositories'
+    rm "$vendor"
+    exits 0 upgrade --machine web-1 --force
+    is_on web-1 libgreeting "$version"
+    catch_up_by_hand
+}
+
+step_withheld() {
+    local name pin=$top/web-1/root/etc/apt/preferences.d/greeting
+    publish_library 200
+    quietly ssh web-1 apt-mark hold libgreeting
+    exits 1 upgrade --security --machine web-1,web-2
+    has_said 'on web-1, security updates are kept back: libgreeting (held'
+    is_on web-2 libgreeting "$version"
+    within 60 metrics_have 'os_security_updates_kept_back.* 1'
+    exits 0 upgrade --security --machine web-1,web-2 --accept held-updates
+    quietly ssh web-1 apt-mark unhold libgreeting
+
+    printf '%s\n' 'Package: libgreeting' 'Pin: release o=Test' 'Pin-Priority: -1' >"$pin"
+    exits 6 upgrade --security --machine web-1
+    has_said 'libgreeting (pinned)'
+    rm "$pin"
+    catch_up_by_hand
+
+    echo 'APT::Get::Always-Include-Phased-Updates "true";' >"$top/web-1/root/etc/apt/apt.conf.d/91phases"
+    for name in web-{2,3,4,5}; do
+        echo 'APT::Get::Never-Include-Phased-Updates "true";' >"$top/$name/root/etc/apt/apt.conf.d/91phases"
+    done
+    publish_tool true 'Phased-Update-Percentage: 50'
+    exits 0 upgrade
+    is_on web-1 tool "$version"
+    rm "$top"/web-?/root/etc/apt/apt.conf.d/91phases
+    publish_tool
+    catch_up_by_hand
+}
+
+has_package() { ssh "$1" dpkg-query --show --showformat "'\${db:Status-Status}'" "$2" | grep -x installed; }
+
+step_boot() {
+    local name kernels=() boot
+    name=$(spare_machine)
+    quietly ssh "$name" 'mount -t tmpfs -o size=70M boot /boot'
+    for _ in 1 2 3; do
+        publish_kernel
+        kernels+=("$kernel")
+        within 60 ssh "$name" 'apt-get update && apt-get install --yes linux-image-test'
+    done
+
+    # A kernel that was installed by hand stays.
+    quietly ssh "$name" apt-mark manual "${kernels[0]}"
+    publish_kernel
+    publish_library 200
+    exits 1 upgrade --machine "$name"
+    has_said 'linux-image-test (/boot is too full)'
+    is_on "$name" libgreeting "$version"
+
+    quietly ssh "$name" apt-mark auto "${kernels[0]}"
+    exits 0 upgrade --machine "$name"
+    has_said "old kernels may be removed: ${kernels[0]}"
+    ! has_package "$name" "${kernels[0]}" || fail "the oldest kernel is still there"
+    for kernel in "${kernels[@]:1}" "$kernel"; do quietly has_package "$name" "$kernel"; done
+    quietly ssh "$name" "apt-get purge --yes '^linux-image-' && umount /boot"
+    withdraw 'linux-image-*'
+
+    package_begin intel-microcode
+    package_publish stable
+    within 60 ssh "$name" 'apt-get update && apt-get install --yes intel-microcode'
+    within 60 status_has 'new microcode is installed'
+    boot=$(ssh "$name" cat /proc/sys/kernel/random/boot_id)
+    exits 0 upgrade --machine "$name"
+    quietly has_left_boot "$name" "$boot"
+    says 'nothing to do' swell fleet reboot --if-needed
+    catch_up_by_hand
 }
 
 step_scripts() {
