@@ -209,3 +209,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="GroundswellHistoryFailing",instance="a"}', value: 1}
           - {labels: '{alertname="GroundswellHistoryWaiting",instance="b"}', value: 1}
+
+  - name: security updates are pending, kept back or unknown
+    interval: 5m
+    input_series:
+      - {series: 'groundswell_os_security_updates_pending{instance="a"}', values: 1x2400}
+      - {series: 'groundswell_os_security_updates_kept_back{instance="a"}', values: 0x2400}
+      - {series: 'groundswell_os_security_updates_pending{instance="b"}', values: 1x2400}
+      - {series: 'groundswell_os_security_updates_kept_back{instance="b"}', values: 1x2400}
+      - {series: 'groundswell_os_updates_known{instance="b"}', values: 1x2400}
+      - {series: 'groundswell_os_updates_known{instance="c"}', values: 0x2400}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8d1h
+        exp_samples:
+          - {labels: '{alertname="GroundswellSecurityUpdatesPending",instance="a"}', value: 1}
+          - {labels: '{alertname="GroundswellSecurityUpdatesKeptBack",instance="b"}', value: 1}
+          - {labels: '{alertname="GroundswellUpdatesUnknown",instance="c"}', value: 1}
