@@ -223,6 +223,6 @@ tests:
       - expr: *firing
         eval_time: 8d1h
         exp_samples:
-          - {labels: '{alertname="GroundswellSecurityUpdatesPending",instance="a"}', value: 1}
-          - {labels: '{alertname="GroundswellSecurityUpdatesKeptBack",instance="b"}', value: 1}
-          - {labels: '{alertname="GroundswellUpdatesUnknown",instance="c"}', value: 1}
+          - {labels: '{alertname="GroundswellSecurityUpdatesPending"}', value: 1}
+          - {labels: '{alertname="GroundswellSecurityUpdatesKeptBack"}', value: 1}
+          - {labels: '{alertname="GroundswellUpdatesUnknown"}', value: 1}

@@ -185,27 +185,27 @@ groups:
           description: See `swell maintenance list` there, and repeat it with `swell maintenance run {{ $labels.name }}`.
 
       - alert: GroundswellSecurityUpdatesPending
-        expr: groundswell_os_security_updates_pending - groundswell_os_security_updates_kept_back > 0
+        expr: count without (instance) (groundswell_os_security_updates_pending > groundswell_os_security_updates_kept_back)
         for: 8d
         labels: {severity: warning}
         annotations:
-          summary: Security updates have been pending on {{ $labels.instance }} for over a week
+          summary: Security updates have been pending for over a week, now on {{ $value }} machines
           description: Run `swell fleet upgrade --security`, or find out why your weekly run leaves it out.
 
       - alert: GroundswellSecurityUpdatesKeptBack
-        expr: groundswell_os_security_updates_kept_back > 0
+        expr: count without (instance) (groundswell_os_security_updates_kept_back > 0)
         for: 1d
         labels: {severity: warning}
         annotations:
-          summary: No upgrade would install {{ $value }} security updates on {{ $labels.instance }}
+          summary: Security updates are kept back on {{ $value }} machines
           description: '`swell status` names the packages, and what keeps them back.'
 
       - alert: GroundswellUpdatesUnknown
-        expr: groundswell_os_updates_known == 0
+        expr: count without (instance) (groundswell_os_updates_known == 0)
         for: 1d
         labels: {severity: warning}
         annotations:
-          summary: apt fails on {{ $labels.instance }}, so security updates may be missed
+          summary: apt fails on {{ $value }} machines, so security updates may be missed
           description: '`swell status` has the error. Mend the repository, or remove its source.'
 
       - alert: GroundswellHistoryFailing

@@ -17,7 +17,7 @@ use crate::following::{Followed, Naming, Outcome, Until, follow};
 /// Waits until a rollout finishes, or until it needs an operator or a later time window
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exits with 0 when it is done, with 1 when it was stopped, and with 8 when it waits or may still go live.
+    after_help = "Exits with 0 when it is done, with 1 when it was stopped or a machine cannot install an upgrade, and with 8 when it waits or may still go live.
 Ctrl-C leaves it running.
 
 EXAMPLES:
