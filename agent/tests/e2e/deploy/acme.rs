@@ -186,3 +186,35 @@ fn a_challenge_is_answered_over_https_before_the_first_certificate() {
     until("the challenge's answer", || fetch(machine.front("https"), &url, None).1.starts_with("token."));
     machine.until_host(NAME, HostState::NoCertificate);
 }
+
+#[test]
+#[ignore = "needs pebble"]
+fn a_restore_is_done_only_when_the_new_front_has_a_certificate() {
+    let mut fleet = Fleet::founded();
+    let front = front_section();
+    let join = |fleet: &mut Fleet| {
+        fleet.prepare("a", "");
+        fleet.machine("a").prepend("allow.root = true");
+        fleet.machine("a").append(&front);
+        fleet.start("a");
+    };
+    join(&mut fleet);
+    fleet.admit(&["a"]);
+    let (directory, _servers) = start_pebble(&fleet, 86_400, false);
+    let https = format!("authority = '{directory}'\nauthority_ca = '''{}'''", fleet.read("api.pem"));
+    let definition =
+        format!("name = 'site'\nuser = 'root'\nserve = 'public'\nhost = '{NAME}'\n[https]\n{https}");
+    fleet.write_all(&[("site/component.toml", &definition), ("site/public/index.html", "one")]);
+    fleet.write_plan();
+    fleet.ok("deploy site --yes --plan plan.toml @a");
+    until_served(&fleet, 0);
+    fleet.ok("fleet backup backup @a");
+
+    fleet.destroy("a");
+    fleet.new_token("");
+    join(&mut fleet);
+    fleet.until_waiting(1);
+    fleet.ok("fleet restore backup --yes @a");
+    let root = fleet.path("root.pem");
+    assert_eq!(fetch(fleet.machine("a").front("https"), &format!("https://{NAME}/"), Some(&root)).0, 200);
+}

@@ -39,10 +39,11 @@ fn film() -> Vec<u8> {
     film
 }
 
-/// Deploys `shop` with a worker, a plain variable and a secret.
+/// Deploys `shop` with a worker, a scheduled task, a plain variable and a secret.
 fn deploy_shop(fleet: &Fleet, options: &str) {
     let definition = format!(
-        "name = 'shop'\nrun = ['sh', 'work.sh']\nprocesses.mail.run = ['sh', 'work.sh']\nenvironment.ROOT = '{}'",
+        "name = 'shop'\nrun = ['sh', 'work.sh']\nprocesses.mail.run = ['sh', 'work.sh']\nenvironment.ROOT = '{}'\n\
+         tasks.tick = {{ schedule = '* * * * *', run = ['sh', '-c', 'touch $CACHE_DIRECTORY/ticked'] }}",
         fleet.path("").display()
     );
     fleet.write_all(&[("shop/component.toml", &definition), ("shop/work.sh", WORK)]);
@@ -114,16 +115,19 @@ fn an_application_whose_machine_was_not_replaced_is_missing_until_it_is() {
 fn a_program_that_does_not_start_fails_the_restore_until_the_cause_is_gone() {
     let mut fleet = fleet_of(&["a"]);
     deploy_shop(&fleet, "@a");
+    let old = fleet.ok("fleet key fleet/keys/release.key");
+    fleet.ok(&format!("fleet rotate --new release --remove release={} @a", old.trim()));
     lose_the_only_machine(&mut fleet);
     fleet.write("broken", "");
     let restore = "fleet restore backup --pair a=a --yes @a";
     fleet.says(restore, 1, &["missing: shop", "incomplete:"]);
-    assert!(fleet.metrics().contains("groundswell_component_behind{"));
+    fleet.until_prints("status @a", "shop is unhealthy on a");
 
     fs::remove_file(fleet.path("broken")).unwrap();
     fleet.run("component start shop @a");
     fleet.ok(restore);
     assert_shop_runs(&fleet, "a");
+    until("a scheduled run", || fleet.machine("a").data("cache/shop/ticked").exists());
 }
 
 #[test]
