@@ -170,7 +170,9 @@ fn a_new_machine_says_why_it_runs_nothing_and_keeps_trying() {
 #[test]
 fn a_done_release_with_data_needs_no_operator_where_it_is_the_first() {
     for changes in [Changes::ByItself, Changes::ByHooks] {
-        let mut fleet = fleet(4, 0);
+        let mut fleet = Fleet::bare(4);
+        fleet.start_all();
+        assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));
         fleet.crash(0);
         let release = Manifest { changes, ..fleet.manifest_of("web", 1, quick()) };
         let rollout = complete(&mut fleet, release);
