@@ -6,6 +6,7 @@ use groundswell_release::definition::{Definition, read_text};
 use groundswell_release::tree_files::DEFINITION_FILE;
 
 use crate::companion::{Companion, Standing};
+use crate::files::read_or_empty;
 use crate::postgres::Postgres;
 use crate::recognition;
 
@@ -59,15 +60,12 @@ impl Renewal {
     }
 
     fn add(&mut self, folder: &Path, companion: Companion) {
-        let file = folder.join(&companion.path);
         let text = companion.stamped();
-        if file.symlink_metadata().is_err() {
+        if folder.join(&companion.path).symlink_metadata().is_err() {
             self.missing.push(Rewrite { path: companion.path, text });
             return;
         }
-        // What is no text was not written by us.
-        let Ok(copy) = read_text(&file) else { return };
-        match companion.standing_of(&copy) {
+        match companion.standing_of(&read_or_empty(folder, &companion.path)) {
             Standing::Current => {}
             Standing::Outdated => self.outdated.push(Rewrite { path: companion.path, text }),
             Standing::OutdatedAndEdited => self.edited.push(companion.path),
@@ -86,6 +84,8 @@ ports.http = "127.0.0.1:8080"
 command = "sh ollama-create.sh chat Modelfile"
 [environment]
 OLLAMA_NO_CLOUD = "1"
+[ready]
+http = "/"
 [model]
 path = ["/v1/chat/completions", "/v1/completions", "/api/chat", "/api/generate"]
 "#;
@@ -94,7 +94,9 @@ path = ["/v1/chat/completions", "/v1/completions", "/api/chat", "/api/generate"]
     fn project(files: &[(&str, &str)]) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         for (path, text) in files {
-            crate::files::write(&folder.path().join(path), text.as_bytes()).unwrap();
+            let path = folder.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
         }
         folder
     }
