@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use groundswell_api::calls::message::{PART_MAX, batch_items};
 use groundswell_api::calls::request;
 use groundswell_application::{Fleet, Stage};
 use groundswell_explain::model::releases::stage_of;
@@ -151,11 +152,21 @@ struct Watch<'a> {
     /// The census and the rollouts that `fleet` was read for.
     read_for: Option<(u32, Vec<(RolloutId, Stage)>)>,
     refusals: BTreeMap<(NodeId, ComponentName), Option<String>>,
+    /// The releases whose files some member was seen to have.
+    located: BTreeSet<RolloutId>,
 }
 
 impl<'a> Watch<'a> {
     fn new(daemon: &'a Daemon, scope: &'a Scope, context: &'a Context) -> Self {
-        Self { daemon, scope, context, fleet: Fleet::default(), read_for: None, refusals: BTreeMap::new() }
+        Self {
+            daemon,
+            scope,
+            context,
+            fleet: Fleet::default(),
+            read_for: None,
+            refusals: BTreeMap::new(),
+            located: BTreeSet::new(),
+        }
     }
 
     /// Looks until all has served for a moment, or nothing has got better for too long.
@@ -238,12 +249,14 @@ impl<'a> Watch<'a> {
 
         let answers = self.ask_for_reports(&status);
         self.ask_who_takes_what(&answers);
+        self.locate_files(&answers);
         let facts = Facts {
             scope: self.scope,
             status: &status,
             fleet: &self.fleet,
             answers: &answers,
             refusals: &self.refusals,
+            located: &self.located,
             wording: &self.context.wording(&status),
         };
         Ok(facts.judge())
@@ -268,6 +281,29 @@ impl<'a> Watch<'a> {
             }
         }
         answers
+    }
+
+    /// Looks for the index of each release that no machine runs. That tells a lost release from a slow download.
+    fn locate_files(&mut self, answers: &BTreeMap<NodeId, Answer>) {
+        for answer in answers.values() {
+            self.located.extend(answer.report.components.iter().map(|component| component.rollout));
+        }
+        for (release, machines) in releases_in_force(&self.fleet) {
+            let is_wanted = machines.iter().any(|machine| self.scope.concerns(&machine.node));
+            if !is_wanted || self.located.contains(&release.rollout) {
+                continue;
+            }
+            let has_index = |node: &NodeId| {
+                release.manifest.trees().any(|tree| {
+                    let batch = self.daemon.ask_for_bytes(*node, &request::Blobs { digests: vec![tree] });
+                    batch.is_ok_and(|batch| batch_items(&batch).next().is_some())
+                })
+            };
+            let is_too_large_to_ask = release.manifest.index_bytes >= PART_MAX as u64;
+            if is_too_large_to_ask || answers.keys().any(has_index) {
+                self.located.insert(release.rollout);
+            }
+        }
     }
 
     /// Asks each machine that lacks a component, once, whether its `agent.toml` takes that.

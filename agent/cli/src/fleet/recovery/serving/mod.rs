@@ -129,6 +129,8 @@ pub(super) struct Facts<'a> {
     pub(super) answers: &'a BTreeMap<NodeId, Answer>,
     /// Why a machine does not take a component, or `None` if it does. One that is not in here counts as taking it.
     pub(super) refusals: &'a BTreeMap<(NodeId, ComponentName), Option<String>>,
+    /// The releases whose files some member has.
+    pub(super) located: &'a BTreeSet<RolloutId>,
     pub(super) wording: &'a Wording,
 }
 
@@ -168,7 +170,7 @@ fn remedy_for_lost_files(release: &Release) -> String {
         }
         _ => "run `swell deploy --force`".to_owned(),
     };
-    format!("if its files or keys were lost, name a backup that has them, or {again}")
+    format!("name a backup that has them, or {again}")
 }
 
 impl Facts<'_> {
@@ -435,26 +437,28 @@ impl Facts<'_> {
             return Gap::new(&what, Outlook::NeedsOperator, "it does not take that component", refusal);
         }
 
-        let todo = format!("{}; {}", see_status(release.component()), remedy_for_lost_files(release));
+        if !self.located.contains(&release.rollout) {
+            let why = "no member that answers has its files";
+            return Gap::new(&what, Outlook::Troubled, why, remedy_for_lost_files(release));
+        }
+
+        let component = release.component();
         if let Some(trouble) = trouble {
+            // The machine pauses for longer after each try.
+            let todo =
+                format!("remove the cause, and run `swell component start {component}` for that machine");
             return Gap::new(&what, Outlook::Troubled, &trouble.why, todo);
         }
-        match self.lag(release, machine) {
-            Some(lag) if lag.reason == BehindReason::UnderWay => {
-                Gap::new(&what, Outlook::UnderWay, "it has not arrived", todo)
-            }
-            Some(lag) => {
-                let outlook =
-                    if lag.reason == BehindReason::Window { Outlook::Troubled } else { Outlook::UnderWay };
-                Gap::new(
-                    &what,
-                    outlook,
-                    format!("it {}", behind::cause(lag)),
-                    see_status(release.component()),
-                )
-            }
-            None => Gap::new(&what, Outlook::UnderWay, "it has not arrived", todo),
-        }
+        let Some(lag) = self.lag(release, machine).filter(|lag| lag.reason != BehindReason::UnderWay) else {
+            let todo = format!(
+                "{}; if its files were lost, {}",
+                see_status(component),
+                remedy_for_lost_files(release)
+            );
+            return Gap::new(&what, Outlook::UnderWay, "it has not arrived", todo);
+        };
+        let outlook = if lag.reason == BehindReason::Window { Outlook::Troubled } else { Outlook::UnderWay };
+        Gap::new(&what, outlook, format!("it {}", behind::cause(lag)), see_status(component))
     }
 
     fn check_host(&self, route: &Route, verdict: &mut Verdict) {

@@ -16,6 +16,7 @@ struct Scene {
     scope: Scope,
     audience: Select,
     definition: &'static str,
+    located: BTreeSet<RolloutId>,
     refusals: BTreeMap<(NodeId, ComponentName), Option<String>>,
 }
 
@@ -30,6 +31,7 @@ impl Scene {
             scope: Scope::default(),
             audience: environment("live"),
             definition: "run = ['web']",
+            located: [Self::rollout()].into(),
             refusals: BTreeMap::new(),
         }
     }
@@ -61,8 +63,8 @@ impl Scene {
             answers.insert(report.node, Answer { report: report.clone(), troubles });
         }
         let wording = &Wording::of(status);
-        let Self { scope, refusals, .. } = self;
-        Facts { scope, status, fleet: &fleet, answers: &answers, refusals, wording }.judge().gaps
+        let Self { scope, refusals, located, .. } = self;
+        Facts { scope, status, fleet: &fleet, answers: &answers, refusals, located, wording }.judge().gaps
     }
 
     fn outlooks(&self) -> Vec<(Outlook, usize)> {
@@ -78,6 +80,8 @@ fn only_a_report_of_the_release_as_ready_counts() {
     scene.agent.health.reports[1].components[0].rollout =
         groundswell_release::sample::rollout("db", 7).rollout;
     assert_eq!(scene.outlooks(), [(Outlook::UnderWay, 2)]);
+    scene.located.clear();
+    assert!(scene.gaps()[0].todo.contains("name a backup"));
 
     let mut scene = Scene::new();
     sample::fail(&mut scene.agent, 1);
