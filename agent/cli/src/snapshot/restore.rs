@@ -12,9 +12,11 @@ use groundswell_api::causes::Obstacle;
 use groundswell_api::components::{ActionOutcome, Replay};
 use groundswell_api::reports::Trouble;
 use groundswell_application::{Release, environment};
+use groundswell_explain::health::last_lines;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::Hook;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
@@ -39,6 +41,7 @@ use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, RecoveryKey, undone};
 use crate::daemon::Daemon;
+use crate::last_lines::{LineReader, ready_keys};
 use crate::members::Machine;
 use crate::orders::call_error_with_name;
 use crate::risks::Risk;
@@ -380,11 +383,33 @@ impl Restore<'_> {
         let outcome = self.order_restore(order, &keys).map_err(|mut error| {
             if may_be_damage(&error) {
                 error.todo = way_out;
+                self.add_output_of_replay(&mut error);
             }
             error
         })?;
         let text = format!("took {state}\n{}\n", outcome.what);
         Ok(self.conclude(&text, self.report(&outcome, base, unix_ms)))
+    }
+
+    /// Only the `replay` hook knows why it has refused, and what would work.
+    fn add_output_of_replay(&self, error: &mut CliError) {
+        let hook = Hook::Replay.name();
+        if !error.why.contains(&format!("`{hook}` of version")) {
+            return;
+        }
+        let source = last_lines::Source {
+            component: self.args.state.component.clone(),
+            node: self.machine.node,
+            writer: last_lines::Writer::FailedTask(hook.to_owned()),
+        };
+        let keys = ready_keys(self.context, self.context.given_passphrases().unwrap_or_default());
+        let local = Some(self.points.status.node.node);
+        let found = self
+            .daemon
+            .run(async |client| LineReader { client: client.clone(), keys, local }.read(vec![source]).await);
+        let Some(lines) = found.into_values().next() else { return };
+        let why = error.why.trim_end_matches("; see its logs.");
+        error.why = format!("{why}:\n    {}", lines.join("\n    "));
     }
 
     /// Makes the point a snapshot on the machine, and returns its id.

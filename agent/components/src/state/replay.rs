@@ -55,6 +55,11 @@ impl State<'_> {
         let replayed = self.restore_and_run_hook(version, &span, replay, log.clone(), replaced).await;
         let removed = self.on_snapshots(move |snapshots| snapshots.remove_later_log(&log)).await;
         if let Err(error) = replayed.and(removed) {
+            // They say why, but no error takes a program's output off the machine. The operator fetches them with a key.
+            let lines = error.last_lines().to_vec();
+            self.installed.outbox().update(|status| {
+                status.task_lines.insert(Hook::Replay.name().to_owned(), lines);
+            });
             self.replace_folders(replaced).await?;
             return Err(WorkError::Failed(format!("it keeps the data that it had, since {error}")));
         }

@@ -368,7 +368,8 @@ count_wanted() {
     fi
     say "the clock was wrong, so $doubtful of the commits may be from before or after that time: $(at "$before") restores none of them, and $(at $((after - 1))) all"
     [ "$doubtful" != 1 ] || exit 1
-    fail "for the first N of them, run \`swell env set @NAME@ REPLAY_CHOICE=$wanted:N\` and restore $(at "$wanted"); the clock first passed that time after $first, and last after $last"
+    fail "for the first N of them, run \`swell env set @NAME@ REPLAY_CHOICE=$wanted:N\` and restore $(at "$wanted")" \
+        "the clock first passed that time after $first of them, and last after $last"
 }
 
 # Whether the log in this directory leads from the checkpoint into its newest segment. A gap would pass for its end.

@@ -102,8 +102,10 @@ fn a_service_starts_on_the_state_of_the_wanted_time_or_keeps_its_data() {
     until_started_with(&fleet, &["[]", "[one]"]);
     assert!(!fleet.path("b/data/state/web/log.later").exists());
 
-    fleet.write(trouble, "exit 1");
-    assert!(!fleet.run(&to_two).status.success());
+    fleet.write(trouble, "echo the log has a gap >&2; exit 1");
+    let refused = fleet.run(&to_two.replace("@b", "@a"));
+    assert!(!refused.status.success());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("the log has a gap"), "{refused:?}");
     until_started_with(&fleet, &["[]", "[one]", "[one]"]);
 
     fleet.write(trouble, "touch hangs; exec sleep 600");
