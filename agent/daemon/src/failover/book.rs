@@ -363,3 +363,24 @@ fn store(data: &Path, stored: &Stored) -> bool {
     let path = data.join(FOLDER).join(format!("{}.json", stored.group.0));
     reserve::write_json(data, &path, stored).is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::failover::Terms;
+
+    use super::*;
+
+    #[test]
+    fn a_full_owner_waits_for_room_while_its_standbys_stay_ready() {
+        let within = |seconds| {
+            let lose_at_most = Span::seconds(seconds);
+            let terms = Terms { after: Span::seconds(30), lose_at_most, standbys: 2 };
+            Service { terms: Some(terms), ..Service::default() }
+        };
+        let copies = vec![(CopyId { counters: 1, unix_ms: 0 }, now())];
+        let facts = Facts { copies, ..Facts::default() };
+        assert!(!is_about_to_be_stale(&facts, &within(600)));
+        assert!(is_about_to_be_stale(&facts, &within(24)));
+        assert!(is_about_to_be_stale(&Facts::default(), &within(600)));
+    }
+}
