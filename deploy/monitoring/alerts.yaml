@@ -185,7 +185,7 @@ groups:
           description: See `swell maintenance list` there, and repeat it with `swell maintenance run {{ $labels.name }}`.
 
       - alert: GroundswellSecurityUpdatesPending
-        expr: count without (instance) (groundswell_os_security_updates_pending > groundswell_os_security_updates_kept_back)
+        expr: count by (fleet) (groundswell_os_security_updates_pending > groundswell_os_security_updates_kept_back)
         for: 8d
         labels: {severity: warning}
         annotations:
@@ -193,7 +193,7 @@ groups:
           description: Run `swell fleet upgrade --security`, or find out why your weekly run leaves it out.
 
       - alert: GroundswellSecurityUpdatesKeptBack
-        expr: count without (instance) (groundswell_os_security_updates_kept_back > 0)
+        expr: count by (fleet) (groundswell_os_security_updates_kept_back > 0)
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -201,7 +201,7 @@ groups:
           description: '`swell status` names the packages, and what keeps them back.'
 
       - alert: GroundswellUpdatesUnknown
-        expr: count without (instance) (groundswell_os_updates_known == 0)
+        expr: count by (fleet) (groundswell_os_updates_known == 0)
         for: 1d
         labels: {severity: warning}
         annotations:
