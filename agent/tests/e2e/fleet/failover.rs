@@ -71,6 +71,18 @@ fn a_rehearsal_loses_nothing_and_needs_no_recovery_key() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_takeover_just_after_a_restore_has_the_restored_data() {
+    let mut fleet = deployed();
+    let first = writers(&fleet)[0];
+    fleet.write("mended/orders", "mended");
+    fleet.ok("snapshot import web mended --yes @a");
+    fleet.kill(first);
+    until("a takeover", || writers(&fleet).len() > 1);
+    assert_eq!(fleet.read(&format!("{}/data/state/web/orders", writers(&fleet)[1])), "mended");
+}
+
+#[test]
 fn two_machines_are_too_few() {
     let fleet = Fleet::joined(&MACHINES[..2]);
     write_web(&fleet, FAILOVER);
