@@ -94,13 +94,31 @@ step_subtle() {
     publish_library 'is_front_page ? 200 : 500'
     load_start 2 http://lb/cart
     break_canary swell fleet upgrade --yes
-    # By then the failed requests have left the window of the health rule.
+    # By then it has had clients once more, and the failed requests have left the window of the health rule.
     within 900 status_has 'shop has broken a health rule, and awaits'
     has_healthy_fronts 4
     load_stop_with_failures
     downgrade_canary
     publish_library 200
     catch_up_by_hand
+}
+
+step_downtime() {
+    local name
+    # Each needs the other, so the first to pass has errors while the second reboots.
+    echo web-3 >"$top/web-2/root/etc/stock"
+    echo web-2 >"$top/web-3/root/etc/stock"
+    for name in web-2 web-3; do
+        printf '%s\n' '[Service]' 'ExecStartPre=sleep 20' 'ExecStart=python3 -m http.server 8001' \
+            '[Install]' 'WantedBy=multi-user.target' >"$top/$name/root/etc/systemd/system/stock.service"
+        quietly ssh "$name" systemctl enable --now stock
+    done
+    within 30 curl -fsS http://web-2:8001/ http://web-3:8001/
+    load_start 4 http://lb/stock
+    exits 0 swell fleet reboot --machine web-2 --machine web-3 --yes --plan quick.toml --drain 10s
+    load_stop_with_failures
+    within 60 has_healthy_fronts 5
+    for name in web-2 web-3; do quietly ssh "$name" 'rm /etc/stock && systemctl disable --now stock'; done
 }
 
 step_obstacles() {
