@@ -1,4 +1,4 @@
-# Restores to a time, when the clock was wrong for some commits. The pauses put times between commits.
+# Restores to a time, when the clock was wrong for some commits. The pauses let the true time catch up with it.
 
 # order_with_clock OFFSET NUMBER
 order_with_clock() {
@@ -51,11 +51,11 @@ a_wrong_commit_beside_the_time_is_the_users_choice() {
 a_time_that_the_clock_passed_twice_is_the_users_choice() {
     local wanted choice
     begin_history
-    order_with_clock +8 2
+    order_with_clock +40 2
     order 3
     wanted=$(moment)
     order 4
-    sleep 9
+    sleep 41
     refuses 'last after 2' restore_to "$wanted"
     choice=$(grep -o 'REPLAY_CHOICE=[0-9]*' <<<"$said")
     quietly swell env set "$db" "$choice:2" --plan plan.toml
@@ -66,10 +66,10 @@ a_time_that_the_clock_passed_twice_is_the_users_choice() {
 a_snapshot_with_a_later_commit_is_refused() {
     local wanted
     new_orders
-    order_with_clock +8 1
+    order_with_clock +40 1
     snapshot
     wanted=$(moment)
-    sleep 9
+    sleep 41
     order 2
     refuses 'the clock was wrong' restore_to "$wanted"
     quietly restore_to "$(named_time 1)"

@@ -20,6 +20,8 @@ init_database() {
     quietly swell init "$1" --use postgres --for shop
     # With a user that exists, none is added to this host.
     sed -i -e 's/^user = .*/user = "postgres"/' -e "s|^run = \[|&$(printf '"%s", ' "${clock[@]}")|" "$1/component.toml"
+    # The steps decide where the snapshots lie among the commits.
+    sed -i '/^\[state\]/a every = "1d"' "$1/component.toml"
 }
 
 # set_url DATABASE VARIABLE [OPTION]...
