@@ -261,7 +261,7 @@ fn a_mistaken_purge_is_undone_from_the_copies() {
 fn with_a_mistake(machines: &[&str], rest: &str) -> Fleet {
     let fleet = Fleet::joined(machines);
     fleet.ok("fleet enrol b --labels class=db @a");
-    fleet.write("plan.toml", PLAN);
+    fleet.write("plan.toml", PLAN.replace("trial_s = 1", "trial_s = 5"));
     fleet.write("web/component.toml", DEFINITION.replace("'1s'", "'0s'") + rest);
     fleet.ok("deploy web --yes --plan plan.toml --class db @a");
     for orders in ["good", "mistake"] {
