@@ -266,7 +266,7 @@ fn with_a_mistake(machines: &[&str], rest: &str) -> Fleet {
     fleet.ok("deploy web --yes --plan plan.toml --class db @a");
     for orders in ["good", "mistake"] {
         fleet.write(ORDERS, orders);
-        let made = fleet.json("snapshot create web --json @b")["snapshot_unix_ms"].as_u64();
+        let made = fleet.json("snapshot create web @b")["snapshot_unix_ms"].as_u64();
         fleet.until_status("b", "its copy", |status| {
             status.membership.copies.iter().any(|copy| copy.unix_ms == made)
         });
@@ -284,7 +284,7 @@ fn a_restore_outlasts_a_machine_that_is_lost_just_afterwards() {
 
     fleet.ok("fleet replace b c --yes @a");
     assert_eq!(fleet.read("c/data/state/web/orders"), "mended");
-    let copies = fleet.json("snapshot copies --json @a");
+    let copies = fleet.json("snapshot copies @a");
     let successor = serde_json::json!(fleet.machine("c").node());
     assert!(copies["copies"].as_array().unwrap().iter().any(|copy| copy["owner"] == successor));
 }
@@ -338,7 +338,5 @@ fn the_last_writes_before_a_removal_are_copied() {
     let fleet = with_a_mistake(&["a", "b"], "");
     fleet.write(ORDERS, "last");
     fleet.ok("component remove web --yes --plan plan.toml --class db @a");
-    until("a third copy", || {
-        fleet.json("snapshot copies --json @a")["copies"].as_array().unwrap().len() == 3
-    });
+    until("a third copy", || fleet.json("snapshot copies @a")["copies"].as_array().unwrap().len() == 3);
 }
