@@ -223,7 +223,10 @@ impl FleetReader<'_> {
         self.add_sources(&wanted, agent);
         for (id, _) in wanted {
             let Some(source) = self.sources.get_mut(&id) else { continue };
-            if agent.health.is_unanswered(&id.node) {
+            // A machine that was named is asked once in any case, since its agent may only be restarting.
+            let is_new = source.task.is_none() && source.error.is_none();
+            let is_awaited = is_new && !means_all(&self.machines);
+            if agent.health.is_unanswered(&id.node) && !is_awaited {
                 if let Some(task) = source.task.take() {
                     task.abort();
                 }
