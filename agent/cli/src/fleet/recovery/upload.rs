@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 
 use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, request};
+use groundswell_application::{Release, Stage};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
+use groundswell_release::rollback::PastRelease;
+use groundswell_settings::variables::{application_of, read_by};
 use groundswell_state::backup::{BackupFolder, Contents, SavedRelease};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
@@ -32,12 +36,19 @@ pub(super) fn upload_releases(
 
     let mut releases: Vec<&SavedRelease> = contents.releases.iter().collect();
     // An agent keeps only its newest censuses until a manifest pins them.
-    releases.sort_by_key(|release| release.census);
+    releases.sort_by_key(|release| (release.census, application_of(&release.component).is_none()));
 
     let mut notes: Vec<String> = contents.gaps.iter().map(|gap| format!("the backup lacks {gap}")).collect();
-    for release in releases {
+    let mut held_back = Vec::new();
+    for (position, release) in releases.iter().enumerate() {
         let name = release.name();
-        let facts = folder.facts(release).map_err(backup_error)?;
+        let mut facts = folder.facts(release).map_err(backup_error)?;
+        // Its end is held back, since a machine would start the program without settings that it has yet to hear of.
+        let signed = facts.get(MANIFEST_INDEX).and_then(|fact| PastRelease::of(fact.clone(), &editor.bundle));
+        let uses = signed.map(components_used_by).unwrap_or_default();
+        if releases[position + 1..].iter().any(|later| uses.contains(&later.component)) {
+            held_back.extend(facts.split_off(MANIFEST_INDEX + 1));
+        }
         upload_files(daemon, folder, &folder.files_of(release).map_err(backup_error)?, &name, screen)?;
         for (index, fact) in facts.iter().enumerate() {
             let Err(error) = daemon.submit_fact(fact) else { continue };
@@ -53,7 +64,22 @@ pub(super) fn upload_releases(
             }
         }
     }
+    for fact in &held_back {
+        if let Err(error) = daemon.submit_fact(fact)
+            && error.code != Code::Refused
+        {
+            return Err(error);
+        }
+    }
     Ok(notes)
+}
+
+/// Returns what a release needs, and its variables, which its manifest does not name if they were set after it.
+fn components_used_by(signed: PastRelease) -> Vec<ComponentName> {
+    let release = Release::new(signed.rollout, signed.manifest, Stage::Done);
+    let mut used = release.manifest.uses.clone();
+    used.extend(read_by(release.component(), &release.definition));
+    used
 }
 
 /// Uploads the files of those completed releases of a backup that are `wanted`. The fleet has their manifests.
