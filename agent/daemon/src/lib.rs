@@ -69,7 +69,7 @@
 //! |---|---|
 //! | `node`, `journal` | the core with its clock and recording; its records on disk |
 //! | `startup`, `process`, `vitals` | the data folder and identity; signals and the launcher; the watchdog |
-//! | `restarts` | holds an operator's call back while its member's agent restarts |
+//! | `restarts`, `link_ends` | holds an operator's call back while its member's agent restarts |
 //! | `links`, `uplink` | connections to peers; limits on the transfer of files |
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
@@ -192,6 +192,7 @@ mod homes;
 mod imports;
 mod inspection;
 mod journal;
+mod link_ends;
 mod links;
 mod mailbox;
 pub mod maintenance;

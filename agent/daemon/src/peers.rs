@@ -15,7 +15,7 @@ use groundswell_protocol::trust::census::Census;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::restarts::LinkEnds;
+use crate::link_ends::LinkEnds;
 use crate::tunnels::Tunnels;
 
 /// Up to this many members, a part may talk to all of them all the time. All agents of a fleet must draw the same line.

@@ -3,9 +3,7 @@
 //! The wait counts from the end of the member's link. So a machine that is gone delays commands only for a moment after
 //! its loss, however many calls they make.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use groundswell_api::calls::permit::RESTART_WITHIN;
@@ -17,37 +15,7 @@ use crate::peers::{Peers, is_irreplaceable};
 
 /// The wait for a call that is no part of an order. Most are surveys, which go on without a machine that is gone.
 const QUESTION_PATIENCE: Duration = Duration::from_secs(15);
-/// How long after its own start this agent may still lack links to members that run.
-const LINKING_TIME: Duration = Duration::from_secs(10);
 const RETRY_EVERY: Duration = Duration::from_millis(250);
-
-/// When links have ended.
-pub(crate) struct LinkEnds {
-    started_at: Instant,
-    latest: Mutex<BTreeMap<NodeId, Instant>>,
-}
-
-impl LinkEnds {
-    pub(crate) fn new() -> Self {
-        Self { started_at: Instant::now(), latest: Mutex::default() }
-    }
-
-    pub(crate) fn note(&self, node: NodeId) {
-        let mut latest = self.lock();
-        latest.retain(|_, at| at.elapsed() < RESTART_WITHIN);
-        latest.insert(node, Instant::now());
-    }
-
-    /// Whether the link has ended within `time`, or may have ended with this agent's own restart.
-    fn is_recent(&self, node: &NodeId, time: Duration) -> bool {
-        self.started_at.elapsed() < LINKING_TIME
-            || self.lock().get(node).is_some_and(|at| at.elapsed() < time)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Sends a call, and again if that fails while the member may be restarting. No order takes effect twice by this, since
 /// its permit works once, and not at all after a restart.
@@ -84,6 +52,7 @@ mod tests {
     use groundswell_api::calls::Call;
 
     use super::*;
+    use crate::link_ends::LINKING_TIME;
     use crate::testing::TestMembers;
 
     async fn time_to_fail(peers: &Peers, node: NodeId, call: &Call) -> u64 {
