@@ -388,6 +388,11 @@ impl Facts<'_> {
         };
 
         if !report.is_ready() {
+            // A first version that has failed stays in place until its next try.
+            if let Some(trouble) = trouble(TroubleKind::Behind) {
+                verdict.add(self.explain_lack(release, machine, Some(trouble)).on(node));
+                return;
+            }
             let mut why = "it is not ready".to_owned();
             if !report.note.is_empty() {
                 why = format!("{why}: {}", report.note);
