@@ -55,7 +55,7 @@ fn behind(fleet: &Fleet, seen_from: usize) -> Vec<(usize, BehindReason, String)>
 
 /// In whole minutes.
 fn pauses(fleet: &Fleet, rollout: RolloutId) -> Vec<u64> {
-    let trials = fleet.entered(rollout, Stage::Trial).into_iter().filter(|(_, node)| *node == 0);
+    let trials = fleet.entered(rollout, Stage::Activating).into_iter().filter(|(_, node)| *node == 0);
     let times: Vec<_> = trials.map(|(at, _)| at).collect();
     times.windows(2).map(|pair| pair[1].since(pair[0]).0 / MINUTE.0).collect()
 }
@@ -151,17 +151,17 @@ fn a_new_machine_says_why_it_runs_nothing_and_keeps_trying() {
         let (rollout, release) = fleet.sign_for(manifest, &census);
         fleet.submit(4, release);
         assert!(fleet.run_until(MINUTE, |fleet| fleet.stage(4, rollout) == Some(Stage::Confirmed)));
-        fleet.set_unhealthy(0, "1.0", true);
+        fleet.unstartable.insert((0, Digest::of(b"1.0")));
         let (everybody, _) = fleet.fixtures.next_census(3, 1, &all, &fleet.fixtures.enrol);
         fleet.submit(4, everybody.signed);
         fleet.advance(MINUTE.times(20));
         assert_eq!(pauses(&fleet, rollout), [1, 2, 4, 5, 5]);
         let (reason, note) = match needs_agent.is_first() {
             true => (BehindReason::Unknown, ""),
-            false => (BehindReason::Failed, "the probe failed"),
+            false => (BehindReason::Failed, "it does not start"),
         };
         assert_eq!(behind(&fleet, 4), [(0, reason, note.to_owned())]);
-        fleet.set_unhealthy(0, "1.0", false);
+        fleet.unstartable.clear();
         fleet.advance(RETRY_PAUSE_DOWN_MAX);
         assert_eq!((fleet.stage(0, rollout), behind(&fleet, 4)), (Some(Stage::Confirmed), vec![]));
     }
@@ -186,6 +186,34 @@ fn a_done_release_with_data_needs_no_operator_where_it_is_the_first() {
         assert!(fleet.runs(0, "web-1"));
         fleet.set_unhealthy(0, "web-1", false);
         await_stage(&mut fleet, rollout, Stage::Confirmed);
+    }
+}
+
+#[test]
+fn a_machine_without_an_older_version_keeps_a_done_release_unless_that_changes_the_system() {
+    let cases = [
+        (ComponentKind::Service, true),
+        (ComponentKind::Config, true),
+        (ComponentKind::AiModel, true),
+        (ComponentKind::SecurityPatch, false),
+    ];
+    for (kind, is_kept) in cases {
+        let mut fleet = Fleet::bare(4);
+        fleet.start_all();
+        assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));
+        fleet.crash(0);
+        let release = Manifest { kind, ..fleet.manifest_of("web", 1, quick()) };
+        let rollout = complete(&mut fleet, release);
+        fleet.health_unknown.insert((0, Digest::of(b"web-1")));
+        fleet.start(0);
+        let has_failed = |fleet: &Fleet| fleet.stage(0, rollout) == Some(Stage::Failed);
+        assert!(fleet.run_until(MINUTE.times(5), has_failed), "{kind:?}");
+        assert_eq!(fleet.runs(0, "web-1"), is_kept, "{kind:?}");
+
+        fleet.health_unknown.clear();
+        fleet.set_unhealthy(0, "web-1", false);
+        let is_confirmed = |fleet: &Fleet| fleet.stage(0, rollout) == Some(Stage::Confirmed);
+        assert!(fleet.run_until(MINUTE.times(2), is_confirmed), "{kind:?}");
     }
 }
 

@@ -74,6 +74,7 @@ fn a_service_never_starts_with_the_settings_of_another_version() {
 fn a_machine_that_fails_a_done_release_shows_as_behind_and_tries_when_it_is_told() {
     let mut fleet = begin(3, "");
     fleet.plan = "trial_s = 1\nstage_s = 2".to_owned();
+    fleet.release("web", "0", SLEEPS, "");
     fleet.kill(2);
     let outage = fleet.path("outage");
     fleet.release("web", "1", &format!("[ -e {} ] && exit 1; {SLEEPS}", outage.display()), "");
@@ -86,10 +87,30 @@ fn a_machine_that_fails_a_done_release_shows_as_behind_and_tries_when_it_is_told
 
     std::fs::remove_file(&outage).expect("removed");
     let web = ComponentName::new("web").expect("a name");
-    let outcome = block_on(fleet.client(2).act(&web, &Action::Start)).expect("accepted");
-    assert!(outcome.what.contains("tried again now"), "{outcome:?}");
+    // The old version must first show that it is well.
+    until("a retry that was asked for", || {
+        let outcome = block_on(fleet.client(2).act(&web, &Action::Start));
+        outcome.is_ok_and(|outcome| outcome.what.contains("tried again now"))
+    });
     let is_level = || fleet.machine(0).status().filter(|all| all.node.behind.is_empty());
     until("nobody is behind", is_level);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_machine_without_an_older_version_keeps_starting_a_done_release() {
+    let mut fleet = begin(3, "");
+    fleet.plan = "trial_s = 1\nstage_s = 2".to_owned();
+    fleet.kill(2);
+    let outage = fleet.path("outage");
+    let server = format!("[ -e {0} ] && echo crash >> {0} && exit 1; {SLEEPS}", outage.display());
+    fleet.release("web", "1", &server, "");
+    write(&outage, "");
+    fleet.start(2);
+    until("several starts", || read(&outage).lines().count() >= 4);
+
+    std::fs::remove_file(&outage).expect("removed");
+    fleet.until_confirmed("web", "1");
 }
 
 #[test]
