@@ -160,7 +160,8 @@ class Postgres(Service):
         file.write_text(text)
 
     def admit_clients(self) -> None:
-        self.fleet.must("env", "set", "db", f"DATABASE_URL={self.url('db')}", "--secret", "--plan", "plan.toml")
+        url = f"{self.url('db.swell.internal')}?sslmode=require&sslrootcert="
+        self.fleet.must("env", "set", "db", f"DATABASE_URL={url}", "--secret", "--plan", "plan.toml")
 
     @contextmanager
     def session(self, machine: NetworkMachine) -> Iterator[Session]:
