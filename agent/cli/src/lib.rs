@@ -97,6 +97,7 @@ mod following;
 mod history;
 mod identity;
 mod incident;
+mod incomplete;
 mod ingress;
 mod init;
 mod last_lines;

@@ -5,6 +5,7 @@ use groundswell_api::components::{Action, ActionError, ActionOutcome, Replay};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Instances;
+use groundswell_state::dataset::DatasetRecord;
 use groundswell_state::snapshots::{Reason, SnapshotError};
 
 use crate::error::{WorkError, blocking};
@@ -232,6 +233,10 @@ async fn snapshot(
             SnapshotError::NotFound { .. } => ActionError::NotFound(error.to_string()),
             _ => ActionError::Failed(error.to_string()),
         })?;
+        // A replay brings a later log, and its hook judges the result.
+        if replay.is_none() {
+            check_has_log(component, version, id).await?;
+        }
     }
     if component.processes().is_running() {
         version.check_snapshot_permitted()?;
@@ -266,6 +271,44 @@ async fn snapshot(
     let snapshot = blocking(move || snapshots.get(id)).await?;
     let snapshot_unix_ms = snapshot.ok().map(|snapshot| snapshot.unix_ms);
     Ok(ActionOutcome { what, snapshot: Some(id), snapshot_unix_ms })
+}
+
+/// Refuses data without the directory that `state.log` names. The service would take it for none, and start empty.
+async fn check_has_log(component: &mut Lifecycle, version: &Version, id: u64) -> Result<(), ActionError> {
+    let Some((log, path)) = version.definition.replayed_log().zip(version.replayed_log()) else {
+        return Ok(());
+    };
+    let installed = component.installed();
+    let snapshots = installed.snapshots();
+    let data = installed.data().to_owned();
+    let name = installed.config().name.clone();
+    let read = blocking(move || -> Result<_, WorkError> {
+        // A damaged record must not keep every snapshot away.
+        let has_had_log = DatasetRecord::read(&data, &name).is_ok_and(|record| record.has_had_log());
+        Ok((snapshots.get(id)?, snapshots.removes(id, &path)?, has_had_log || path.exists()))
+    });
+    let (snapshot, removes_log, has_had_log) = read.await??;
+
+    // A service may make its log late, and until then none of its snapshots has it.
+    if !removes_log || !(snapshot.is_temporary() || has_had_log) {
+        return Ok(());
+    }
+    let name = component.installed().name();
+    let lack =
+        format!("has no directory {}, which `state.log` names, so {name} would start empty", log.display());
+    if !snapshot.is_temporary() {
+        return Err(ActionError::Refused(format!(
+            "snapshot {id} {lack}: use another, or write it out with `swell snapshot export`, add that directory, and \
+             import it"
+        )));
+    }
+    let remedy = match log.parent().filter(|above| !above.as_os_str().is_empty()) {
+        Some(above) => {
+            format!("if the source is what belongs in {0}, import it with `--folder {0}`", above.display())
+        }
+        None => "the source must have that directory at its top".to_owned(),
+    };
+    Err(ActionError::Refused(format!("the imported state {lack}, and nothing was replaced: {remedy}")))
 }
 
 /// Restores a snapshot on a machine that has no version yet. What it replaces is saved first.

@@ -70,6 +70,14 @@ impl<'a> State<'a> {
         if purpose == Purpose::Attempt {
             // Find any damage now, while the service still runs.
             self.verify(id).await?.map_err(|error| missing(error.to_string()))?;
+            let snapshots = self.installed.snapshots();
+            if blocking(move || snapshots.get(id)).await??.left_out.is_some() {
+                return Err(missing(format!(
+                    "snapshot {id} is incomplete; to take it anyway, deploy that version again, and run \
+                     `swell snapshot restore {} {id} --accept lost-data` on this machine",
+                    self.installed.name()
+                )));
+            }
         }
         Ok(Some(id))
     }

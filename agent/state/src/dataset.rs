@@ -135,6 +135,11 @@ impl DatasetRecord {
         Files::Recorded
     }
 
+    /// Whether `state.log` was there when the directories were marked.
+    pub fn has_had_log(&self) -> bool {
+        self.log.is_some()
+    }
+
     /// Marks the directories as they are now. The record must be written afterwards. `random` is needed only once.
     pub fn mark(&mut self, directories: &Directories, random: u64) -> io::Result<()> {
         if self.token == 0 {

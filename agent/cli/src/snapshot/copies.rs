@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, owner_of};
 use crate::daemon::Daemon;
 use crate::datasets::claims_for;
+use crate::incomplete;
 use crate::members::{describe_members, find, members_of};
 
 /// Fetches a copy from other members, and stores it here as a snapshot
@@ -149,6 +150,8 @@ pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput
     let Current { point: found, is_undone } = current_copy(&copies, &claims).ok_or_else(|| {
         Problem::not_found(&what, "no member that answers keeps such a copy", "see `swell snapshot copies`")
     })?;
+    // A machine that waits for this state restores it at once.
+    incomplete::check_copy(&what, &found.copy.head, context)?;
     let order = args.recovery.key(context).order(found, &agent_node)?;
     let _spinner = spinner("fetching", context.screen);
     let id: u64 =

@@ -20,7 +20,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
-use groundswell_terminal::screen::{CommandOutput, Screen, table};
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
@@ -32,7 +32,9 @@ use crate::backups::{Place, SavedCopies};
 use crate::context::Context;
 use crate::copies::RecoveryArgs;
 use crate::daemon::Daemon;
+use crate::incomplete;
 use crate::members::Machine;
+use crate::risks::Risk;
 use crate::saving::wait_for_one;
 
 /// Snapshots, restores, imports and exports a component's state
@@ -41,7 +43,7 @@ pub enum SnapshotVerb {
     List(ListArgs),
     /// Creates a snapshot that is kept until it is removed
     #[command(after_help = "The service is frozen for a moment. If it cannot be, and has no backup hook,
-it is stopped instead.
+it is stopped instead. Exits with 1 if the snapshot is incomplete.
 
 EXAMPLES:
   swell snapshot create db")]
@@ -126,10 +128,7 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
         SnapshotVerb::Fetch(args) => copies::fetch(&args, context),
         SnapshotVerb::Import(args) => transfer::import(&args, context),
         SnapshotVerb::Export(args) => transfer::export(&args, context),
-        SnapshotVerb::Create(target) => {
-            let outcome = act(&target.component, &Action::Snapshot, "making a snapshot", context)?;
-            Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
-        }
+        SnapshotVerb::Create(target) => create(&target.component, context),
         SnapshotVerb::Verify { target, id } => verify(&target.component, id, context),
         SnapshotVerb::Restore(args) => match args.id {
             Some(id) => restore_by_id(&args.state.component, id, args.yes, context),
@@ -137,6 +136,21 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
         },
         SnapshotVerb::Remove { target, id, force } => remove(&target.component, id, force, context),
     }
+}
+
+fn create(component: &ComponentName, context: &Context) -> Result<CommandOutput, CliError> {
+    let outcome = act(component, &Action::Snapshot, "making a snapshot", context)?;
+    let mut text = format!("{}\n", outcome.what);
+    let mut report = json!(outcome);
+    let lacks = match outcome.snapshot {
+        Some(id) => find(&context.machine_daemon()?, component, id)?.snapshot.left_out,
+        None => None,
+    };
+    let Some(lacks) = lacks else { return Ok(CommandOutput::new(text, &report)) };
+
+    text += &context.screen.bad(&format!("incomplete: it lacks {}\n", literal(&lacks)));
+    report["left_out"] = json!(lacks);
+    Ok(CommandOutput::new(text, &report).with_success(context.accepts(Risk::LostData)))
 }
 
 fn list(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -190,12 +204,18 @@ fn list_on_machine(
         listed.extend(views.into_iter().map(|view| ListedSnapshot { component: component.clone(), view }));
     }
 
-    let text = if listed.is_empty() {
+    let mut text = if listed.is_empty() {
         "no snapshots; a component with state gets them on its schedule and at updates\n".to_owned()
     } else {
         let rows: Vec<_> = listed.iter().map(|snapshot| row(snapshot, names)).collect();
         table(screen, ["COMPONENT", "ID", "VERSION", "MADE", "SIZE", "ADDED", "REASON"], &rows)
     };
+    for ListedSnapshot { component, view } in &listed {
+        if let Some(lacks) = &view.snapshot.left_out {
+            let id = view.snapshot.id;
+            text += &screen.warn(&format!("snapshot {id} of {component} lacks {}\n", literal(lacks)));
+        }
+    }
     Ok(CommandOutput::new(text, &json!({ "snapshots": listed })))
 }
 
@@ -262,6 +282,14 @@ fn restore_by_id(
 ) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
     let snapshot = find(&daemon, component, id)?.snapshot;
+    if let Some(lacks) = &snapshot.left_out {
+        incomplete::refuse(
+            &format!("cannot restore {component}"),
+            &format!("snapshot {id}"),
+            lacks,
+            context,
+        )?;
+    }
     let status = daemon.status()?.node;
     let machine = Machine::of(status.node, &context.names().with_names_in(&status));
     if !yes {

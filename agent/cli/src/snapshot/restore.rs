@@ -41,6 +41,7 @@ use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, RecoveryKey, undone};
 use crate::daemon::Daemon;
+use crate::incomplete;
 use crate::last_lines::{LineReader, ready_keys};
 use crate::members::Machine;
 use crate::orders::call_error_with_name;
@@ -149,6 +150,7 @@ pub(super) fn to_time(args: &RestoreArgs, context: &Context) -> Result<CommandOu
         restore.refuse_undone(point)?;
     }
     restore.refuse_ambiguous_time(point)?;
+    restore.refuse_incomplete(point)?;
     if let Some(path) = &args.to {
         return restore.write_out(point, path);
     }
@@ -215,6 +217,32 @@ impl Restore<'_> {
             self.args.state.component
         );
         Err(CliError::new(Code::Refused, &self.what, why, todo))
+    }
+
+    fn refuse_incomplete(&self, point: &Point) -> Result<(), Problem> {
+        if !point.is_incomplete {
+            return Ok(());
+        }
+        let subject = format!("the restore point from {}", describe_time(point.made.unix_ms));
+        let lacks = self.find_gap(point);
+        incomplete::refuse(
+            &self.what,
+            &subject,
+            lacks.as_deref().unwrap_or(incomplete::UNNAMED),
+            self.context,
+        )
+    }
+
+    /// Returns what a point lacks, if it is a snapshot on the agent's own machine, or its owner's latest copy.
+    fn find_gap(&self, point: &Point) -> Option<String> {
+        let component = &self.args.state.component;
+        let unix_ms = point.made.unix_ms;
+        if point.owner != self.points.status.node.node {
+            let (lacks, copied_ms) = incomplete::latest_gap(self.daemon, point.owner, component)?;
+            return (copied_ms == unix_ms).then_some(lacks);
+        }
+        let views = self.daemon.request(async |client| client.snapshots(component).await).ok()?;
+        views.into_iter().find(|view| view.snapshot.unix_ms == unix_ms)?.snapshot.left_out
     }
 
     /// Whoever asks for the present must not get a mistake back that a restore has undone.
@@ -370,6 +398,9 @@ impl Restore<'_> {
             let why = "no log reaches that time, since the data was lost, moved or restored before its next restore point";
             return Err(CliError::new(Code::NotFound, &self.what, why, way_out));
         };
+        if let LogSource::Point(later) = &log {
+            self.refuse_incomplete(later)?;
+        }
         let state = format!("{}, replayed up to {}", self.describe(base), timestamp(unix_ms));
         let keys = self.confirm(&state)?;
 

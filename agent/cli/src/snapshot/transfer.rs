@@ -33,6 +33,7 @@ use super::source::Source;
 use crate::context::Context;
 use crate::copies::RecoveryArgs;
 use crate::daemon::Daemon;
+use crate::incomplete;
 use crate::local_bundle::LocalBundleArgs;
 use crate::members::{Machine, find, list};
 use crate::orders::call_error_with_name;
@@ -167,9 +168,15 @@ pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<CommandOutp
     Ok(CommandOutput::new(text, &contents))
 }
 
+/// Returns what the snapshot itself lacks. All else that an export lacks is a directory, named by its absolute path.
+fn gap_in(contents: &Contents) -> Option<&String> {
+    contents.lacks.iter().find(|lack| !lack.starts_with('/'))
+}
+
 pub(super) fn note_lacks(contents: &Contents) {
-    for folder in &contents.lacks {
-        prompt::print_note(&format!("this lacks {}; export that with --folder", literal(folder)));
+    for lack in &contents.lacks {
+        let remedy = if gap_in(contents) == Some(lack) { "" } else { "; export that with --folder" };
+        prompt::print_note(&format!("this lacks {}{remedy}", literal(lack)));
     }
 }
 
@@ -255,6 +262,9 @@ impl<'a> Transfer<'a> {
             let _spinner = spinner("preparing the snapshot", context.screen);
             self.order::<Contents>(TarStep::Export { snapshot }, &[recovery_key])?
         };
+        if let Some(lacks) = gap_in(&contents) {
+            incomplete::refuse(&self.what, "its snapshot", lacks, context)?;
+        }
         note_lacks(&contents);
         self.download(destination, contents.bytes, context)?;
         Ok(contents)

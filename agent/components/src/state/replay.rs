@@ -105,6 +105,15 @@ impl State<'_> {
         if !is_between || !Made::from(&later).continues(Made::from(&base)) {
             return Err(WorkError::Failed(format!("no log leads from snapshot {id} to that time")));
         }
+        // The operator's command has seen every snapshot but this new one, and has asked for consent to any gap.
+        if replay.log_from.is_none()
+            && base.left_out.is_none()
+            && let Some(lacks) = &later.left_out
+        {
+            return Err(WorkError::Failed(format!(
+                "the log is that of the present state, whose snapshot is incomplete: it lacks {lacks}"
+            )));
+        }
         Ok(Span { base, later })
     }
 

@@ -66,7 +66,7 @@ pub(crate) use export::Export;
 pub(crate) use folder::state_names;
 pub use groundswell_api::snapshots::{Reason, SetAside, Snapshot};
 pub(crate) use import::Foreign;
-use index::{Part, Record};
+use index::{Kind, Part, Record};
 pub use limits::Limits;
 pub use migrations::pinned_by_migrations;
 pub use tar_files::Place;
@@ -219,6 +219,31 @@ impl Snapshots {
             }
         }
         Ok(folders)
+    }
+
+    /// Whether restoring it would leave no directory at this absolute path. What it does not replace stays as it is,
+    /// and a link may lead to one.
+    pub fn removes(&self, id: u64, folder: &Path) -> Result<bool, SnapshotError> {
+        let mut root = PathBuf::new();
+        let mut is_replaced = false;
+        for record in index::read(self, id)? {
+            let is_kept = match record? {
+                Record::Root { path, attributes } => {
+                    root = self.data.join(index::to_path(&path));
+                    is_replaced |= folder.starts_with(&root);
+                    attributes.is_some() && root.starts_with(folder)
+                }
+                Record::Entry { path, kind: Kind::Folder, .. } => root.join(index::to_path(&path)) == folder,
+                Record::Entry { path, kind: Kind::Symlink { .. }, .. } | Record::Excluded { path } => {
+                    folder.starts_with(root.join(index::to_path(&path)))
+                }
+                _ => false,
+            };
+            if is_kept {
+                return Ok(false);
+            }
+        }
+        Ok(is_replaced)
     }
 
     /// Returns how many bytes a restore writes. Neither holes nor reflinks take space.

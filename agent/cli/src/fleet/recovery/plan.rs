@@ -36,6 +36,7 @@ use crate::backups::{copy_error, timestamp};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryKey, undone};
 use crate::fleet::editor::{Applicant, Editor};
+use crate::incomplete;
 use crate::members::{Machine, fingerprint};
 use crate::risks::Risk;
 
@@ -256,19 +257,23 @@ impl Plan {
         Ok(())
     }
 
-    /// Refuses to bring back what a restore has undone, unless the operator accepts that.
+    /// Refuses an incomplete copy, and one that brings back what a restore has undone, unless the operator accepts that.
     pub(super) fn check_current(&self, context: &Context) -> Result<(), Problem> {
         if context.accepts(Risk::LostData) {
             return Ok(());
         }
         for (lost, _) in &self.replaced {
+            let what = format!("cannot replace {}", lost.named);
+            for found in &lost.state {
+                incomplete::check_copy(&what, &found.copy.head, context)?;
+            }
             let Some(head) = lost.undone.first() else { continue };
             let why = undone(&head.component, &timestamp(head.unix_ms).to_string());
             let todo = format!(
                 "bring back that machine or the members with its copies, or take that copy anyway with {}",
                 Risk::LostData
             );
-            return Err(Problem::refused(format!("cannot replace {}", lost.named), why, todo));
+            return Err(Problem::refused(what, why, todo));
         }
         Ok(())
     }

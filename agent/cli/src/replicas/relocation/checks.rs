@@ -21,6 +21,7 @@ use crate::catalog::model::present_releases;
 use crate::catalog::{definition_of, rollouts_of};
 use crate::copies::undone;
 use crate::datasets::Datasets;
+use crate::incomplete;
 use crate::members::may_answer;
 use crate::replicas::homes::{all_holders, volume_owners};
 use crate::replicas::offers_of;
@@ -251,6 +252,7 @@ impl Relocation<'_> {
             let todo = format!("bring {from} back, or take that copy anyway with {}", Risk::LostData);
             return Err(request.refusal(&undone(one.name(), &time), &todo));
         }
+        incomplete::check_copy(&request.what, &found.copy.head, request.context)?;
         Ok(Cargo::Copy(Box::new(found)))
     }
 

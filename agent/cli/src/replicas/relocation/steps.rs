@@ -16,14 +16,17 @@ use groundswell_state::copies::holders_for;
 use groundswell_state::restore_points::{Current, current_copy};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::literal;
 
 use super::party::Bound;
 use super::{Cargo, POLL_INTERVAL, Relocation, Request, SILENCE_TIMEOUT, names, poll};
 use crate::copies::{FoundCopy, Survey};
+use crate::incomplete;
 use crate::members::Machine;
 use crate::orders;
 use crate::replicas::directive::DirectiveRequest;
 use crate::replicas::homes::definition_of_group;
+use crate::risks::Risk;
 
 const HOLDERS_ASKED: usize = 16;
 /// A problem that its machine shows for so long is not that of an earlier copy.
@@ -39,6 +42,7 @@ impl Relocation<'_> {
         let mut stopped = Vec::new();
         if cargos.iter().any(|cargo| matches!(cargo, Cargo::Live)) {
             self.wait_for_trials()?;
+            self.check_known_gaps(cargos)?;
             self.unpack_ahead(cargos)?;
             // One that has no version there yet cannot be stopped, and writes nothing.
             let report = self.report_of_source()?;
@@ -49,6 +53,40 @@ impl Relocation<'_> {
             error.todo += &self.recover(&stopped, cargos);
             error
         })
+    }
+
+    /// Spares the service a stop if its last copy was incomplete. A new snapshot decides, since the cause may have gone.
+    fn check_known_gaps(&self, cargos: &[Cargo]) -> Result<(), CliError> {
+        let daemon = self.request.agent.daemon;
+        for (one, _) in self.party.iter().zip(cargos).filter(|(_, cargo)| matches!(cargo, Cargo::Live)) {
+            if !self.request.context.accepts(Risk::LostData)
+                && incomplete::latest_gap(daemon, self.from.node, one.name()).is_some()
+            {
+                self.save(one.name())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if data would stay behind on the old machine, since its snapshot of that time lacks it.
+    fn refuse_incomplete(&self, component: &ComponentName, unix_ms: u64) -> Result<(), CliError> {
+        let Request { context, agent, what, .. } = self.request;
+        if context.accepts(Risk::LostData) {
+            return Ok(());
+        }
+        let from = &self.from;
+        let ask = || agent.daemon.ask(from.node, &request::Snapshots { component: component.clone() });
+        let answer = poll(SILENCE_TIMEOUT, || ask().ok()).map_or_else(ask, Ok);
+        let all = answer.map_err(|error| orders::call_error_with_name(what, &error, &from.to_string()))?;
+        if !all.iter().any(|snapshot| snapshot.unix_ms == unix_ms && snapshot.left_out.is_some()) {
+            return Ok(());
+        }
+
+        let gap = incomplete::latest_gap(agent.daemon, from.node, component);
+        let lacks = gap.map_or_else(|| incomplete::UNNAMED.to_owned(), |(lacks, _)| literal(&lacks));
+        let why = format!("the snapshot of {component} on {from} is incomplete: it lacks {lacks}");
+        let todo = format!("fix that, or leave that part behind with {}", Risk::LostData);
+        Err(self.request.refusal(&why, &todo))
     }
 
     /// Has a standby do most of its restore while the service still runs.
@@ -116,7 +154,7 @@ impl Relocation<'_> {
         Ok(times)
     }
 
-    /// Returns the time of a new snapshot.
+    /// Returns the time of a new snapshot that may be moved.
     fn save(&self, component: &ComponentName) -> Result<u64, CliError> {
         let label = format!("saving the state of {component}");
         let Some(snapshot_ms) = self.act_on_source(component, Action::Snapshot, &label)?.snapshot_unix_ms
@@ -125,6 +163,7 @@ impl Relocation<'_> {
             return Err(self.request.refusal(&why, "check `swell snapshot list` there, and try again"));
         };
 
+        self.refuse_incomplete(component, snapshot_ms)?;
         Ok(snapshot_ms)
     }
 
