@@ -9,12 +9,14 @@
 //! | `room` | whether the disks can take an upgrade |
 //! | [`installer`] | runs apt in a unit that outlives the agent |
 //! | [`units`] | what systemd says of the system's services |
-//! | [`restarts`] | what still uses replaced files, and whether that takes a reboot |
+//! | `outdated` | which processes still run replaced code |
+//! | [`restarts`] | restarts their services, or finds that it takes a reboot |
 
 pub mod apt;
 mod apt_output;
 pub mod installer;
 mod kernels;
+mod outdated;
 pub mod restarts;
 mod room;
 mod sources;

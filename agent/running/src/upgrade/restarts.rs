@@ -1,17 +1,17 @@
-//! Finds the system's services that still use replaced files, and whether only a reboot renews them.
+//! Restarts the system's services that still run replaced code, and finds whether only a reboot renews them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
-use groundswell_storage::listing::paths_in;
-use rustix::process::Pid;
+use tokio::time::{Instant, sleep};
 
+use super::outdated::{self, Process, changed_since_boot};
 use super::room::{boot_files, dpkg_records};
 use super::units::{self, LEFT_ALONE, Unit, is_among};
 use super::{UpgradeError, run};
-use crate::service::proc;
 use crate::service::tool::{QUICK, SLOW};
 
 /// The distribution's packages create this file to ask for a reboot.
@@ -31,6 +31,24 @@ const RENEWED_BY_REBOOT: [&str; 11] = [
     "lightdm",
     "sddm",
 ];
+/// What a unit whose name begins like this leaves running at a restart is somebody's session, job or container.
+const HOSTS: [&str; 12] = [
+    "ssh",
+    "dropbear",
+    "xrdp",
+    "cron",
+    "atd",
+    "containerd",
+    "docker",
+    "podman",
+    "crio",
+    "k3s",
+    "rke2",
+    "nomad",
+];
+/// A worker gets so long to follow the main process of its service.
+const WORKERS_END_TIME: Duration = Duration::from_secs(15);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Says why the machine needs a reboot.
 pub async fn reason_to_reboot() -> Option<String> {
@@ -43,8 +61,9 @@ pub async fn reason_to_reboot() -> Option<String> {
     if Path::new(REBOOT_FLAG).exists() {
         return Some("a package asks for it".to_owned());
     }
-    let needs_reboot = |unit: &Unit| unit.refuses_restart || is_among(&unit.name, &RENEWED_BY_REBOOT);
-    let unit = outdated_services().await.ok()?.into_iter().find(needs_reboot)?;
+    let needs_reboot = |unit: &&Unit| unit.refuses_restart || is_among(&unit.name, &RENEWED_BY_REBOOT);
+    let outdated = Outdated::find().await.ok()?;
+    let unit = outdated.services.iter().find(needs_reboot)?;
     Some(format!("{} uses replaced files", unit.name))
 }
 
@@ -60,56 +79,98 @@ fn has_new_kernel() -> bool {
 
 /// The processor loads microcode at boot, and Debian's packages do not create the flag.
 fn has_new_microcode() -> bool {
-    let Some(uptime) = proc::age(Pid::INIT) else { return false };
-    let records = MICROCODE.iter().flat_map(|package| dpkg_records(package, &["list"]));
-    let mut ages = records.filter_map(|path| fs::metadata(path).ok()?.modified().ok()?.elapsed().ok());
-    ages.any(|age| age < uptime)
+    let mut records = MICROCODE.iter().flat_map(|package| dpkg_records(package, &["list"]));
+    records.any(|path| changed_since_boot(&path).is_some())
 }
 
-/// A timer's job is left to finish. Its next run has the new files.
-async fn outdated_services() -> Result<Vec<Unit>, UpgradeError> {
-    let mut found = units::describe(&Vec::from_iter(outdated_units().await)).await?;
-    found.retain(|unit| unit.is_active && !unit.is_job_of_timer);
-    Ok(found)
+/// What runs replaced code.
+struct Outdated {
+    /// The services that a restart should renew, and their outdated processes.
+    services: Vec<Unit>,
+    due: Vec<Process>,
+    spared: Vec<Process>,
 }
 
-async fn outdated_units() -> BTreeSet<String> {
-    let search = || {
-        let mut units = BTreeSet::new();
-        for process in paths_in(Path::new("/proc")) {
-            let groups = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
-            let Some(unit) = unit_in(&groups).filter(|unit| !is_among(unit, &LEFT_ALONE)) else { continue };
-            let maps = fs::read(process.join("maps")).unwrap_or_default();
-            if String::from_utf8_lossy(&maps).lines().any(is_replaced_code) {
-                units.insert(unit.to_owned());
+impl Outdated {
+    async fn find() -> Result<Self, UpgradeError> {
+        let search = tokio::task::spawn_blocking(outdated::processes).await;
+        let processes = search.map_err(|error| UpgradeError::Tool(error.to_string()))?;
+        let of_services = processes.iter().filter(|process| process.is_of_system_service);
+        let names = BTreeSet::from_iter(of_services.map(|process| process.unit.clone()));
+        let services = units::describe(&Vec::from_iter(names)).await?;
+        Ok(Self::sort(processes, services))
+    }
+
+    fn sort(processes: Vec<Process>, mut services: Vec<Unit>) -> Self {
+        let (mut due, mut spared) = (Vec::new(), Vec::new());
+        for process in processes {
+            let service =
+                services.iter().find(|unit| process.is_of_system_service && unit.name == process.unit);
+            let is_main = service.is_some_and(|unit| unit.main_pid == Some(process.pid));
+            // A container has files of its own.
+            if process.is_contained && !is_main {
+                continue;
+            }
+            if service.is_some_and(|unit| !is_spared(unit, is_main)) {
+                due.push(process);
+            } else {
+                spared.push(process);
             }
         }
-        units
-    };
-    tokio::task::spawn_blocking(search).await.unwrap_or_default()
+        services.retain(|unit| due.iter().any(|process| process.unit == unit.name));
+        Self { services, due, spared }
+    }
 }
 
-/// Finds a process's system service in its control groups.
-fn unit_in(groups: &str) -> Option<&str> {
-    let (_, path) = groups.lines().find_map(|line| line.split_once(":/system.slice/"))?;
-    path.split('/').find(|name| !name.ends_with(".slice")).filter(|name| name.ends_with(".service"))
+/// Whether a process of this service is somebody's work, which is left to finish. A timer's next job has the new files.
+fn is_spared(unit: &Unit, is_main: bool) -> bool {
+    let is_guest = !is_main && unit.spares_children && is_among(&unit.name, &HOSTS);
+    is_guest || !unit.is_active || unit.is_job_of_timer || is_among(&unit.name, &LEFT_ALONE)
 }
 
-fn is_replaced_code(mapping: &str) -> bool {
-    let words = Vec::from_iter(mapping.split_whitespace());
-    let [_, permissions, _, _, _, path, .., "(deleted)"] = words[..] else { return false };
-    permissions.contains('x') && is_among(path, &["/usr/", "/lib", "/bin/", "/sbin/", "/opt/"])
+/// What has come of the restarts.
+pub struct Restarts {
+    pub restarted: Vec<String>,
+    /// The sessions, jobs and the like that keep replaced code, each with one of its processes.
+    pub spared: Vec<String>,
+    /// Why only a reboot renews the rest.
+    pub reason_to_reboot: Option<String>,
 }
 
-/// Restarts the services that use replaced files, and returns their names.
-pub async fn restart_outdated() -> Result<Vec<String>, UpgradeError> {
-    let names = Vec::from_iter(outdated_services().await?.into_iter().map(|unit| unit.name));
-    if !names.is_empty() {
+/// Restarts the services that run replaced code, and looks whether that has helped.
+pub async fn restart_outdated() -> Result<Restarts, UpgradeError> {
+    let before = Outdated::find().await?;
+    let restarted = Vec::from_iter(before.services.iter().map(|unit| unit.name.clone()));
+    if !restarted.is_empty() {
         // Not every package tells systemd that it has changed a unit.
         run(&["systemctl", "daemon-reload"], &[], SLOW).await?;
-        run(&["systemctl", "try-restart", "--"], &names, SLOW).await?;
+        run(&["systemctl", "try-restart", "--"], &restarted, SLOW).await?;
     }
-    Ok(names)
+
+    let deadline = Instant::now() + WORKERS_END_TIME;
+    loop {
+        let after = Outdated::find().await?;
+        // A new process that maps a deleted file has deleted it itself, and would do so after a reboot too.
+        let survivor = after.due.iter().find(|process| before.due.iter().any(|old| old.pid == process.pid));
+        if survivor.is_none() || Instant::now() >= deadline {
+            let reason_to_reboot =
+                survivor.map(|process| format!("{} runs replaced code after its restart", describe(process)));
+            return Ok(Restarts { restarted, spared: describe_units(&after.spared), reason_to_reboot });
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+fn describe_units(processes: &[Process]) -> Vec<String> {
+    let mut units = BTreeMap::new();
+    for process in processes {
+        units.entry(&process.unit).or_insert_with(|| describe(process));
+    }
+    units.into_values().collect()
+}
+
+fn describe(process: &Process) -> String {
+    format!("{} (process {})", process.unit, process.pid.as_raw_nonzero())
 }
 
 /// Fails while a program has asked logind to block shutdowns. Without logind, none can.
@@ -129,20 +190,54 @@ pub async fn reboot() -> Result<(), UpgradeError> {
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::Pid;
+
     use super::*;
 
-    #[test]
-    fn only_replaced_code_of_a_system_service_counts() {
-        assert_eq!(
-            unit_in("1:cpu:/\n0::/system.slice/system-db.slice/db@1.service/main"),
-            Some("db@1.service")
-        );
-        assert_eq!(unit_in("0::/system.slice/docker-1f.scope/system.slice/ssh.service"), None);
-        assert_eq!(unit_in("0::/user.slice/user-0.slice/user@0.service"), None);
+    fn process(pid: i32, unit: &str) -> Process {
+        let pid = Pid::from_raw(pid).expect("a positive id");
+        Process {
+            pid,
+            unit: unit.to_owned(),
+            is_of_system_service: unit.ends_with(".service"),
+            is_contained: false,
+        }
+    }
 
-        assert!(is_replaced_code("7f-8f r-xp 0 fe:00 12    /usr/lib/libssl.so.3 (deleted)"));
-        assert!(!is_replaced_code("7f-8f r-xp 0 fe:00 12    /usr/lib/libssl.so.3"));
-        assert!(!is_replaced_code("7f-8f r--p 0 fe:00 12    /usr/lib/locale/locale-archive (deleted)"));
-        assert!(!is_replaced_code("7f-8f r-xs 0 00:01 12    /memfd:jit (deleted)"));
+    fn service(name: &str, more: &str) -> Unit {
+        Unit::parse(&format!("Id={name}\nActiveState=active\nMainPID=10\nKillMode=process\n{more}"))
+    }
+
+    #[test]
+    fn a_worker_is_renewed_but_sessions_and_jobs_are_only_named() {
+        let services = vec![
+            service("queue.service", ""),
+            service("ssh.service", ""),
+            service("backup.service", "TriggeredBy=backup.timer"),
+        ];
+        let processes = vec![
+            process(11, "queue.service"),
+            process(12, "ssh.service"),
+            process(13, "ssh.service"),
+            process(14, "backup.service"),
+            process(15, "session-1.scope"),
+        ];
+        let outdated = Outdated::sort(processes, services);
+        assert_eq!(
+            Vec::from_iter(outdated.services.iter().map(|unit| unit.name.as_str())),
+            ["queue.service"]
+        );
+        assert_eq!(
+            describe_units(&outdated.spared),
+            ["backup.service (process 14)", "session-1.scope (process 15)", "ssh.service (process 12)"]
+        );
+    }
+
+    #[test]
+    fn a_host_is_restarted_for_its_main_process_and_never_for_a_container() {
+        let sort = |process| Outdated::sort(vec![process], vec![service("containerd.service", "")]);
+        assert_eq!(sort(process(10, "containerd.service")).services.len(), 1);
+        let contained = sort(Process { is_contained: true, ..process(11, "containerd.service") });
+        assert!(contained.services.is_empty() && contained.spared.is_empty());
     }
 }

@@ -9,6 +9,7 @@ use groundswell_storage::listing::paths_in;
 use super::UpgradeError;
 use super::kernels::IMAGE;
 
+pub(super) const DPKG_RECORDS: &str = "/var/lib/dpkg/info";
 const MIB: u64 = 1 << 20;
 /// dpkg keeps a package's old files until it has unpacked the new ones.
 const UNPACKING_BYTES: u64 = 200 * MIB;
@@ -66,7 +67,7 @@ fn writes_to_boot(package: &str) -> bool {
 
 /// Returns dpkg's files on an installed package, which may have an architecture in their names.
 pub(super) fn dpkg_records(package: &str, kinds: &[&str]) -> Vec<PathBuf> {
-    let mut paths = paths_in(Path::new("/var/lib/dpkg/info"));
+    let mut paths = paths_in(Path::new(DPKG_RECORDS));
     paths.retain(|path| {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         let Some((owner, kind)) = file.rsplit_once('.') else { return false };

@@ -2,22 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use rustix::process::Pid;
+
 use super::{UpgradeError, run};
 use crate::service::tool::QUICK;
 
-const PROPERTIES: &str =
-    "--property=Id,ActiveState,SubState,UnitFileState,TriggeredBy,RefuseManualStart,RefuseManualStop";
-/// The agent restarts its own units, and its package restarts it. The others may hold somebody's work.
-pub(super) const LEFT_ALONE: [&str; 8] = [
-    "swell-",
-    "groundswell",
-    "getty@",
-    "serial-getty@",
-    "console-getty",
-    "container-getty@",
-    "run-",
-    "rc-local",
-];
+const PROPERTIES: &str = "--property=Id,ActiveState,SubState,UnitFileState,TriggeredBy,RefuseManualStart,\
+                          RefuseManualStop,MainPID,KillMode";
+/// The agent restarts its own units, and its package restarts it.
+pub(super) const OWN: [&str; 2] = ["swell-", "groundswell"];
+/// These may hold somebody's work.
+pub(super) const LEFT_ALONE: [&str; 8] =
+    ["getty@", "serial-getty@", "console-getty", "container-getty@", "ssh@", "sshd@", "run-", "rc-local"];
 
 pub(super) fn is_among(unit: &str, beginnings: &[&str]) -> bool {
     beginnings.iter().any(|beginning| unit.starts_with(beginning))
@@ -32,11 +28,14 @@ pub struct Unit {
     pub is_left_stopped: bool,
     pub(super) is_job_of_timer: bool,
     pub(super) refuses_restart: bool,
+    pub(super) main_pid: Option<Pid>,
+    /// systemd ends no other process than the main one.
+    pub(super) spares_children: bool,
 }
 
 impl Unit {
     /// Reads one paragraph of `systemctl show`.
-    fn parse(paragraph: &str) -> Self {
+    pub(super) fn parse(paragraph: &str) -> Self {
         let fields = BTreeMap::from_iter(paragraph.lines().filter_map(|line| line.split_once('=')));
         let field = |key| fields.get(key).copied().unwrap_or_default();
         let is_always_wanted = field("UnitFileState") == "enabled" && field("TriggeredBy").is_empty();
@@ -47,6 +46,8 @@ impl Unit {
             is_left_stopped: is_always_wanted && field("ActiveState") == "inactive",
             is_job_of_timer: field("TriggeredBy").split(' ').any(|trigger| trigger.ends_with(".timer")),
             refuses_restart: field("RefuseManualStart") == "yes" || field("RefuseManualStop") == "yes",
+            main_pid: field("MainPID").parse().ok().and_then(Pid::from_raw),
+            spares_children: matches!(field("KillMode"), "process" | "none"),
         }
     }
 }
@@ -66,7 +67,10 @@ pub async fn running() -> Result<Vec<String>, UpgradeError> {
         ["systemctl", "list-units", "--type=service", "--plain", "--no-legend", "--full", "--state=running"];
     let table = run(&words, &[], QUICK).await?;
     let units = table.lines().filter_map(|line| line.split_whitespace().next());
-    Ok(units.filter(|unit| !is_among(unit, &LEFT_ALONE)).map(str::to_owned).collect())
+    Ok(units
+        .filter(|unit| !is_among(unit, &OWN) && !is_among(unit, &LEFT_ALONE))
+        .map(str::to_owned)
+        .collect())
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ const RETRIAL_AFTER: [Duration; 3] = [RECOVERY_TIME, Duration::from_secs(600), D
 /// A rule takes two minutes to fire.
 const RETRIAL_TIME: Duration = Duration::from_secs(180);
 const INSTALL_STARTS_MAX: u32 = 3;
+const SPARED_SHOWN: usize = 10;
 
 fn installer(site: &Site<'_>) -> Installer {
     Installer::within(&site.installed().service_folder())
@@ -389,18 +390,29 @@ async fn inquire(site: &Site<'_>, harm: &Harm) -> Circumstances {
 async fn restart(site: &mut Site<'_>, record: &UpgradeRecord) -> Next {
     let asked = record.must_reboot.then(|| "the release asks for it".to_owned());
     if let Some(why) = restarts::reason_to_reboot().await.or(asked) {
-        site.note(ServiceStep::Switch, format!("rebooting, since {why}")).await;
-        return Ok(Some(UpgradeStep::Rebooting));
+        return decide_to_reboot(site, &why).await;
     }
 
     site.installed().outbox().show_activity("the machine's services are restarting".to_owned());
     stop_services(site.installed().statuses(), patience(record)).await.map_err(|error| error.to_string())?;
-    let units = restarts::restart_outdated().await.map_err(|error| error.to_string())?;
-    if !units.is_empty() {
-        site.note(ServiceStep::Hook, format!("restarted {}", units.join(", "))).await;
+    let outcome = restarts::restart_outdated().await.map_err(|error| error.to_string())?;
+    if !outcome.restarted.is_empty() {
+        site.note(ServiceStep::Hook, format!("restarted {}", outcome.restarted.join(", "))).await;
+    }
+    if let Some(why) = outcome.reason_to_reboot {
+        return decide_to_reboot(site, &why).await;
+    }
+    if !outcome.spared.is_empty() {
+        let spared = truncated_list(&outcome.spared, SPARED_SHOWN);
+        site.note(ServiceStep::Hook, format!("these keep replaced code until they end: {spared}")).await;
     }
     start_services(site.installed().statuses()).await;
     Ok(Some(UpgradeStep::Starting))
+}
+
+async fn decide_to_reboot(site: &mut Site<'_>, why: &str) -> Next {
+    site.note(ServiceStep::Switch, format!("rebooting, since {why}")).await;
+    Ok(Some(UpgradeStep::Rebooting))
 }
 
 /// Healing may have stopped what an earlier upgrade has broken, or have put an older version in its place.
