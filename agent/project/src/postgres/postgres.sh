@@ -259,6 +259,13 @@ serve() {
     mark=$(dirname "$PGDATA")/.had-cluster
     if [ ! -d "$PGDATA" ]; then
         [ ! -e "$mark" ] || fail "$PGDATA is gone: restore an earlier snapshot, or delete $mark to start empty"
+        # Before the first release, the agent cannot know that an import has put a cluster in the wrong place.
+        for stray in "${PGDATA%/*}/PG_VERSION" "${PGDATA%/*}"/*/PG_VERSION; do
+            if [ -e "$stray" ] && [ "$stray" != "$PGDATA.new/PG_VERSION" ]; then
+                fail "there is a cluster in ${stray%/*}, and none in $PGDATA" \
+                    "import its contents with \`--folder cluster\`, or for a container with \`--folder volumes/data/cluster\`"
+            fi
+        done
         create_cluster
     fi
     touch "$mark"
