@@ -25,6 +25,19 @@ tests:
           - {labels: '{alertname="GroundswellAgentIsolated",instance="a"}', value: 1}
           - {labels: '{alertname="GroundswellClockWrong",node="n1",instance="a"}', value: 1}
 
+  - name: restored data stays unsaved; a copy that takes a while gives no alert
+    interval: 1m
+    input_series:
+      - {series: 'groundswell_restore_unsaved{instance="a",component="db"}', values: 1x40}
+      - {series: 'groundswell_restore_unsaved{instance="b",component="db"}', values: 1x20 0x20}
+      - {series: 'groundswell_restore_unsaved{instance="c",component="db"}', values: 0x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="GroundswellRestoreUnsaved",instance="a",component="db"}', value: 1}
+
   - name: a held rollout gives one alert for each fleet
     interval: 1m
     input_series:

@@ -160,6 +160,16 @@ groups:
           summary: A component on {{ $labels.instance }} failed or needed healing ({{ $labels.case }})
           description: Find the component in the agent's log, then read its output with `swell logs`.
 
+      - alert: GroundswellRestoreUnsaved
+        expr: groundswell_restore_unsaved == 1
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: The restored data of {{ $labels.component }} on {{ $labels.instance }} has no snapshot or no copy
+          description: >-
+            Losing that machine may undo the restore. Remove the cause that `swell status` names, and do not repeat
+            the restore.
+
       - alert: GroundswellDiskRunningOut
         expr: groundswell_running_out{what="disk"} > 0
         for: 10m
