@@ -688,6 +688,22 @@ fn a_capture_finds_every_change_among_files_at_rest() {
 }
 
 #[test]
+fn a_restore_removes_only_the_directories_that_it_replaces_and_lacks() {
+    let machine = Machine::new();
+    machine.write("db/wal/1", "");
+    machine.write("db/file", "");
+    symlink("db", machine.state.join("link")).unwrap();
+    let whole = machine.snapshot().id;
+    let part = machine.create(&["db"]).unwrap().id;
+    let removes = |id, path: &str| machine.snapshots.removes(id, &machine.state.join(path)).unwrap();
+
+    assert!(!removes(whole, "db/wal") && !removes(whole, "link/wal"));
+    assert!(removes(whole, "wal") && removes(whole, "db/file"));
+    assert!(!removes(part, "db") && !removes(part, "wal"));
+    assert!(removes(part, "db/log"));
+}
+
+#[test]
 fn a_link_to_data_outside_the_state_is_named() {
     let machine = Machine::new();
     let elsewhere = tempfile::tempdir().unwrap();

@@ -10,6 +10,7 @@ mod failover;
 mod few_links;
 mod homes;
 mod importing_state;
+mod incomplete_state;
 mod joining;
 mod limited_keys;
 mod lost_state;
