@@ -28,6 +28,8 @@ SILENCE_MS = 10_000
 # A machine that has this file skips its snapshots.
 NO_SNAPSHOTS = "/run/no-snapshots"
 BACKUP_HOOK = f'backup = ["test", "!", "-e", "{NO_SNAPSHOTS}"]'
+# The machines provide a certificate only for a password as long as a generated one.
+PASSWORD = "5" * 48
 # It takes SQL that prints one line, and returns that line or raises OSError.
 Session = Callable[[str], str]
 
@@ -141,7 +143,7 @@ class Postgres(Service):
     has_log = True
 
     def url(self, host: str) -> str:
-        return f"postgresql://shop:soak@{host}:{self.port}/shop"
+        return f"postgresql://shop:{PASSWORD}@{host}:{self.port}/shop"
 
     def create_project(self) -> None:
         self.fleet.swell("init", "db", "--use", "postgres", "--for", "shop")
