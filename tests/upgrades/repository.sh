@@ -70,6 +70,15 @@ publish_tool() {
     package_publish stable
 }
 
+# publish_scripts: `direct` and `wrapped` write their version to /run. Only the second comes with a unit, and hides its name.
+publish_scripts() {
+    package_begin scripts
+    printf '%s\n' '#!/bin/sh' "echo $version >/run/direct" 'sleep 9d' | install -D /dev/stdin package/usr/bin/direct
+    printf '%s\n' '#!/bin/sh' "echo $version >/run/wrapped" 'exec sleep 9d' | install /dev/stdin package/usr/bin/wrapped
+    printf '%s\n' '[Service]' 'ExecStart=wrapped' >package/usr/lib/systemd/system/wrapped.service
+    package_publish stable
+}
+
 # publish_kernel: a new image of 20 MB, and the metapackage that needs it. The image's name is left in $kernel.
 publish_kernel() {
     local release

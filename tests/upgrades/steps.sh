@@ -308,6 +308,39 @@ step_units() {
     catch_up_by_hand
 }
 
+# leave_child MACHINE UNIT: starts a service whose restart spares a child, which has loaded libgreeting.
+leave_child() {
+    quietly ssh "$1" "systemd-run --collect --unit $2 --property KillMode=process \
+        sh -c 'LD_PRELOAD=/usr/lib/libgreeting.so sleep 9d & exec sleep 9d'"
+}
+
+step_outdated() {
+    local name boot script
+    name=$(spare_machine)
+    boot=$(ssh "$name" cat /proc/sys/kernel/random/boot_id)
+    publish_scripts
+    within 60 ssh "$name" 'apt-get update && apt-get install --yes scripts'
+    quietly ssh "$name" 'systemd-run --collect --unit direct direct && systemctl start wrapped'
+    quietly ssh "$name" "systemd-run --scope --unit session sh -c 'LD_PRELOAD=/usr/lib/libgreeting.so sleep 9d >/dev/null 2>&1 &'"
+    leave_child "$name" ssh
+    publish_library 200
+    publish_scripts
+    exits 0 upgrade --machine "$name"
+    says "$boot" ssh "$name" cat /proc/sys/kernel/random/boot_id
+    for script in direct wrapped; do says "$version" ssh "$name" cat "/run/$script"; done
+    history_has "$name" 'restarted direct.service, greeter.service, wrapped.service'
+    has_said 'keep replaced code until they end: session.scope (process'
+    has_said 'ssh.service (process'
+
+    leave_child "$name" queue
+    publish_library 200
+    exits 0 upgrade --machine "$name"
+    quietly has_left_boot "$name" "$boot"
+    history_has "$name" 'rebooting, since queue.service'
+    says 'nothing to do' swell fleet reboot --if-needed
+    catch_up_by_hand
+}
+
 step_own() {
     local file before
     for file in "$machine_cache"/trixie/var/cache/apt/archives/systemd{,-sysv}_*.deb "$top/lb/root/groundswell.deb"; do
