@@ -99,6 +99,7 @@ deploy_services() {
 }
 
 status_has() { swell status --json | grep -F "$1"; }
+status_lacks() { swell status --json | (! grep -F "$1"); }
 balancer() { curl -sS 'http://lb:8404/;csv' | grep '^shop,web-'; }
 has_healthy_fronts() { [ "$(balancer | grep -c ',UP,')" = "$1" ]; }
 requests_to() { balancer | awk -F, -v name="$1" '$2 == name { print $8 }'; }
@@ -127,5 +128,6 @@ catch_up_by_hand() {
     local name
     for name in "${members[@]}"; do
         within 60 ssh "$name" 'apt-get update && apt-get upgrade --yes -o Dpkg::Options::=--force-confold'
+        quietly ssh "$name" systemctl try-restart greeter
     done
 }

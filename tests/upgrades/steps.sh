@@ -337,6 +337,14 @@ step_outdated() {
     exits 0 upgrade --machine "$name"
     quietly has_left_boot "$name" "$boot"
     history_has "$name" 'rebooting, since queue.service'
+
+    publish_library 200
+    within 60 ssh "$name" 'apt-get update && apt-get install --yes libgreeting'
+    within 60 status_has 'greeter.service uses replaced files'
+    says "reboot  $name" swell fleet upgrade --security --machine "$name" --dry-run
+    says "reboot  $name" swell fleet reboot --if-needed --dry-run
+    quietly ssh "$name" systemctl restart greeter
+    within 60 status_lacks 'uses replaced files'
     says 'nothing to do' swell fleet reboot --if-needed
     catch_up_by_hand
 }

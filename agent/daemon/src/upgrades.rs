@@ -59,7 +59,11 @@ impl Upgrades {
             // Without the permission, even the lists are left to the machine's owner.
             let refreshes = self.is_allowed && (Instant::now() >= refresh_at || may_be_mended);
             let is_upgrading = self.statuses.is_out_of_service() && self.statuses.upgrade_harm().is_none();
-            if (state == counted && !refreshes) || package::is_busy() || is_upgrading {
+            if package::is_busy() || is_upgrading {
+                continue;
+            }
+            if state == counted && !refreshes {
+                self.review_reboot().await;
                 continue;
             }
             counted = state;
@@ -72,6 +76,19 @@ impl Upgrades {
                 counted = Some((apt::changed_at(), Path::new(restarts::REBOOT_FLAG).exists()));
             }
         }
+    }
+
+    /// A restart by hand may make the reboot needless, and changes no file.
+    async fn review_reboot(&self) {
+        if self.updates().is_none_or(|updates| updates.reboot.is_none()) {
+            return;
+        }
+        let Ok(reboot) = restarts::reboot_due().await else { return };
+        self.updates.send_modify(|updates| {
+            if let Some(updates) = updates {
+                updates.reboot = reboot;
+            }
+        });
     }
 
     fn has_problem(&self) -> bool {
@@ -98,12 +115,15 @@ impl Upgrades {
         let fixes = packages.iter().filter(|package| package.is_security);
         let withheld = pending.iter().flat_map(|pending| &pending.withheld).filter(|one| one.is_security);
         let withheld = withheld.cloned().collect();
+        let reboot = restarts::reboot_due().await;
+        let problem =
+            pending.as_ref().err().or(reboot.as_ref().err()).map(ToString::to_string).or(list_error);
         self.updates.send_replace(Some(SystemUpdates {
             pending: packages.len(),
             security: fixes.map(|package| package.name.clone()).collect(),
             withheld,
-            reboot: restarts::reason_to_reboot().await,
-            problem: pending.as_ref().err().map(ToString::to_string).or(list_error),
+            reboot: reboot.unwrap_or_default(),
+            problem,
         }));
         pending
     }
@@ -121,12 +141,16 @@ impl Upgrades {
 
     async fn complete(&self, offer: &mut UpgradeOffer, with_packages: bool) -> Result<(), UpgradeError> {
         check_machine()?;
-        offer.needs_reboot = restarts::reason_to_reboot().await.is_some();
+        offer.needs_reboot = restarts::reboot_due().await?.is_some();
         if !with_packages {
             return Ok(());
         }
         wait_for_lock().await;
         offer.pending = self.count(true).await?;
+        if offer.needs_reboot && offer.pending.packages.iter().any(|package| package.is_security) {
+            // Every upgrade installs such a fix, and then restarts the outdated services.
+            offer.needs_reboot = restarts::reason_to_reboot().await.is_some();
+        }
         if offer.pending.packages.is_empty() {
             // A version counts as installed as soon as it is unpacked. While apt is at work, that is no fault.
             return if package::is_busy() || offer.is_harmed { Ok(()) } else { apt::check_finished().await };

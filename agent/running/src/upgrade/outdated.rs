@@ -36,7 +36,11 @@ pub(super) fn processes() -> Vec<Process> {
             continue;
         }
         let maps = fs::read(folder.join("maps")).unwrap_or_default();
-        if String::from_utf8_lossy(&maps).lines().any(is_replaced_code) || installed.outdate(pid, unit) {
+        let maps = String::from_utf8_lossy(&maps);
+        let Some(started) = started_at(pid) else { continue };
+        // A program may unpack a library, load it and delete it. No restart or reboot would change that.
+        let is_replaced = |path: &str| installed.latest > Some(started) || Path::new(path).exists();
+        if maps.lines().filter_map(deleted_code).any(is_replaced) || installed.outdate(pid, started, unit) {
             let is_contained = !proc::shares_namespace(pid);
             found.push(Process { pid, unit: unit.to_owned(), is_of_system_service, is_contained });
         }
@@ -56,37 +60,43 @@ fn unit_in(groups: &str) -> Option<(&str, bool)> {
     })
 }
 
-fn is_replaced_code(mapping: &str) -> bool {
+/// Returns the path in a line of `maps`, if that is of installed code which has been deleted.
+fn deleted_code(mapping: &str) -> Option<&str> {
     let words = Vec::from_iter(mapping.split_whitespace());
-    let [_, permissions, _, _, _, path, .., "(deleted)"] = words[..] else { return false };
-    permissions.contains('x') && is_among(path, &CODE_FOLDERS)
+    let [_, permissions, _, _, _, path, .., "(deleted)"] = words[..] else { return None };
+    (permissions.contains('x') && is_among(path, &CODE_FOLDERS)).then_some(path)
 }
 
 /// When dpkg has installed each file. An interpreter reads its script and closes it, so only the time shows that it was
 /// replaced. Files of no package are left out, since a service may write them itself.
-struct InstalledFiles(BTreeMap<String, SystemTime>);
+struct InstalledFiles {
+    times: BTreeMap<String, SystemTime>,
+    /// When it has last installed any package.
+    latest: Option<SystemTime>,
+}
 
 impl InstalledFiles {
     fn since_boot() -> Self {
         let mut times = BTreeMap::new();
+        let mut latest = None;
         for record in paths_in(Path::new(DPKG_RECORDS)) {
             if record.extension().is_none_or(|kind| kind != "list") {
                 continue;
             }
             let Some(time) = changed_since_boot(&record) else { continue };
+            latest = latest.max(Some(time));
             let list = fs::read(&record).unwrap_or_default();
             let list = String::from_utf8_lossy(&list);
             let code = list.lines().filter(|path| is_among(path, &CODE_FOLDERS));
             times.extend(code.map(|path| (without_usr(path).to_owned(), time)));
         }
-        Self(times)
+        Self { times, latest }
     }
 
     /// Whether the package of its unit, or of a file in its command line, is younger than the process.
-    fn outdate(&self, pid: Pid, unit: &str) -> bool {
-        let Some(started) = started_at(pid) else { return false };
+    fn outdate(&self, pid: Pid, started: SystemTime, unit: &str) -> bool {
         let is_younger = |path: &Path| {
-            let installed = path.to_str().and_then(|path| self.0.get(without_usr(path)));
+            let installed = path.to_str().and_then(|path| self.times.get(without_usr(path)));
             installed.is_some_and(|installed| *installed > started) && path.is_file()
         };
         let words = proc::command_line(pid).into_iter().chain([unit_file(unit)]);
@@ -136,10 +146,13 @@ mod tests {
 
     #[test]
     fn only_a_deleted_mapping_of_installed_code_counts() {
-        assert!(is_replaced_code("7f-8f r-xp 0 fe:00 12    /usr/lib/libssl.so.3 (deleted)"));
-        assert!(!is_replaced_code("7f-8f r-xp 0 fe:00 12    /usr/lib/libssl.so.3"));
-        assert!(!is_replaced_code("7f-8f r--p 0 fe:00 12    /usr/lib/locale/locale-archive (deleted)"));
-        assert!(!is_replaced_code("7f-8f r-xs 0 00:01 12    /memfd:jit (deleted)"));
+        assert_eq!(
+            deleted_code("7f-8f r-xp 0 fe:00 12    /usr/lib/libssl.so.3 (deleted)"),
+            Some("/usr/lib/libssl.so.3")
+        );
+        assert_eq!(deleted_code("7f-8f r-xp 0 fe:00 12    /usr/lib/libssl.so.3"), None);
+        assert_eq!(deleted_code("7f-8f r--p 0 fe:00 12    /usr/lib/locale/locale-archive (deleted)"), None);
+        assert_eq!(deleted_code("7f-8f r-xs 0 00:01 12    /memfd:jit (deleted)"), None);
     }
 
     #[test]

@@ -50,21 +50,37 @@ const HOSTS: [&str; 12] = [
 const WORKERS_END_TIME: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Says why the machine needs a reboot.
+/// Says why a machine that is not being upgraded needs a reboot. Nothing else would restart its outdated services,
+/// which a failed upgrade or one by hand leaves behind.
+pub async fn reboot_due() -> Result<Option<String>, UpgradeError> {
+    if let Some(why) = reason_in_files() {
+        return Ok(Some(why.to_owned()));
+    }
+    Ok(Outdated::find().await?.services.first().map(blame))
+}
+
+/// Says why restarts would not do.
 pub async fn reason_to_reboot() -> Option<String> {
+    if let Some(why) = reason_in_files() {
+        return Some(why.to_owned());
+    }
+    let outdated = Outdated::find().await.ok()?;
+    let needs_reboot = |unit: &&Unit| unit.refuses_restart || is_among(&unit.name, &RENEWED_BY_REBOOT);
+    outdated.services.iter().find(needs_reboot).map(blame)
+}
+
+fn blame(unit: &Unit) -> String {
+    format!("{} uses replaced files", unit.name)
+}
+
+fn reason_in_files() -> Option<&'static str> {
     if has_new_kernel() {
-        return Some("a new kernel is installed".to_owned());
+        return Some("a new kernel is installed");
     }
     if has_new_microcode() {
-        return Some("new microcode is installed".to_owned());
+        return Some("new microcode is installed");
     }
-    if Path::new(REBOOT_FLAG).exists() {
-        return Some("a package asks for it".to_owned());
-    }
-    let needs_reboot = |unit: &&Unit| unit.refuses_restart || is_among(&unit.name, &RENEWED_BY_REBOOT);
-    let outdated = Outdated::find().await.ok()?;
-    let unit = outdated.services.iter().find(needs_reboot)?;
-    Some(format!("{} uses replaced files", unit.name))
+    Path::new(REBOOT_FLAG).exists().then_some("a package asks for it")
 }
 
 /// Debian's kernels create the flag only if unattended-upgrades is installed.
@@ -150,8 +166,7 @@ pub async fn restart_outdated() -> Result<Restarts, UpgradeError> {
     let deadline = Instant::now() + WORKERS_END_TIME;
     loop {
         let after = Outdated::find().await?;
-        // A new process that maps a deleted file has deleted it itself, and would do so after a reboot too.
-        let survivor = after.due.iter().find(|process| before.due.iter().any(|old| old.pid == process.pid));
+        let survivor = after.due.first();
         if survivor.is_none() || Instant::now() >= deadline {
             let reason_to_reboot =
                 survivor.map(|process| format!("{} runs replaced code after its restart", describe(process)));
