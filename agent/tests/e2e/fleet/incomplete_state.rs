@@ -36,6 +36,7 @@ fn an_incomplete_snapshot_is_used_only_with_consent() {
     let [home, other] = deploy(&fleet);
     let state = |file: &str| format!("{home}/data/state/web/{file}");
     fleet.write(&state("cache/page"), "excluded");
+    fleet.ok(&format!("snapshot create web @{home}"));
     fleet.ok(&format!("snapshot export web whole.tar @{home}"));
 
     fleet.write("elsewhere/rows", "one");
