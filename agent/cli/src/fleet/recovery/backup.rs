@@ -38,6 +38,7 @@ use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
 use super::orders;
+use super::under_way::{Uncopied, wait_for_copies};
 use crate::backups::{Place, backup_error, copy_error, temporary_folder, unlock};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
@@ -244,6 +245,14 @@ pub(super) fn make<'a>(
     };
 
     let mut contents = backup.begin(bundle, directory)?;
+    for Uncopied { owner, component, snapshot } in
+        wait_for_copies(daemon, &members_of(&backup.status), screen)
+    {
+        let owner = Machine::of(owner, &contents.machines);
+        contents
+            .gaps
+            .push(format!("snapshot {} of {component} on {owner}: its copy is still under way", snapshot.id));
+    }
     let survey = {
         let _spinner = spinner("asking the members", screen);
         Survey::of(daemon, &members_of(&backup.status))

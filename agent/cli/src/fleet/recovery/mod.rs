@@ -8,6 +8,7 @@
 //! | `plan` | puts new machines in the place of lost ones, with their state |
 //! | `heirs` | gives them the replicas with state that the lost ones had |
 //! | `orders` | saves kills, pins and other standing orders, and gives them again |
+//! | `under_way` | lets a backup wait for the copies of operators' snapshots |
 //! | `upload` | hands a backup's releases and history to an agent |
 //! | `outcome`, `serving` | watch the machines afterwards; decide whether every application serves |
 //! | `scratch` | runs the agents of a drill |
@@ -24,4 +25,5 @@ pub(super) mod restore;
 mod scratch;
 mod serving;
 mod successors;
+mod under_way;
 mod upload;
