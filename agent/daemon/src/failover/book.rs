@@ -144,16 +144,18 @@ impl Book {
         }
         for (group, service) in &plan.services {
             if !self.entries.contains_key(group) {
-                if service.is_alone_here {
-                    // Without the mark, the missing standby counts as a trouble.
-                    let _ = fs::write(alone_mark(&self.data, *group), []);
-                }
                 let random = getrandom::u32().expect("BUG: the agent has had random numbers before");
                 self.add(Stored::new(*group, service.parts[0].component.clone(), random));
             }
         }
         for (group, entry) in &mut self.entries {
             entry.service = plan.services.get(group).cloned().unwrap_or_default();
+            // A restored machine hears of the service before that is bound to it.
+            if entry.service.is_alone_here && entry.participant.record().is_none() {
+                entry.was_always_alone = true;
+                // Without the mark, the missing standby counts as a trouble after a restart.
+                let _ = fs::write(alone_mark(&self.data, *group), []);
+            }
             if entry.was_always_alone && entry.service.terms.is_some() && !entry.service.is_alone_here {
                 entry.was_always_alone = false;
                 let _ = fs::remove_file(alone_mark(&self.data, *group));
