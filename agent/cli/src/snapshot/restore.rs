@@ -43,7 +43,7 @@ use crate::copies::{RecoveryArgs, RecoveryKey, undone};
 use crate::daemon::Daemon;
 use crate::incomplete;
 use crate::last_lines::{LineReader, ready_keys};
-use crate::members::Machine;
+use crate::members::{Machine, describe_members};
 use crate::orders::call_error_with_name;
 use crate::risks::Risk;
 use crate::saving::wait_for_one;
@@ -186,6 +186,13 @@ impl Restore<'_> {
 
         history.choose(&target, self.at).map_err(|error| {
             let (why, mut todo) = match error {
+                NoPoint::AtAll if !target.others.is_empty() => (
+                    format!(
+                        "that machine has no data of it, which runs on {}",
+                        describe_members(&target.others, names)
+                    ),
+                    "name its own machine with --machine".to_owned(),
+                ),
                 NoPoint::AtAll => (
                     "its data has no restore point".to_owned(),
                     format!("see what there is with `swell snapshot list {component} --all`"),
