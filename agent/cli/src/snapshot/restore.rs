@@ -189,7 +189,7 @@ impl Restore<'_> {
                 NoPoint::AtAll if !target.others.is_empty() => (
                     format!(
                         "that machine has no data of it, which runs on {}",
-                        describe_members(&target.others, names)
+                        describe_members(&Vec::from_iter(target.others.iter().copied()), names)
                     ),
                     "name its own machine with --machine".to_owned(),
                 ),
