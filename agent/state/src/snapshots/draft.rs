@@ -121,6 +121,7 @@ impl Draft {
 
     /// Records the folders as they are now.
     pub fn capture(&mut self, limits: &Limits) -> Result<(), SnapshotError> {
+        self.files.are_final = true;
         self.walk(limits, None)?;
         self.is_captured = true;
         Ok(())

@@ -87,6 +87,8 @@ impl Previous {
 
 pub(super) struct Files {
     pub(super) packer: Packer,
+    /// Nothing writes to them, so none will be read again.
+    pub(super) are_final: bool,
     folder: PathBuf,
     previous: Previous,
     /// What this draft has stored last of each file.
@@ -101,6 +103,7 @@ impl Files {
     pub(super) fn new(snapshots: &Snapshots, id: u64, previous: Option<u64>) -> Result<Self, SnapshotError> {
         Ok(Self {
             packer: Packer::new(snapshots, id)?,
+            are_final: false,
             folder: snapshots.folder(id),
             previous: Previous::read(snapshots, previous),
             stored: HashMap::new(),
@@ -158,7 +161,8 @@ impl Files {
         }
 
         let is_large = found.len() > CHUNK_MAX as u64;
-        let changes = if is_large && stamp.is_none() { Changes::Expected } else { Changes::Unexpected };
+        let may_change = stamp.is_none() && !self.are_final;
+        let changes = if is_large && may_change { Changes::Expected } else { Changes::Unexpected };
         let mut spans = match earlier.map(into_spans) {
             Some(mut spans) if is_large => {
                 self.spill.follow(&file, &mut spans, &self.packer.limits, shown)?;

@@ -14,7 +14,7 @@ use fastcdc::v2020::FastCDC;
 use groundswell_protocol::digest::Digest;
 
 use super::Snapshots;
-use super::content::{Content, SEGMENT_MAX, next_data};
+use super::content::{Content, SEGMENT_MAX, next_data, side_by_side};
 use super::error::{At, SnapshotError};
 use super::flush::Flush;
 use super::index::{self, Cutter, PACKED_FILE, Piece, Record, Segment};
@@ -30,6 +30,8 @@ pub(super) const CHUNK_MAX: usize = 1024 * 1024;
 /// These two limits on a segment's patches keep the restore of a late snapshot about as quick as that of the first.
 const PATCHES_MAX: usize = 12;
 const PATCHED_SHARE_DIVISOR: usize = 4;
+/// So many segments are compared between two looks at the time limit. Their patches wait in memory.
+const SEGMENTS_AT_ONCE: usize = 8;
 /// Where the list of an index's pieces is written before it gets its name.
 const NEW_INDEX: &str = "pieces.new";
 
@@ -97,69 +99,44 @@ impl Packer {
             earlier = &earlier[..large.map_or(0, |index| index + 1)];
         }
 
-        let mut spans: Vec<Span> = Vec::new();
-        let mut bytes = Vec::new();
+        // The earlier snapshot may be another machine's.
+        let mut usable: Vec<Segment> = Vec::new();
         for segment in earlier {
+            let overlaps = usable.last().is_some_and(|before| before.end() > segment.offset);
+            if segment.length() <= SEGMENT_MAX as u64 && !overlaps {
+                usable.push(segment.clone());
+            }
+        }
+
+        let mut spans = Vec::new();
+        for batch in usable.chunks(SEGMENTS_AT_ONCE) {
             self.limits.check_time()?;
-            let size = usize::try_from(segment.length()).unwrap_or(usize::MAX);
-            // The earlier snapshot may be another machine's.
-            if size > SEGMENT_MAX || spans.last().is_some_and(|before| before.end() > segment.offset) {
-                continue;
-            }
-            if bytes.len() < size {
-                bytes = vec![0; size];
-            }
-            match file.read_exact_at(&mut bytes[..size], segment.offset) {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
-                read => read.at(shown)?,
-            }
-            if let Some(updated) = self.update(segment, &bytes[..size])? {
-                spans.push(span(updated, &bytes[..size], changes));
+            let content = &self.content;
+            let compared = side_by_side(batch, shown, |segment| {
+                let mut bytes = vec![0; usize::try_from(segment.length()).unwrap_or_default()];
+                match file.read_exact_at(&mut bytes, segment.offset) {
+                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+                    read => read.at(shown)?,
+                }
+                let update = find_update(content, segment, &bytes)?;
+                Ok(update.map(|Update { segment, patch }| (span(segment, &bytes, changes), patch)))
+            })?;
+            for (span, patch) in compared.into_iter().flatten() {
+                if let Some(patch) = patch {
+                    self.add_piece(&patch)?;
+                }
+                spans.push(span);
             }
         }
         Ok(spans)
     }
 
-    /// Returns a segment that has these bytes and builds on `earlier`, unless storing them anew is better.
-    fn update(&mut self, earlier: &Segment, bytes: &[u8]) -> Result<Option<Segment>, SnapshotError> {
-        let digest = Digest::of(bytes);
-        if digest == earlier.digest {
-            return Ok(self.content.has_all(earlier).then(|| earlier.clone()));
-        }
-        // Reading it verifies it, so no new snapshot builds on damage.
-        let old = match self.content.read_segment(earlier) {
-            Err(SnapshotError::Damaged { .. }) => return Ok(None),
-            old => old?,
-        };
-        let bytes_max = bytes.len() / PATCHED_SHARE_DIVISOR;
-        let Some(mut changed) = Ranges::between(&old, bytes, bytes_max) else { return Ok(None) };
-
-        // The newest patches are merged first, and older ones only into one of their size. So each byte is stored again
-        // only a few times.
-        let mut patches = earlier.patches.clone();
-        while let Some(last) = patches.last().copied() {
-            let total = patches.iter().map(|patch| patch.length).sum::<u64>() + changed.patch_bytes() as u64;
-            let must_merge = patches.len() >= PATCHES_MAX || total > bytes_max as u64;
-            let is_merging = patches.len() < earlier.patches.len();
-            let is_small = last.length <= changed.patch_bytes() as u64;
-            if !(must_merge || (is_merging && is_small)) {
-                break;
-            }
-            let Some((ranges, _)) = Ranges::of_patch(&self.content.read(last)?) else { return Ok(None) };
-            changed = changed.union(ranges);
-            patches.pop();
-        }
-        if changed.patch_bytes() > bytes_max {
-            return Ok(None);
-        }
-        let Some(patch) = changed.to_patch(bytes) else { return Ok(None) };
-        patches.push(self.add_piece(&patch)?);
-        Ok(Some(Segment { offset: earlier.offset, digest, chunks: earlier.chunks.clone(), patches }))
-    }
-
     /// Stores other bytes for the range of a segment.
     pub(super) fn replace(&mut self, earlier: &Segment, bytes: &[u8]) -> Result<Vec<Segment>, SnapshotError> {
-        if let Some(segment) = self.update(earlier, bytes)? {
+        if let Some(Update { segment, patch }) = find_update(&self.content, earlier, bytes)? {
+            if let Some(patch) = patch {
+                self.add_piece(&patch)?;
+            }
             return Ok(vec![segment]);
         }
         let lengths: Vec<usize> = cut(bytes).collect();
@@ -317,6 +294,50 @@ impl Packer {
         self.sync()?;
         std::fs::rename(&path, self.folder.join(PACKED_FILE)).at(&path)
     }
+}
+
+/// A segment that builds on an earlier one, and its last patch if that has yet to be stored.
+struct Update {
+    segment: Segment,
+    patch: Option<Vec<u8>>,
+}
+
+/// Finds a segment that has these bytes and builds on `earlier`, unless storing them anew is better.
+fn find_update(content: &Content, earlier: &Segment, bytes: &[u8]) -> Result<Option<Update>, SnapshotError> {
+    let digest = Digest::of(bytes);
+    if digest == earlier.digest {
+        return Ok(content.has_all(earlier).then(|| Update { segment: earlier.clone(), patch: None }));
+    }
+    // Reading it verifies it, so no new snapshot builds on damage.
+    let old = match content.read_segment(earlier) {
+        Err(SnapshotError::Damaged { .. }) => return Ok(None),
+        old => old?,
+    };
+    let bytes_max = bytes.len() / PATCHED_SHARE_DIVISOR;
+    let Some(mut changed) = Ranges::between(&old, bytes, bytes_max) else { return Ok(None) };
+
+    // The newest patches are merged first, and older ones only into one of their size. So each byte is stored again
+    // only a few times.
+    let mut patches = earlier.patches.clone();
+    while let Some(last) = patches.last().copied() {
+        let total = patches.iter().map(|patch| patch.length).sum::<u64>() + changed.patch_bytes() as u64;
+        let must_merge = patches.len() >= PATCHES_MAX || total > bytes_max as u64;
+        let is_merging = patches.len() < earlier.patches.len();
+        let is_small = last.length <= changed.patch_bytes() as u64;
+        if !(must_merge || (is_merging && is_small)) {
+            break;
+        }
+        let Some((ranges, _)) = Ranges::of_patch(&content.read(last)?) else { return Ok(None) };
+        changed = changed.union(ranges);
+        patches.pop();
+    }
+    if changed.patch_bytes() > bytes_max {
+        return Ok(None);
+    }
+    let Some(patch) = changed.to_patch(bytes) else { return Ok(None) };
+    patches.push(Piece::of(&patch));
+    let segment = Segment { offset: earlier.offset, digest, chunks: earlier.chunks.clone(), patches };
+    Ok(Some(Update { segment, patch: Some(patch) }))
 }
 
 fn span(segment: Segment, bytes: &[u8], changes: Changes) -> Span {
