@@ -179,7 +179,7 @@ step_sources() {
     exits 0 upgrade --machine web-1 --detach
     echo 'deb [trusted=yes] http://lb:8000/vendor ./' >"$vendor"
     quietly ssh web-1 swell busy off
-    exits 1 swell rollout wait swell.os
+    exits 8 swell rollout wait swell.os
     has_said 'nothing is signed for its present repositories'
     rm "$vendor"
     exits 0 upgrade --machine web-1 --force
