@@ -345,10 +345,10 @@ fn the_last_writes_before_a_removal_are_copied() {
 fn a_backup_has_the_snapshot_that_was_made_just_before_it() {
     let fleet = with_a_mistake(&["a", "b"], "");
     fleet.write(ORDERS, "last");
-    let made = fleet.json("snapshot create web --json @b")["snapshot_unix_ms"].clone();
+    let made = fleet.json("snapshot create web @b")["snapshot_unix_ms"].clone();
     fleet.ok("fleet backup backup @a");
 
-    let listed = fleet.json("snapshot list web --all --backup backup --json @a");
+    let listed = fleet.json("snapshot list web --all --backup backup @a");
     let newest = listed["points"].as_array().unwrap().last().unwrap();
     assert_eq!((&newest["unix_ms"], &newest["is_in_backup"]), (&made, &true.into()), "{listed}");
 }

@@ -104,7 +104,8 @@ fn a_machine_without_the_snapshot_refuses_the_rollback() {
     }
     let pid = fleet.until_web_runs("2");
     fleet.ok("snapshot remove web 1 --force");
-    fleet.ok("rollback web 1 --key fleet/keys/release.key --yes");
-    fleet.until_prints("status", "it would restore the state of version 1");
+    let refusal = "it would restore the state of version 1";
+    fleet.says("rollback web 1 --key fleet/keys/release.key --yes", 8, &[refusal]);
+    fleet.until_prints("status", refusal);
     assert_eq!(fleet.until_web_runs("2"), pid);
 }
