@@ -41,6 +41,8 @@ package_begin() {
     version=$(wc -l <versions)
     rm -rf package
     mkdir -p package/{DEBIAN,etc,usr/lib/systemd/system}
+    # dpkg drops a package all of whose files are also in another.
+    touch "package/usr/lib/$1.mark"
     printf '%s\n' "Package: $1" "Version: $version" 'Architecture: all' 'Maintainer: Test <test@shop.test>' \
         'Description: for a test' >package/DEBIAN/control
     printf '#!/bin/sh\n%s\n' "${2:-true}" | install /dev/stdin package/DEBIAN/postinst
