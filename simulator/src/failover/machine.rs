@@ -124,6 +124,7 @@ impl Machine {
         candidates.retain(|node| *node != self.node);
         // A standby that could not restore its copy does not offer it.
         let held = self.held.filter(|_| self.has_room(now));
+        let has_duty = self.participant.is_owner() || self.participant.is_standby();
         let situation = Situation {
             now: self.clock(now),
             unix_ms: now.0,
@@ -146,7 +147,8 @@ impl Machine {
             held,
             is_verified: true,
             is_unfit: false,
-            is_data_accepted: self.is_restored,
+            // A reinstalled machine has data only from an operator.
+            is_data_accepted: self.is_restored || (self.data.is_some() && !has_duty),
             // A service that has crashed comes back without asking.
             is_stopped: self.data.is_none() || self.clock(now) >= self.lease_until,
             is_leaving: self.is_leaving,
