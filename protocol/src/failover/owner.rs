@@ -31,11 +31,30 @@ impl Participant {
         for grantor in &record.grantors {
             self.ask(situation, grantor.node, purpose, ASK_EVERY, requests);
         }
+        if self.is_founding(&record) {
+            for voter in situation.voters {
+                self.ask(situation, *voter, purpose, ASK_EVERY, requests);
+            }
+            return;
+        }
         for node in situation.voters.iter().chain(situation.candidates) {
             if record.grantor(node).is_none() {
                 self.ask(situation, *node, Purpose::Look, TELL_EVERY, requests);
             }
         }
+    }
+
+    /// Whether it is its own only grantor, and the voters may not know that. They could still choose another founder.
+    fn is_founding(&self, record: &Record) -> bool {
+        !self.stored.is_committed && record.grantors == [self.me()]
+    }
+
+    fn have_voters_renewed(&self, situation: &Situation<'_>) -> bool {
+        let has_renewed = |voter: &&NodeId| {
+            let renewed = self.contacts.get(voter).and_then(|contact| contact.renewed);
+            renewed.is_some_and(|asked| asked.rank == self.rank())
+        };
+        situation.voters.iter().filter(has_renewed).count() >= majority(situation.voters.len())
     }
 
     /// Whether the other grantors that answer are enough for an election.
@@ -95,6 +114,9 @@ impl Participant {
             return;
         }
         let Some(record) = self.record().cloned() else { return };
+        if self.is_founding(&record) && !self.have_voters_renewed(situation) {
+            return;
+        }
         if !self.stored.is_committed && has_majority(&record, &|grantor| self.renewal_by(grantor).is_some()) {
             self.change(situation, |stored| stored.is_committed = true);
         }

@@ -239,6 +239,12 @@ mod tests {
         assert_holds(1..=20);
     }
 
+    /// An operator moves the service twice within seconds, after most of its grantors were reinstalled.
+    #[test]
+    fn two_founders_do_not_write_at_once() {
+        assert_holds(8_202_205..=8_202_205);
+    }
+
     #[test]
     #[ignore = "long"]
     fn that_holds_for_many_seeds() {
