@@ -127,6 +127,14 @@ fn the_last_machine_that_has_them_is_not_retired_in_passing_and_they_can_be_set_
     fleet.kill(1);
     fleet.ok(&format!("{retire} --accept lost-data"));
 
+    // The other voters may have fetched the variables by now, to keep them for a successor.
+    for keeper in [0, 2] {
+        fleet.kill(keeper);
+        fs::remove_dir_all(fleet.machine(keeper).data("blobs")).unwrap();
+    }
+    for keeper in [0, 2] {
+        fleet.start(keeper);
+    }
     fleet.enrol(&[within(2, "production")]);
     let set = "env set web --ring production DOOR=5678 --plan quick.toml";
     fleet.says(set, 5, &["--accept lost-settings"]);
