@@ -121,10 +121,10 @@ fn a_program_that_does_not_start_fails_the_restore_until_the_cause_is_gone() {
     fleet.write("broken", "");
     let restore = "fleet restore backup --pair a=a --yes @a";
     fleet.says(restore, 1, &["missing: shop", "incomplete:"]);
-    fleet.until_prints("status @a", "lacks shop");
+    fleet.until_prints("status @a", "(UNHEALTHY)");
 
     fs::remove_file(fleet.path("broken")).unwrap();
-    fleet.run("component start shop @a");
+    until("a start without an operator", || fleet.machine("a").data("cache/shop/found").exists());
     fleet.ok(restore);
     assert_shop_runs(&fleet, "a");
     until("a scheduled run", || fleet.machine("a").data("cache/shop/ticked").exists());
