@@ -113,7 +113,8 @@ impl Upgrades {
 
         let packages = Vec::from_iter(pending.iter().flat_map(|pending| &pending.packages));
         let fixes = packages.iter().filter(|package| package.is_security);
-        let withheld = pending.iter().flat_map(|pending| &pending.withheld).filter(|one| one.is_security);
+        let withheld =
+            pending.iter().flat_map(|pending| &pending.withheld).filter(|update| update.is_security);
         let withheld = withheld.cloned().collect();
         let reboot = restarts::reboot_due().await;
         let problem =

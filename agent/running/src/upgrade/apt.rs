@@ -110,14 +110,15 @@ impl Apt {
         let hinders = |change: &PackageUpdate| self.hindrance(change, &policies, &old_kernels);
         let mut packages = offered;
         if packages.iter().any(|change| hinders(change).is_some()) {
-            let wanted = Vec::from_iter(packages.iter().filter_map(|one| self.reachable(one, &policies)));
+            let wanted =
+                Vec::from_iter(packages.iter().filter_map(|package| self.reachable(package, &policies)));
             packages = leave_out_hindered(wanted, hinders, &mut hindrances).await?;
         }
         mark_security(&mut packages, &policies).await?;
 
         let withheld = find_withheld(&policies, &packages, &hindrances);
         let is_kept_back = |one: &&Withheld| matches!(one.why, Hindrance::Held | Hindrance::Dependencies);
-        let kept_back = withheld.iter().filter(is_kept_back).map(|one| one.name.clone()).collect();
+        let kept_back = withheld.iter().filter(is_kept_back).map(|update| update.name.clone()).collect();
         let list_errors = self.list_errors().to_vec();
         let installed =
             policies.into_iter().filter_map(|(name, policy)| Some((name, policy.installed?))).collect();

@@ -56,8 +56,8 @@ impl Snapshots {
         let mut listed = self.list_files(copy.id)?;
         drop(lock);
 
-        listed.retain(|one| !one.segments.is_empty());
-        listed.sort_by_key(|one| Reverse(one.length));
+        listed.retain(|file| !file.segments.is_empty());
+        listed.sort_by_key(|file| Reverse(file.length));
         for one in listed.into_iter().take(files_max) {
             // Some file systems have no such files. The restore then unpacks this one.
             let Ok(file) = create_unnamed(&self.bounds, &one.root) else { continue };

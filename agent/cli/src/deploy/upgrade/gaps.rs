@@ -102,8 +102,9 @@ fn missing_packages(
     wanted: Wanted,
 ) -> Vec<String> {
     let pending = &offer.pending;
-    let mut missing =
-        BTreeSet::from_iter(pending.packages.iter().filter(|one| one.is_security).map(|one| &one.name));
+    let mut missing = BTreeSet::from_iter(
+        pending.packages.iter().filter(|package| package.is_security).map(|package| &package.name),
+    );
     let known = earlier.map(|earlier| &earlier.pending).filter(|earlier| !earlier.system.is_empty());
     // The upgrade itself may have changed the sources.
     let system = &known.unwrap_or(pending).system;
@@ -112,8 +113,8 @@ fn missing_packages(
         Some(versions) => versions,
         // It could not say what it has, and nothing was signed for its system.
         None => {
-            let unsigned = pending.packages.iter().filter(|one| wanted.includes(one));
-            unsigned.map(|one| (one.name.clone(), one.to.clone())).collect()
+            let unsigned = pending.packages.iter().filter(|package| wanted.includes(package));
+            unsigned.map(|package| (package.name.clone(), package.to.clone())).collect()
         }
     };
 
@@ -127,7 +128,13 @@ fn missing_packages(
         }
     }
     let is_signed = |name: &String, version: &String| signed.get(name) == Some(version);
-    missing.extend(pending.packages.iter().filter(|one| is_signed(&one.name, &one.to)).map(|one| &one.name));
+    missing.extend(
+        pending
+            .packages
+            .iter()
+            .filter(|package| is_signed(&package.name, &package.to))
+            .map(|package| &package.name),
+    );
     missing.into_iter().cloned().collect()
 }
 
@@ -165,11 +172,12 @@ fn remarks(node: &NodeId, survey: &Survey, if_off: Kind) -> Vec<(Kind, String)> 
     }
     for kind in [Kind::Fault, Kind::HeldFix, Kind::Note] {
         let withheld =
-            Vec::from_iter(pending.withheld.iter().filter(|one| kind_of(one, survey.wanted) == kind));
+            Vec::from_iter(pending.withheld.iter().filter(|update| kind_of(update, survey.wanted) == kind));
         if withheld.is_empty() {
             continue;
         }
-        let what = if withheld.iter().all(|one| one.is_security) { "security updates" } else { "updates" };
+        let what =
+            if withheld.iter().all(|update| update.is_security) { "security updates" } else { "updates" };
         remarks.push((
             kind,
             format!("{what} are kept back: {}", truncated_join(&withheld, "; ", PACKAGES_SHOWN)),

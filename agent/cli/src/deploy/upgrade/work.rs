@@ -110,7 +110,8 @@ impl Work {
         if self.systems.is_empty() {
             return lists;
         }
-        let known = || survey.willing().map(|(_, offer)| &offer.pending).filter(|one| !one.system.is_empty());
+        let known =
+            || survey.willing().map(|(_, offer)| &offer.pending).filter(|pending| !pending.system.is_empty());
         // An empty list tells a machine that was off that its system has nothing to do.
         for pending in known() {
             lists.insert(pending.system.clone(), self.versions_of(&pending.system));
@@ -288,7 +289,10 @@ mod tests {
     fn it_is_for_the_machines_with_work_and_those_that_are_off() {
         let offers = [Some(offer("a", &[("vim", "2")])), Some(offer("a", &[])), None, Some(offer("b", &[]))];
         let upgrade = sign(&survey(Wanted::AllUpdates, &offers));
-        assert_eq!([1, 2, 3, 4, 5].map(|one| upgrade.is_for(&node(one))), [true, false, true, false, false]);
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|index| upgrade.is_for(&node(index))),
+            [true, false, true, false, false]
+        );
         assert_eq!([versions(&upgrade, 3, "a"), versions(&upgrade, 3, "b")], ["vim 2", ""]);
         assert_eq!(upgrade.versions_for(&node(3), "c"), None);
     }

@@ -312,7 +312,8 @@ impl<'a> Watch<'a> {
             let component = release.component();
             let mut nodes: Vec<NodeId> = machines.iter().map(|machine| machine.node).collect();
             nodes.retain(|node| {
-                let lacks_it = answers.get(node).is_some_and(|one| one.report.component(component).is_none());
+                let lacks_it =
+                    answers.get(node).is_some_and(|answer| answer.report.component(component).is_none());
                 lacks_it && !self.refusals.contains_key(&(*node, component.clone()))
             });
             let question =

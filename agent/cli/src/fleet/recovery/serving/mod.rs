@@ -144,7 +144,8 @@ pub(super) fn releases_in_force(fleet: &Fleet) -> Vec<(&Release, Vec<&Enrolment>
             let audience = release.audience();
             let mut machines: Vec<&Enrolment> = fleet.machines(audience).collect();
             let is_orphan = machines.is_empty() && !audience.is_covered_by(later.iter().copied());
-            machines.retain(|machine| !machine.is_device() && !later.iter().any(|one| one.selects(machine)));
+            machines
+                .retain(|machine| !machine.is_device() && !later.iter().any(|other| other.selects(machine)));
             if !release.is_removal() && (is_orphan || !machines.is_empty()) {
                 in_force.push((release, machines));
             }
@@ -213,17 +214,20 @@ impl Facts<'_> {
     /// Finds the releases that the other checks would pass over, since the fleet does not have them as completed.
     fn check_known_releases(&self, verdict: &mut Verdict) {
         let again = "run `swell deploy --force`";
-        let done = |component| self.fleet.releases(component).iter().filter(|one| one.stage == Stage::Done);
+        let done =
+            |component| self.fleet.releases(component).iter().filter(|release| release.stage == Stage::Done);
         for saved in &self.scope.saved {
             let mut rollouts = self.status.rollouts.iter();
-            let is_unfinished = rollouts.any(|one| one.rollout == saved.rollout && one.ending.is_none());
+            let is_unfinished =
+                rollouts.any(|rollout| rollout.rollout == saved.rollout && rollout.ending.is_none());
             if is_unfinished || done(&saved.component).all(|release| release.manifest.order < saved.order) {
                 let why = "the backup has it as completed, and the fleet does not";
                 verdict.add(Gap::new(&saved.name(), Outlook::Troubled, why, again));
             }
         }
         for rollout in self.status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done)) {
-            let is_concerned = self.fleet.machines(&rollout.select).any(|one| self.scope.concerns(&one.node));
+            let is_concerned =
+                self.fleet.machines(&rollout.select).any(|machine| self.scope.concerns(&machine.node));
             if is_concerned && done(&rollout.component).all(|release| release.rollout != rollout.rollout) {
                 let what = format!("{} {}", rollout.component, rollout.version);
                 verdict.add(Gap::new(&what, Outlook::Troubled, "this program cannot verify it", again));
@@ -231,7 +235,7 @@ impl Facts<'_> {
         }
         for component in self.fleet.components() {
             let mut stopped =
-                self.fleet.releases(component).iter().filter(|one| one.stage == Stage::Abandoned);
+                self.fleet.releases(component).iter().filter(|release| release.stage == Stage::Abandoned);
             let is_only_release = |release: &Release| {
                 let mut machines = self.fleet.machines(release.audience());
                 machines.any(|machine| self.scope.concerns(&machine.node))
@@ -369,7 +373,7 @@ impl Facts<'_> {
         let Some(answer) = self.answers.get(&node) else { return };
         let trouble = |kind| {
             let mut troubles = answer.troubles.iter();
-            troubles.find(|one| one.kind == kind && one.component.as_ref() == Some(component))
+            troubles.find(|trouble| trouble.kind == kind && trouble.component.as_ref() == Some(component))
         };
         let gap = |outlook, why: &str, todo: String| Gap::new(&title(release), outlook, why, todo).on(node);
 
