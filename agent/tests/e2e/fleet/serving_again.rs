@@ -121,7 +121,7 @@ fn a_program_that_does_not_start_fails_the_restore_until_the_cause_is_gone() {
     fleet.write("broken", "");
     let restore = "fleet restore backup --pair a=a --yes @a";
     fleet.says(restore, 1, &["missing: shop", "incomplete:"]);
-    fleet.until_prints("status @a", "(UNHEALTHY)");
+    fleet.until_prints("status @a", "shop is unhealthy on a");
 
     fs::remove_file(fleet.path("broken")).unwrap();
     until("a start without an operator", || fleet.machine("a").data("cache/shop/found").exists());
