@@ -34,6 +34,14 @@ PASSWORD = "5" * 48
 Session = Callable[[str], str]
 
 
+def read_record(path: Path) -> Json:
+    """An agent reuses the file of a record that it has replaced, so a reading counts only if the next one is the same."""
+    text = path.read_bytes()
+    while (again := path.read_bytes()) != text:
+        text = again
+    return json.loads(text)
+
+
 @dataclass(frozen=True)
 class Terms:
     after_s: int
@@ -126,7 +134,7 @@ class Service(ABC):
     def record(self) -> Json:
         """Returns the latest failover record on any disk, since a frozen agent cannot be asked."""
         files = [file for machine in self.fleet.all() for file in machine.data.glob("failover/*.json")]
-        stored = [json.loads(file.read_text()) for file in files]
+        stored = [read_record(file) for file in files]
         records = [one["record"]["record"] for one in stored if one["component"] == self.name and one["record"]]
         return max(records, key=lambda record: (record["term"], record["version"]), default=None)
 
