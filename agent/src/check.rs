@@ -10,15 +10,14 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use groundswell_cli::daemon::Daemon;
 use groundswell_config::addresses::Multiaddr;
 use groundswell_config::{ComponentConfig, Config, ConfigError, Diagnostic, runs_as_root_warning};
 use groundswell_daemon::control::check_socket_path;
+use groundswell_operations::daemon::Daemon;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_storage::join_record::JoinRecord;
-use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::count;
 use rustix::fs::Access;
@@ -48,7 +47,7 @@ struct UnmetRequirement {
 }
 
 /// Checks a configuration and this machine.
-pub(crate) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, Problem> {
     let mut report = CheckReport { config: path.to_owned(), ..CheckReport::default() };
     match Config::read(path) {
         Ok(config) if config.warnings.is_empty() => report.check(&config),

@@ -5,13 +5,13 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use groundswell_cli::context::Context;
+use groundswell_operations::context::Context;
 use groundswell_proxy::folder::FOLDER_COMMAND;
 use groundswell_proxy::front::table::FRONT_COMMAND;
 use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND};
+use groundswell_release::problem::Problem;
 use groundswell_running::service::SHIM_COMMAND;
 use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
-use groundswell_terminal::failure::CliError;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -48,7 +48,7 @@ pub(crate) fn run_shim() -> Option<ExitCode> {
     }
 }
 
-pub(crate) fn run(verb: MachineVerb, context: &Context) -> Result<ExitCode, CliError> {
+pub(crate) fn run(verb: MachineVerb, context: &Context) -> Result<ExitCode, Problem> {
     let screen = context.screen;
     if matches!(verb, MachineVerb::Join(_) | MachineVerb::Leave(_) | MachineVerb::Agent(_)) {
         context.refuse_fleet_options()?;

@@ -30,9 +30,11 @@ mod words;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use groundswell_cli::CliError;
-use groundswell_cli::context::{CommonArgs, Context};
+use groundswell_cli::options::CommonArgs;
+use groundswell_operations::context::Context;
+use groundswell_release::problem::Problem;
 use groundswell_terminal::diagnostics::{self, LineKind};
+use groundswell_terminal::screen::Screen;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -66,8 +68,9 @@ fn main() -> ExitCode {
     let cli = parse();
     // Never create world-writable files, whatever the inherited umask. Operators may share a group.
     umask(umask(Mode::WOTH) | Mode::WOTH);
-    let context = Context::new(cli.common);
-    dispatch(cli.verb, &context).unwrap_or_else(|failure| context.screen.print_error(&failure))
+    let screen = cli.common.screen();
+    let context = cli.common.into_context();
+    dispatch(cli.verb, &context, screen).unwrap_or_else(|problem| screen.print_error(&problem))
 }
 
 /// Parses the command line. Exits after printing help or a mistake.
@@ -98,10 +101,9 @@ fn exit_with(error: &clap::Error) -> ! {
     std::process::exit(error.exit_code())
 }
 
-fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
-    let screen = context.screen;
+fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
     match verb {
-        Verb::Operator(verb) => groundswell_cli::run(*verb, context),
+        Verb::Operator(verb) => groundswell_cli::run(*verb, context, screen),
         #[cfg(target_os = "linux")]
         Verb::Machine(verb) => machine::run(verb, context),
         Verb::Delta(verb) => screen.print(&delta::run(verb, screen)?),

@@ -9,16 +9,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use groundswell_api::runtime::runtime;
 use groundswell_config::{Config, ConfigError};
 use groundswell_daemon::control::server::BindError;
 use groundswell_daemon::event_loop::{self, AgentError, AgentOptions};
 use groundswell_lab::demo::{self, DemoOptions, UserVersions};
+use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_running::self_update::Description;
 use groundswell_running::self_update::launcher::Launcher;
 use groundswell_running::service;
 use groundswell_storage::store::journal::JournalError;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::runtime::runtime;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use crate::check;
@@ -109,7 +109,7 @@ pub(crate) struct DemoServiceArgs {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the agent until it is signalled to stop, or performs `--check`.
-pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliError> {
+pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, Problem> {
     if args.check {
         return screen.print(&check::run(&args.config, screen)?);
     }
@@ -125,7 +125,7 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     if !args.launched
         && let Some(launcher) = Launcher::for_config(&args.config)
     {
-        let code = groundswell_terminal::runtime::single_threaded("run the agent")?.block_on(launcher.run());
+        let code = groundswell_api::runtime::single_threaded("run the agent")?.block_on(launcher.run());
         return code.map(ExitCode::from).map_err(|source| {
             agent_failure(&AgentError::System { what: "cannot start its process", source }, &args.config)
         });
@@ -134,14 +134,14 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
 }
 
 /// Runs the agent in this process, with its web page if it has one.
-fn run_event_loop(args: &AgentArgs) -> Result<ExitCode, CliError> {
+fn run_event_loop(args: &AgentArgs) -> Result<ExitCode, Problem> {
     let options = AgentOptions { record: args.record.as_deref(), launched: args.launched, drill: args.drill };
     let runtime = runtime("start the agent")?;
     // The event loop reports a configuration that cannot be read.
     if let Ok(config) = Config::read(&args.config) {
         wait_until_unlocked(&config.data);
         if let Some(web) = config.web {
-            runtime.spawn(groundswell_cli::web::serve_for_agent(web, config.data, config.socket));
+            runtime.spawn(groundswell_operations::web::serve_for_agent(web, config.data, config.socket));
         }
     }
     let ended = runtime.block_on(event_loop::run(&args.config, options));
@@ -151,36 +151,42 @@ fn run_event_loop(args: &AgentArgs) -> Result<ExitCode, CliError> {
 }
 
 /// Gives an agent's error its exit code and a hint.
-fn agent_failure(error: &AgentError, config: &Path) -> CliError {
+fn agent_failure(error: &AgentError, config: &Path) -> Problem {
     let what = "cannot run the agent";
     if let Some(folder) = used_folder(error, config) {
         let why = format!("another agent uses the data directory {}", folder.display());
         let todo = "stop that agent, or give this one a `data` directory of its own, and with it an identity of its own";
-        return CliError::new(Code::Local, what, why, todo);
+        return Problem::local(what, why, todo);
     }
-    let (code, todo) = match error {
+    let (kind, todo) = match error {
         AgentError::Documents(problem) => return problem.clone().into(),
         AgentError::Config(ConfigError::Unreadable(problem)) => return problem.clone().into(),
-        AgentError::Config(_) | AgentError::Logs(_) => {
-            (Code::BadInput, "correct it; `swell agent --check --config FILE` checks the machine as well")
-        }
+        AgentError::Config(_) | AgentError::Logs(_) => (
+            ProblemKind::BadInput,
+            "correct it; `swell agent --check --config FILE` checks the machine as well",
+        ),
         AgentError::OtherBundle { .. } => (
-            Code::Refused,
+            ProblemKind::Refused,
             "get the bundle from the fleet's operator, and compare the id with `swell fleet show`",
         ),
-        AgentError::OtherFleet { .. } => (Code::Refused, "correct `data` or `fleet` in the configuration"),
-        AgentError::Recording { .. } => {
-            (Code::Local, "name a new file with --record, or a directory, in which each start makes one")
+        AgentError::OtherFleet { .. } => {
+            (ProblemKind::Refused, "correct `data` or `fleet` in the configuration")
         }
-        AgentError::Control(BindError::InUse(_)) => {
-            (Code::Local, "stop that agent, or give this one a `data` directory and a `socket` of its own")
-        }
-        AgentError::Link(_) | AgentError::Control(_) => {
-            (Code::Local, "see what else uses the address or socket, or choose another in the configuration")
-        }
-        _ => (Code::Local, "check the disk, its permissions and its free space, and start again"),
+        AgentError::Recording { .. } => (
+            ProblemKind::Local,
+            "name a new file with --record, or a directory, in which each start makes one",
+        ),
+        AgentError::Control(BindError::InUse(_)) => (
+            ProblemKind::Local,
+            "stop that agent, or give this one a `data` directory and a `socket` of its own",
+        ),
+        AgentError::Link(_) | AgentError::Control(_) => (
+            ProblemKind::Local,
+            "see what else uses the address or socket, or choose another in the configuration",
+        ),
+        _ => (ProblemKind::Local, "check the disk, its permissions and its free space, and start again"),
     };
-    CliError::new(code, what, error.to_string(), todo)
+    Problem::new(kind, what, error.to_string(), todo)
 }
 
 /// The data folder, if another agent is using it. A second agent fails on the port or socket first, which hides the
@@ -197,9 +203,9 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
 }
 
 /// Runs the demo. The exit code says whether all of its checks passed.
-pub(crate) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, CliError> {
+pub(crate) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, Problem> {
     let passed = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
-    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(ProblemKind::Failed as u8) })
 }
 
 /// Replaces this process with the component's program. Returns only on failure.
@@ -238,10 +244,9 @@ pub(crate) fn serve_folder(folder: &Path) -> ExitCode {
     ExitCode::FAILURE
 }
 
-pub(crate) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
+pub(crate) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, Problem> {
     demo::service::run(&args.directory).map_err(|error| {
-        CliError::new(
-            Code::Local,
+        Problem::local(
             "cannot run the demo's service",
             error.to_string(),
             "this is a part of `swell demo`: run that",

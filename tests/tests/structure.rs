@@ -33,7 +33,7 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 31] = [
+const LAYERS: [&str; 32] = [
     "protocol",
     "delta",
     "agent/units",
@@ -51,9 +51,10 @@ const LAYERS: [&str; 31] = [
     "agent/secrets",
     "agent/scrape",
     "agent/web",
-    "agent/terminal",
     "agent/project",
+    "agent/terminal",
     "agent/console",
+    "agent/operations",
     // The operator's commands come before everything that runs an agent.
     "agent/cli",
     "agent/network",

@@ -34,6 +34,7 @@ pub mod promotion;
 pub mod receivers;
 pub mod reports;
 pub mod rollouts;
+pub mod runtime;
 pub mod schedules;
 pub mod settings;
 pub mod silence;

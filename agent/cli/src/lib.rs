@@ -1,229 +1,108 @@
-//! The operator's commands, one file or folder each. They reach an agent only by the control API.
-//!
-//! [`run`] hands a [`Verb`] to its command. A command takes its parsed arguments and a [`Context`], calls the crate that
-//! does the work, and returns a `CommandOutput` or a [`CliError`].
-//!
-//! # The way of `swell deploy`
-//! It begins at `run` in `deploy/mod.rs`, or for a Compose project at `run` in `deploy/compose.rs`. An indented step
-//! happens within the one above it. A *part* is the release of one component, such as the code or its settings.
-//! `release/` is this crate's folder for `swell release`; the crate `release` is written `agent/release/`. `Daemon` is a
-//! client of a running agent, and no part of the crate `daemon`.
-//!
-//! 1. `Session::open` and `Session::audience` in `deploy/session.rs` find the fleet, an agent and the machines.
-//! 2. `DeployArgs::add_project` in `deploy/mod.rs` has the crate `project` make the files.
-//!    - `Parts::add_project_output` in `deploy/code.rs` goes on with them, unless the fleet has them already.
-//!      - `Parts::build_code`, beside it, fetches the base of a delta where that pays.
-//!        - `Parts::build` in `deploy/parts.rs` adds a part to the deployment.
-//!          - `build_release` in `release/build/mod.rs` writes its unsigned release.
-//! 3. `roll_out` in `deploy/publication.rs` bundles the parts, and takes them to the fleet.
-//!    1. `Publisher::check` in `publishing/mod.rs` checks them against the fleet.
-//!    2. `describe` in `deploy/overview.rs` shows what will change, before the operator agrees.
-//!    3. `Publication::sign` in `publishing/mod.rs` signs the manifests.
-//!    4. `Publication::publish`, beside it, hands them to the agent.
-//!       - `publish_set` in `agent/release/src/publish.rs` sends missing blobs, then the manifests, to a `Recipient`.
-//!         - `Daemon` in `daemon.rs` implements that trait with the `Client` in `agent/api/src/client.rs`.
-//!    5. `follow` in `following/mod.rs` polls the agent until the rollout ends or waits.
-//!
-//! Publishing ends in `Client::submit`. From there the crate `daemon` carries the release on, with or without this
-//! command. `release publish`, `config publish` and `rollback` go through `publishing` too, and
-//! `publishing/procedure.rs` lists how the four differ.
-//!
-//! # Modules
-//! | commands | what they are about |
-//! |---|---|
-//! | `init`, `deploy`, `release`, `rollback`, `settings` | releases of code, configuration, secrets and flags |
-//! | `rollout`, `pin` | steering and holding rollouts |
-//! | `component`, `replicas`, `snapshot` | what runs, where, and its state |
-//! | `access` | a command or a port where a component runs |
-//! | `maintenance`, `busy`, `reload`, `identity` | one machine |
-//! | [`fleet`] | members, keys, the policy, and recovery |
-//! | [`status`], `doctor`, `history`, `incident`, `notifications` | what goes on, and what has happened |
-//! | `console`, [`web`], `operations` | the interactive views, and the commands that they run |
-//!
-//! | shared by commands | contents |
-//! |---|---|
-//! | [`context`] | the options of every command; the fleet directory, the agent and the keys |
-//! | [`daemon`], `remote` | blocking calls to an agent, on this machine or over ssh |
-//! | `backups`, `copies` | where backups and copies of state are, and their keys |
-//! | `catalog` | the releases that exist already: their sequences, audiences and files |
-//! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
-//! | `datasets`, `moves`, `losses` | which machines own a component's data, which moves are in force, and what a new policy would undo |
-//! | `following` | a rollout's progress and outcome |
-//! | `ingress` | who can connect to what the releases open |
-//! | `secret_readers` | which machines the secrets of a settings directory are for |
-//! | `last_lines` | the output that `status` and the page show beside a trouble |
-//! | [`members`] | machines by name |
-//! | `operator`, `orders` | what an operator signs besides releases |
-//! | `options`, [`risks`], `local_bundle`, `secrets_key` | options that several commands take |
-//!
-//! # Invariants
-//! - **A command gets its agent, keys and fleet directory only from `Context`** (`context/`).
-//! - **Every command and option in `agent/src/released_commands.txt` must still parse.** Rename with a hidden `alias`.
-//! - **`swell deploy` keeps no state between runs.** It asks the fleet what has changed, and for the base of a delta. The
-//!   exception is a `pull_policy` with an interval, which depends on when this computer last asked the registry.
-//! - **Each operation exists once, as a command.** The console and the web page run that command, so their checks and
-//!   wording cannot differ.
-//! - **A component with state on one machine is a stateful replica, although its definition does not say so.**
-//!   `deploy/homes.rs` chooses its home machine, and later releases and rollbacks inherit that choice (`replicas/homes.rs`).
-//!   The owner of its data comes before that choice (`replicas/location.rs`).
-//!   Three grantors keep the release's files (`homes.rs` in `agent/daemon`). A release's outcome includes its move to
-//!   another machine, so backups record that too.
-//! - **Each sender of backups writes its own series, and never changes an object** (`backup` in `agent/state`). Retention
-//!   counts within a series, so a restored fleet expires none of the earlier backups. The agent runs `swell fleet backup` as a
-//!   child process (`backups/` in `agent/daemon`).
-//! - **This crate compiles for macOS.** Files that need Linux say so at their top, and `.ci/nightly macos` checks it.
-//!
-//! # What is deliberately absent
-//! Nothing here runs an agent or decides a rollout. Building a project is in the crate `project`, the formats of
-//! releases in `release`, and output, questions and exit codes in `terminal`.
+//! The operator's commands: their arguments, questions and output. The crate `operations` does the work.
 
-mod access;
-mod backups;
-mod busy;
-mod catalog;
-mod certificates;
-mod component;
-mod component_notes;
-mod console;
-pub mod context;
-mod copies;
-pub mod daemon;
-mod datasets;
-mod definition_lines;
-mod deploy;
-mod doctor;
-pub mod fleet;
-mod following;
-mod history;
-mod identity;
-mod incident;
-mod incomplete;
-mod ingress;
-mod init;
-mod last_lines;
-mod local_bundle;
-mod losses;
-mod maintenance;
-pub mod members;
-mod moves;
-pub mod new_file;
-mod notifications;
-mod operations;
-mod operator;
-mod options;
-mod orders;
-pub mod picture;
-mod pin;
-mod publishing;
-mod release;
-mod reload;
-mod remote;
-mod replicas;
-pub mod risks;
-mod rollback;
-mod rollout;
-mod saving;
-mod secret_readers;
-mod secrets_key;
-mod settings;
-mod snapshot;
-mod stale_limits;
-pub mod status;
-pub mod web;
+mod operate;
+pub mod options;
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
-
-pub use groundswell_terminal::failure::CliError;
-
-use crate::context::Context;
+use groundswell_operations::context::Context;
+use groundswell_release::problem::Problem;
+use groundswell_terminal::screen::Screen;
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {
-    Init(init::InitArgs),
-    Deploy(Box<deploy::DeployArgs>),
+    Init(groundswell_operations::init::InitArgs),
+    Deploy(Box<groundswell_operations::deploy::DeployArgs>),
     #[command(subcommand)]
-    Fleet(fleet::FleetVerb),
-    Identity(identity::IdentityArgs),
+    Fleet(groundswell_operations::fleet::FleetVerb),
+    Identity(groundswell_operations::identity::IdentityArgs),
     #[command(subcommand)]
-    Release(release::ReleaseVerb),
-    Status(status::StatusArgs),
-    Doctor(doctor::DoctorArgs),
+    Release(groundswell_operations::release::ReleaseVerb),
+    Status(groundswell_operations::status::StatusArgs),
+    Doctor(groundswell_operations::doctor::DoctorArgs),
     #[command(subcommand)]
-    Component(component::ComponentVerb),
+    Component(groundswell_operations::component::ComponentVerb),
     #[command(subcommand)]
-    Config(settings::config::ConfigVerb),
+    Config(groundswell_operations::settings::config::ConfigVerb),
     #[command(subcommand)]
-    Secret(settings::secret::SecretVerb),
+    Secret(groundswell_operations::settings::secret::SecretVerb),
     #[command(subcommand)]
-    Flag(settings::flag::FlagVerb),
+    Flag(groundswell_operations::settings::flag::FlagVerb),
     #[command(subcommand)]
-    Env(deploy::variables::EnvVerb),
-    Logs(component::logs::LogsArgs),
-    Run(access::run::RunCommandArgs),
-    Forward(access::forward::ForwardArgs),
-    Reload(reload::ReloadArgs),
-    Busy(busy::BusyArgs),
+    Env(groundswell_operations::deploy::variables::EnvVerb),
+    Logs(groundswell_operations::component::logs::LogsArgs),
+    Run(groundswell_operations::access::run::RunCommandArgs),
+    Forward(groundswell_operations::access::forward::ForwardArgs),
+    Reload(groundswell_operations::reload::ReloadArgs),
+    Busy(groundswell_operations::busy::BusyArgs),
     #[command(subcommand)]
-    Maintenance(maintenance::MaintenanceVerb),
+    Maintenance(groundswell_operations::maintenance::MaintenanceVerb),
     #[command(subcommand)]
-    Rollout(rollout::RolloutVerb),
-    Rollback(rollback::RollbackArgs),
-    Pin(pin::PinArgs),
-    Unpin(pin::UnpinArgs),
-    Pins(pin::list::PinsArgs),
+    Rollout(groundswell_operations::rollout::RolloutVerb),
+    Rollback(groundswell_operations::rollback::RollbackArgs),
+    Pin(groundswell_operations::pin::PinArgs),
+    Unpin(groundswell_operations::pin::UnpinArgs),
+    Pins(groundswell_operations::pin::list::PinsArgs),
     #[command(subcommand)]
-    Snapshot(snapshot::SnapshotVerb),
-    Console(console::ConsoleArgs),
-    Web(web::WebArgs),
-    History(history::HistoryArgs),
-    Notifications(notifications::NotificationsArgs),
-    Incident(incident::IncidentArgs),
+    Snapshot(groundswell_operations::snapshot::SnapshotVerb),
+    Console(groundswell_operations::console::ConsoleArgs),
+    Web(groundswell_operations::web::WebArgs),
+    History(groundswell_operations::history::HistoryArgs),
+    Notifications(groundswell_operations::notifications::NotificationsArgs),
+    Incident(groundswell_operations::incident::IncidentArgs),
     /// Serves `--agent ssh://`, whose ssh starts it
     #[command(hide = true)]
     ControlBridge,
 }
 
-pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
-    let outcome = dispatch(verb, context);
+pub fn run(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
+    let outcome = dispatch(verb, context, screen);
     // Keys may have changed, by this command or by hand. `swell doctor` reports a failure.
     let _ = context.safeguard_keys();
     outcome.map_err(|error| context.with_way_to_deleted_keys(error))
 }
 
-fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
+fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
     let answer = match verb {
-        Verb::Init(args) => init::run(&args, context)?,
-        Verb::Deploy(args) => return deploy::run(&args, context),
-        Verb::Fleet(verb) => return fleet::run(verb, context),
-        Verb::Config(verb) => settings::config::run(verb, context)?,
-        Verb::Secret(verb) => settings::secret::run(verb, context)?,
-        Verb::Flag(verb) => settings::flag::run(verb, context)?,
-        Verb::Env(verb) => return deploy::variables::run(&verb, context),
-        Verb::Identity(args) => identity::run(&args, context)?,
-        Verb::Busy(args) => busy::run(&args, context)?,
-        Verb::Reload(_) => reload::run(context)?,
-        Verb::Maintenance(verb) => maintenance::run(verb, context)?,
-        Verb::Release(verb) => release::run(verb, deploy::variables::deployment::try_sending_ahead, context)?,
-        Verb::Status(args) => status::run(&args, context)?,
-        Verb::Doctor(args) => doctor::run(&args, context)?,
-        Verb::Rollout(verb) => return rollout::run(verb, context),
-        Verb::Rollback(args) => rollback::run(&args, context)?,
-        Verb::Pin(args) => pin::pin(&args, context)?,
-        Verb::Unpin(args) => pin::unpin(&args, context)?,
-        Verb::Pins(args) => pin::list::run(&args, context)?,
-        Verb::Snapshot(verb) => snapshot::run(verb, context)?,
-        Verb::Notifications(args) => notifications::run(&args, context)?,
-        Verb::Incident(args) => incident::run(&args, context)?,
-        Verb::Logs(args) => return component::logs::run(&args, context),
-        Verb::Run(args) => return access::run::run(&args, context),
-        Verb::Forward(args) => return access::forward::run(&args, context),
-        Verb::ControlBridge => return remote::bridge::run(&context::local_socket(context)),
-        Verb::Component(verb) => return component::run(verb, context),
-        Verb::Web(args) => return web::run(&args, context),
-        Verb::History(args) => return history::run(&args, context),
-        Verb::Console(args) => return console::run(&args, context),
+        Verb::Init(args) => groundswell_operations::init::run(&args, context)?,
+        Verb::Deploy(args) => return groundswell_operations::deploy::run(&args, context),
+        Verb::Fleet(verb) => return groundswell_operations::fleet::run(verb, context),
+        Verb::Config(verb) => groundswell_operations::settings::config::run(verb, context)?,
+        Verb::Secret(verb) => groundswell_operations::settings::secret::run(verb, context)?,
+        Verb::Flag(verb) => groundswell_operations::settings::flag::run(verb, context)?,
+        Verb::Env(verb) => return groundswell_operations::deploy::variables::run(&verb, context),
+        Verb::Identity(args) => groundswell_operations::identity::run(&args, context)?,
+        Verb::Busy(args) => groundswell_operations::busy::run(&args, context)?,
+        Verb::Reload(_) => groundswell_operations::reload::run(context)?,
+        Verb::Maintenance(verb) => groundswell_operations::maintenance::run(verb, context)?,
+        Verb::Release(verb) => groundswell_operations::release::run(
+            verb,
+            groundswell_operations::deploy::variables::deployment::try_sending_ahead,
+            context,
+        )?,
+        Verb::Status(args) => groundswell_operations::status::run(&args, context)?,
+        Verb::Doctor(args) => groundswell_operations::doctor::run(&args, context)?,
+        Verb::Rollout(verb) => return groundswell_operations::rollout::run(verb, context),
+        Verb::Rollback(args) => groundswell_operations::rollback::run(&args, context)?,
+        Verb::Pin(args) => groundswell_operations::pin::pin(&args, context)?,
+        Verb::Unpin(args) => groundswell_operations::pin::unpin(&args, context)?,
+        Verb::Pins(args) => groundswell_operations::pin::list::run(&args, context)?,
+        Verb::Snapshot(verb) => groundswell_operations::snapshot::run(verb, context)?,
+        Verb::Notifications(args) => groundswell_operations::notifications::run(&args, context)?,
+        Verb::Incident(args) => groundswell_operations::incident::run(&args, context)?,
+        Verb::Logs(args) => return groundswell_operations::component::logs::run(&args, context),
+        Verb::Run(args) => return groundswell_operations::access::run::run(&args, context),
+        Verb::Forward(args) => return groundswell_operations::access::forward::run(&args, context),
+        Verb::ControlBridge => {
+            return groundswell_operations::remote::bridge::run(
+                &groundswell_operations::context::local_socket(context),
+            );
+        }
+        Verb::Component(verb) => return groundswell_operations::component::run(verb, context),
+        Verb::Web(args) => return groundswell_operations::web::run(&args, context),
+        Verb::History(args) => return groundswell_operations::history::run(&args, context),
+        Verb::Console(args) => return groundswell_operations::console::run(&args, context),
     };
-    context.screen.print(&answer)
+    screen.print(&answer)
 }

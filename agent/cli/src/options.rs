@@ -1,15 +1,130 @@
-//! Options and values that several commands take. Those of every command are in [`crate::context`].
+//! Options and values that all or several commands take.
 
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use groundswell_operations::agent_trust::AgentTrust;
+use groundswell_operations::context::{Choices, Context, PassphraseSource};
+use groundswell_operations::risks::Risk;
+use groundswell_operations::secrets_key::SecretsKey;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::is_note;
 use groundswell_protocol::version::AgentVersion;
-use groundswell_terminal::labels::{LabelKey, parse_label};
+use groundswell_release::labels::{LabelKey, parse_label};
+use groundswell_release::problem::Problem;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::parse;
 
 const DAY_S: u64 = 86_400;
+
+/// The options that every command takes.
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Options of every command", about = None, long_about = None)]
+pub struct CommonArgs {
+    /// The agent: ssh://HOST, a socket, or a name [default: see `swell help`]
+    #[arg(long, global = true, value_name = "AGENT")]
+    agent: Option<String>,
+    /// The path of a local agent's socket
+    #[arg(long, global = true, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    /// The fleet directory [default: fleet, here or in a parent directory]
+    #[arg(long, global = true, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// A key file to sign with [default: those in the fleet directory]
+    #[arg(long, global = true, value_name = "FILE")]
+    key: Vec<PathBuf>,
+    /// A program to sign with, for example for a hardware token
+    #[arg(long, global = true, value_name = "COMMAND")]
+    signer: Vec<String>,
+    /// A file with the passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else prompt]
+    #[arg(long, global = true, value_name = "FILE")]
+    passphrase_file: Vec<PathBuf>,
+    /// Go on in spite of this risk, which a refusal has named; may be repeated
+    #[arg(
+        long,
+        global = true,
+        value_name = "RISK",
+        value_delimiter = ',',
+        value_parser = risk_parser(),
+        ignore_case = true,
+        hide_possible_values = true
+    )]
+    accept: Vec<Risk>,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+impl CommonArgs {
+    pub fn screen(&self) -> Screen {
+        Screen::new(self.json)
+    }
+
+    pub fn into_context(self) -> Context {
+        let screen = self.screen();
+        let choices = Choices {
+            agent: self.agent,
+            socket: self.socket,
+            dir: self.dir,
+            key_files: self.key,
+            signers: self.signer,
+            passphrase_files: self.passphrase_file,
+            accepted: self.accept,
+        };
+        let passphrase_source = prompt::is_interactive().then_some(ask_for_passphrase as PassphraseSource);
+        let mut context = Context::new(choices, Arc::new(screen), passphrase_source);
+        context.screen = screen;
+        context
+    }
+}
+
+fn risk_parser() -> impl TypedValueParser<Value = Risk> {
+    PossibleValuesParser::new(Risk::ALL.map(Risk::name)).try_map(|name| {
+        Risk::ALL.into_iter().find(|risk| risk.name().eq_ignore_ascii_case(&name)).ok_or("it names no risk")
+    })
+}
+
+fn ask_for_passphrase(path: &Path, tried: u32) -> Result<String, Problem> {
+    let again = if tried > 0 { "Wrong passphrase. " } else { "" };
+    prompt::secret(&format!("{again}Passphrase of {}: ", path.display()))
+}
+
+/// Returns the line that suggests `swell COMMAND` as the next step.
+pub(crate) fn next(command: &str, context: &Context, screen: Screen) -> String {
+    screen.faint(&format!("next: {}", context.command_line(command))) + "\n"
+}
+
+/// Selects how the agent's claims are verified.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct TrustArgs {
+    /// Trust the agent, instead of verifying its answers against your fleet bundle
+    #[arg(long)]
+    trust_agent: bool,
+}
+
+impl TrustArgs {
+    pub(crate) fn trust(&self) -> AgentTrust {
+        AgentTrust::new(self.trust_agent)
+    }
+}
+
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct SecretsKeyArgs {
+    /// The key that protects secrets: a file, or `command:PROGRAM` for a key service [default: $SWELL_SECRETS_KEY, else
+    /// keys/secrets.key in the fleet directory]
+    #[arg(long, value_name = "KEY")]
+    secrets_key: Option<String>,
+}
+
+impl SecretsKeyArgs {
+    pub(crate) fn key(&self) -> SecretsKey {
+        SecretsKey::named(self.secrets_key.clone())
+    }
+}
 
 /// The machines that a release is for.
 #[derive(Args, Clone, Debug, Default)]
@@ -42,22 +157,6 @@ fn parse_selected(text: &str) -> Result<(LabelKey, String), String> {
 }
 
 impl AudienceArgs {
-    /// Returns the environments in the order in which they were named.
-    pub(crate) fn rings(&self) -> &[String] {
-        &self.ring
-    }
-
-    /// Returns the options that select this audience.
-    pub(crate) fn of(select: Select) -> Self {
-        let mut label = Vec::new();
-        for (key, values) in select.labels {
-            for value in values {
-                label.push((LabelKey::Own(key.clone()), value));
-            }
-        }
-        Self { zone: select.zones, ring: select.rings, class: select.classes, label }
-    }
-
     /// Returns the audience that the options select.
     pub(crate) fn select(&self) -> Select {
         let mut select = Select {

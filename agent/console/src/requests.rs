@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
-use groundswell_terminal::clock::local_time;
+use groundswell_units::clock::local_time;
 use groundswell_web::operations::{LogNews, LogQuery, Outcome, Runner};
 
 use super::model::Model;

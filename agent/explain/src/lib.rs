@@ -31,6 +31,7 @@ pub mod member_health;
 mod members;
 pub mod model;
 pub mod older_agents;
+pub mod outline;
 pub mod past;
 pub mod replicas;
 pub mod rings;

@@ -9,7 +9,6 @@ use std::time::{Duration, SystemTime};
 
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
-use groundswell_terminal::failure::CliError;
 
 use crate::files::readable_entries;
 
@@ -49,8 +48,8 @@ impl Key {
 pub(crate) fn folder(
     kind: &str,
     key: &Key,
-    fill: impl FnOnce(&Path) -> Result<(), CliError>,
-) -> Result<PathBuf, CliError> {
+    fill: impl FnOnce(&Path) -> Result<(), Problem>,
+) -> Result<PathBuf, Problem> {
     let cache = crate::image::cache::folder()?.join("builds");
     entry_in(&cache, &format!("{kind}-{}", key.hex()), fill)
 }
@@ -58,8 +57,8 @@ pub(crate) fn folder(
 fn entry_in(
     cache: &Path,
     name: &str,
-    fill: impl FnOnce(&Path) -> Result<(), CliError>,
-) -> Result<PathBuf, CliError> {
+    fill: impl FnOnce(&Path) -> Result<(), Problem>,
+) -> Result<PathBuf, Problem> {
     let entry = cache.join(name);
     let failed = |error: io::Error| Problem::writing(&entry, &error);
     fs::create_dir_all(cache).map_err(failed)?;

@@ -11,7 +11,6 @@ use groundswell_release::definition::{
 use groundswell_release::image::Defaults;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
 use super::image::{CachedImage, ImageBuild, Images, WantedPlatforms, defaults};
@@ -24,7 +23,7 @@ pub(super) fn make(
     wanted: &WantedPlatforms,
     new_tree: NewTree<'_>,
     images: &Images<'_>,
-) -> Result<BuildOutput, CliError> {
+) -> Result<BuildOutput, Problem> {
     let definition = &project.definition;
     let folder = project.folder.as_path();
     let (Some(source), Some(container)) = (definition.image(), definition.container()) else {
@@ -33,9 +32,10 @@ pub(super) fn make(
     let mut image = get_image(project, source, name, wanted, images)?;
     let mut warnings = std::mem::take(&mut image.warnings);
 
-    let mut text: DocumentMut = project.text.parse().map_err(|error| {
-        CliError::new(Code::BadInput, UNBUILT, format!("{error}"), "correct the definition")
-    })?;
+    let mut text: DocumentMut = project
+        .text
+        .parse()
+        .map_err(|error| Problem::bad_input(UNBUILT, format!("{error}"), "correct the definition"))?;
     text["image"] = image.name.as_str().into();
     warnings.extend(add_image_defaults(
         &mut text,
@@ -76,7 +76,7 @@ fn get_image(
     name: &str,
     wanted: &WantedPlatforms,
     images: &Images<'_>,
-) -> Result<CachedImage, CliError> {
+) -> Result<CachedImage, Problem> {
     let (output, _in_use) = images.scratch_folder()?;
     let defaults = Build::default();
     let variables = project.context(&defaults, &[], images.tools).command_environment();
@@ -131,17 +131,12 @@ fn add_image_defaults(
 }
 
 /// Returns the paths of the project that the container mounts. Fails if one is missing, or is a `.env` file.
-fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, CliError> {
+fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, Problem> {
     let mut mounted = Vec::new();
     for volume in &container.volumes {
         let Source::Files(path) = &volume.source else { continue };
         let refusal = |why: &str, todo: &str| {
-            CliError::new(
-                Code::BadInput,
-                UNBUILT,
-                format!("`volumes` names ./{}, {why}", path.display()),
-                todo,
-            )
+            Problem::bad_input(UNBUILT, format!("`volumes` names ./{}, {why}", path.display()), todo)
         };
         if is_env_file(path) {
             return Err(refusal(

@@ -62,11 +62,10 @@ use std::path::{Path, PathBuf};
 use groundswell_api::calls::Platform;
 use groundswell_release::build::PlatformTree;
 use groundswell_release::definition::{Build, Definition, Dependencies, Runs, read_text};
+use groundswell_release::observer::SharedObserver;
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::Screen;
 
 use self::contents::Sources;
 use self::context::{Context, Variables};
@@ -135,22 +134,16 @@ pub type NewTree<'a> = &'a dyn Fn(&str) -> PathBuf;
 
 impl Project {
     /// Reads the project's definition: the file `definition`, or else `component.toml` in `folder`.
-    pub fn open(folder: &Path, definition: Option<&Path>) -> Result<Self, CliError> {
+    pub fn open(folder: &Path, definition: Option<&Path>) -> Result<Self, Problem> {
         let file = definition.map_or_else(|| folder.join(DEFINITION_FILE), Path::to_owned);
         if definition.is_none() && !file.exists() {
             let todo =
                 if folder.is_dir() { "write one with `swell init`" } else { "check the directory's name" };
-            return Err(CliError::new(
-                Code::NotFound,
-                UNBUILT,
-                format!("there is no {}", file.display()),
-                todo,
-            ));
+            return Err(Problem::not_found(UNBUILT, format!("there is no {}", file.display()), todo));
         }
         let text = read_text(&file)?;
-        let definition = parse_definition(&text, folder).map_err(|why| {
-            CliError::new(Code::BadInput, format!("cannot use {}", file.display()), why, "correct it")
-        })?;
+        let definition = parse_definition(&text, folder)
+            .map_err(|why| Problem::bad_input(format!("cannot use {}", file.display()), why, "correct it"))?;
         let folder = folder.canonicalize().map_err(|error| Problem::reading(folder, &error))?;
         Ok(Self { folder, definition, text })
     }
@@ -168,13 +161,13 @@ impl Project {
         name: &str,
         mut targets: Targets,
         new_tree: NewTree<'_>,
-        screen: Screen,
-    ) -> Result<BuildOutput, CliError> {
+        observer: SharedObserver,
+    ) -> Result<BuildOutput, Problem> {
         let listed = self.definition.build.iter().flat_map(|build| &build.platforms);
         targets.platforms.known.extend(listed.flat_map(|name| platforms::parse(name)));
-        let tools = Tools::new(screen);
+        let tools = Tools::new(observer);
         if self.definition.container().is_some() {
-            return container::make(self, name, &targets.platforms, new_tree, &Images::new(&tools, screen)?);
+            return container::make(self, name, &targets.platforms, new_tree, &Images::new(&tools)?);
         }
 
         // Without a `command`, only platforms that a machine has can be built: packages go by what it says of itself.
@@ -207,7 +200,7 @@ impl Project {
     }
 
     /// Runs the build's `command` with the project's packages, and returns what the release may be made of.
-    fn build_sources(&self, context: &Context<'_>, tree: &Path, platform: &str) -> Result<Sources, CliError> {
+    fn build_sources(&self, context: &Context<'_>, tree: &Path, platform: &str) -> Result<Sources, Problem> {
         let mut root = self.folder.clone();
         if context.build.dependencies == Some(Dependencies::Node) && !git::is_ignored_folder(&self.folder) {
             root = node::root(&self.folder);
@@ -233,7 +226,7 @@ impl Project {
         platform: &str,
         variables: Variables,
         tools: &Tools,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), Problem> {
         let Some(line) = self.build_command() else {
             return Ok(());
         };
@@ -260,7 +253,7 @@ impl Project {
         machines: &[Platform],
         tools: &Tools,
         output: &mut BuildOutput,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), Problem> {
         let defaults = Build::default();
         let build = self.definition.build.as_ref().unwrap_or(&defaults);
         let runtime = Runtime::find(&self.folder, build, platform, machines)?;
@@ -336,9 +329,9 @@ fn processor_of(platform: &str) -> &str {
     }
 }
 
-fn missing_on_machines(program: &str) -> CliError {
+fn missing_on_machines(program: &str) -> Problem {
     let why = format!("a machine that it is for has no {program}");
     let todo =
         format!("install {program} there, {HOW_TO_SHIP}, or choose other machines with --ring or --class");
-    CliError::new(Code::Refused, UNBUILT, why, todo)
+    Problem::refused(UNBUILT, why, todo)
 }

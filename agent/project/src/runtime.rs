@@ -192,7 +192,7 @@ fn copy_used(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_terminal::screen::Screen;
+    use groundswell_release::observer::Unobserved;
 
     use super::*;
     use crate::{Project, Targets};
@@ -219,7 +219,14 @@ mod tests {
             targets.platforms.known.extend([machine.name()]);
             targets.machines.push(machine);
             let project = Project::open(folder.path(), None).unwrap();
-            project.make("web", targets, &|platform| trees.path().join(platform), Screen::new(true)).map(drop)
+            project
+                .make(
+                    "web",
+                    targets,
+                    &|platform| trees.path().join(platform),
+                    std::sync::Arc::new(Unobserved),
+                )
+                .map(drop)
         };
 
         make("x86_64").unwrap();

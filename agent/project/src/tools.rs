@@ -9,11 +9,9 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use groundswell_release::observer::SharedObserver;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::spinner;
-use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::screen::{Screen, literal};
+use groundswell_units::formatting::literal;
 
 use super::UNBUILT;
 
@@ -31,19 +29,19 @@ struct Outcome {
 
 /// Runs the programs of a build.
 pub struct Tools {
-    screen: Screen,
+    pub(super) observer: SharedObserver,
     /// The label that was printed last.
     announced: RefCell<String>,
 }
 
 impl Tools {
-    pub fn new(screen: Screen) -> Self {
-        Self { screen, announced: RefCell::default() }
+    pub fn new(observer: SharedObserver) -> Self {
+        Self { observer, announced: RefCell::default() }
     }
 
     /// Shows that a step without a program is under way, until the result is dropped.
     pub(super) fn spinner(&self, label: &str) -> impl Sized + use<> {
-        spinner(label, self.screen)
+        self.observer.spinner(label)
     }
 
     /// Prepares a command in `folder`. A build runs other people's code, which is not told where the keys are.
@@ -57,12 +55,12 @@ impl Tools {
     }
 
     /// Runs a step of the build, such as "building". If it fails, the error has its last lines, and `todo` as the hint.
-    pub(super) fn run(&self, label: &str, command: &mut Command, todo: &str) -> Result<(), CliError> {
+    pub(super) fn run(&self, label: &str, command: &mut Command, todo: &str) -> Result<(), Problem> {
         self.run_into(label, command, None, todo)
     }
 
     /// Like [`Self::run`], but returns the standard output.
-    pub(super) fn output(&self, label: &str, command: &mut Command, todo: &str) -> Result<Vec<u8>, CliError> {
+    pub(super) fn output(&self, label: &str, command: &mut Command, todo: &str) -> Result<Vec<u8>, Problem> {
         let failed = |error: io::Error| Problem::writing(&std::env::temp_dir(), &error);
         // A pipe would stay open if the program left a daemon behind.
         let mut file = tempfile::tempfile().map_err(failed)?;
@@ -79,8 +77,8 @@ impl Tools {
         command: &mut Command,
         stdout: Option<&File>,
         todo: &str,
-    ) -> Result<(), CliError> {
-        let failed = |why: String| CliError::new(Code::BadInput, UNBUILT, why, todo);
+    ) -> Result<(), Problem> {
+        let failed = |why: String| Problem::bad_input(UNBUILT, why, todo);
         let program = command.get_program().display().to_string();
         match self.watch(label, command, stdout) {
             Ok(outcome) if outcome.status.success() => Ok(()),
@@ -88,19 +86,16 @@ impl Tools {
                 let output: String = last_lines.iter().flat_map(|line| ["\n  | ", line]).collect();
                 Err(failed(format!("{label} failed ({status}){output}")))
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CliError::new(
-                Code::NotFound,
-                UNBUILT,
-                format!("{label} needs {program}"),
-                "install it here",
-            )),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(Problem::not_found(UNBUILT, format!("{label} needs {program}"), "install it here"))
+            }
             Err(error) => Err(failed(format!("{program} cannot run: {error}"))),
         }
     }
 
     /// Runs a program to its end, and shows that it is at work.
     fn watch(&self, label: &str, command: &mut Command, stdout: Option<&File>) -> io::Result<Outcome> {
-        let progress = spinner(label, self.screen);
+        let progress = self.observer.spinner(label);
         let began = Instant::now();
         let (output, input) = io::pipe()?;
         let stdout = match stdout {
@@ -113,18 +108,17 @@ impl Tools {
         let lines = read_lines_in_thread(output);
 
         let mut last_lines = VecDeque::new();
-        let announces = progress.is_none() && !self.screen.json;
         let status = loop {
-            if announces && began.elapsed() >= ANNOUNCE_AFTER {
+            if progress.is_none() && began.elapsed() >= ANNOUNCE_AFTER {
                 self.announce(label);
             }
             match lines.recv_timeout(Duration::from_millis(200)) {
                 Ok(line) => {
                     let line = literal(console::strip_ansi_codes(&String::from_utf8_lossy(&line)).trim_end());
-                    if began.elapsed() >= QUIET_FOR && !self.screen.json {
+                    if began.elapsed() >= QUIET_FOR {
                         match &progress {
-                            Some(spinner) => spinner.println(&line),
-                            None => print_note(&line),
+                            Some(spinner) => spinner.say(&line),
+                            None => self.observer.say(&line),
                         }
                     }
                     last_lines.drain(..last_lines.len().saturating_sub(LINES_KEPT));
@@ -146,7 +140,7 @@ impl Tools {
     fn announce(&self, label: &str) {
         let previous = self.announced.replace(label.to_owned());
         if previous != label {
-            print_note(label);
+            self.observer.say(label);
         }
     }
 }

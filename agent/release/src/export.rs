@@ -108,7 +108,7 @@ pub struct Exported {
 }
 
 /// Returns the error for an exported file that did not arrive intact.
-pub fn damaged(path: &Path, why: impl Into<String>) -> Problem {
+pub fn damaged(path: &Path, why: impl std::fmt::Display) -> Problem {
     Problem::bad_input(
         format!("cannot import {}", path.display()),
         why,

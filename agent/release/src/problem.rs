@@ -1,8 +1,8 @@
-//! The crate's error type: what was attempted, why it failed, and what to do about it.
+//! The one error that users see: what was attempted, why it failed, and what to do about it.
 //!
 //! Its [`ProblemKind`] lets the command line choose an exit code without parsing the message.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::io;
 use std::path::Path;
 
@@ -20,6 +20,12 @@ pub enum ProblemKind {
     Refused,
     /// A disk, permission or memory failure on this machine.
     Local,
+    /// No agent answers.
+    Unreachable,
+    /// The work was done, but its result is negative.
+    Failed,
+    /// A rollout waits for people or for its time.
+    Waiting,
 }
 
 /// A failure. Unless it says otherwise, nothing was changed and nothing half-written is left.
@@ -35,24 +41,45 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub fn usage(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
-        Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Usage }
+    pub fn new(
+        kind: ProblemKind,
+        what: impl Into<String>,
+        why: impl Display,
+        todo: impl Into<String>,
+    ) -> Self {
+        Self { what: what.into(), why: why.to_string(), todo: todo.into(), kind }
     }
 
-    pub fn bad_input(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
-        Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::BadInput }
+    pub fn usage(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Usage, what, why, todo)
     }
 
-    pub fn not_found(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
-        Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::NotFound }
+    pub fn bad_input(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::BadInput, what, why, todo)
     }
 
-    pub fn refused(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
-        Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Refused }
+    pub fn not_found(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::NotFound, what, why, todo)
     }
 
-    pub fn local(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
-        Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Local }
+    pub fn refused(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Refused, what, why, todo)
+    }
+
+    pub fn local(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Local, what, why, todo)
+    }
+
+    pub fn unreachable(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Unreachable, what, why, todo)
+    }
+
+    pub fn failed(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Failed, what, why, todo)
+    }
+
+    pub fn waiting(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Waiting, what, why, todo)
     }
 
     /// The files do not form a valid tree.
@@ -110,7 +137,7 @@ impl Problem {
     }
 }
 
-impl fmt::Display for Problem {
+impl Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} ({})", self.what, self.why, self.todo)
     }

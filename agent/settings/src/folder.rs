@@ -56,7 +56,7 @@ fn is_left_out(name: &str) -> bool {
         || [".hg", ".svn", ".idea", ".vscode", ".DS_Store", "Thumbs.db", PUBLISHED_FILE].contains(&name)
 }
 
-fn unusable(path: &Path, why: impl Into<String>, todo: &str) -> Problem {
+fn unusable(path: &Path, why: impl std::fmt::Display, todo: &str) -> Problem {
     Problem::bad_input(format!("cannot use {}", path.display()), why, todo)
 }
 

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::Args;
 use groundswell_config::logging::{self, LogFormat};
 use groundswell_daemon::event_loop::hosted::HostedAgent;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 
 /// Runs many agents in this process (internal)
 ///
@@ -22,7 +22,7 @@ pub(crate) struct AgentsArgs {
     log: String,
 }
 
-pub(super) fn run(args: &AgentsArgs) -> Result<ExitCode, CliError> {
+pub(super) fn run(args: &AgentsArgs) -> Result<ExitCode, Problem> {
     logging::init(LogFormat::Text, &args.log).map_err(failure)?;
     let mut agents = BTreeMap::new();
     for line in io::stdin().lines() {
@@ -50,6 +50,6 @@ fn obey(line: &str, agents: &mut BTreeMap<String, HostedAgent>) -> Result<(), St
     Ok(())
 }
 
-fn failure(why: impl Display) -> CliError {
-    CliError::new(Code::Local, "cannot run the agents", why.to_string(), "see `swell bench agents --help`")
+fn failure(why: impl Display) -> Problem {
+    Problem::local("cannot run the agents", why.to_string(), "see `swell bench agents --help`")
 }

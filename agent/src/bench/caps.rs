@@ -2,7 +2,7 @@
 
 use clap::Args;
 use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy};
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
@@ -36,20 +36,22 @@ fn parse_cap(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("`{text}` is not a cap between 1KiB and 1GiB, such as 64KiB"))
 }
 
-pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     let caps = if args.cap.is_empty() {
         CAPS.iter().filter_map(|cap| size(cap)).collect()
     } else {
         args.cap.clone()
     };
     let progress = ProgressDisplay::new(screen);
-    let runtime = groundswell_terminal::runtime::runtime("measure caps")?;
+    let runtime = groundswell_api::runtime::runtime("measure caps")?;
     let mut results = Vec::new();
     for (done, cap) in (0..).zip(&caps) {
         progress.step(&format!("{} a second", bytes(*cap)), done, caps.len() as u64);
-        results.push(runtime.block_on(measure_cap_accuracy(*cap)).map_err(|error| {
-            CliError::new(Code::Local, "cannot measure caps", error.to_string(), "try again")
-        })?);
+        results.push(
+            runtime
+                .block_on(measure_cap_accuracy(*cap))
+                .map_err(|error| Problem::local("cannot measure caps", error.to_string(), "try again"))?,
+        );
     }
     drop(progress);
     let good = results.iter().all(|result| result.is_within(GOAL_PERMILLE));

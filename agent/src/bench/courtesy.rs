@@ -7,7 +7,7 @@ use clap::Args;
 use groundswell_lab::bench::{
     BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
 };
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
@@ -43,7 +43,7 @@ pub(crate) struct CourtesyArgs {
     scratch: Option<PathBuf>,
 }
 
-pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     require_root()?;
     let swell = this_program()?;
     let directory = blob_directory(args.scratch.as_ref());
@@ -58,7 +58,7 @@ pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, 
         BackgroundLimitOptions { swell: &swell, directory: &directory, seconds: args.seconds, stop: &stop };
     let measured = measure_background_limit(&options, &on_step).map_err(|why| {
         let todo = "see `swell bench courtesy --help` for what it needs";
-        unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
+        unless_interrupted(&stop, Problem::local("cannot measure", why, todo))
     })?;
     drop(progress);
     let good = measured.growth_permille() <= GOAL_PERMILLE;

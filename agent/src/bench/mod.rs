@@ -13,7 +13,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_terminal::screen::Screen;
 
 /// Runs transfer and scaling benchmarks
@@ -36,7 +36,7 @@ pub(crate) struct NodeArgs {
     task: String,
 }
 
-pub(crate) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError> {
+pub(crate) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, Problem> {
     match verb {
         BenchVerb::Transfer(args) => screen.print(&transfer::run(&args, screen)?),
         BenchVerb::Caps(args) => screen.print(&caps::run(&args, screen)?),
@@ -47,15 +47,15 @@ pub(crate) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError>
     }
 }
 
-fn node(args: &NodeArgs) -> Result<ExitCode, CliError> {
-    match groundswell_terminal::runtime::runtime("run a node of a bench")?
+fn node(args: &NodeArgs) -> Result<ExitCode, Problem> {
+    match groundswell_api::runtime::runtime("run a node of a bench")?
         .block_on(groundswell_lab::bench::run_node(&args.task))
     {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(why) => {
             // The parent process may have exited.
             let _ = writeln!(std::io::stdout(), "failed: {why}");
-            Ok(ExitCode::from(Code::Local as u8))
+            Ok(ExitCode::from(ProblemKind::Local as u8))
         }
     }
 }

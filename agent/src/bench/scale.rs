@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use groundswell_lab::bench::{Cost, Workload, measure_cost};
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, count};
@@ -63,7 +63,7 @@ struct ScaleRow {
     cost: Cost,
 }
 
-pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     let dimensions = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
     let directory = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
     if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
@@ -72,7 +72,7 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Cli
     let swell = this_program()?;
     let stop = stop_on_signal()?;
     let progress = ProgressDisplay::new(screen);
-    let runtime = groundswell_terminal::runtime::runtime("measure")?;
+    let runtime = groundswell_api::runtime::runtime("measure")?;
     let mut rows = Vec::new();
     for &grows in dimensions {
         for load in [1, 10].map(|times| grows.workload(args.percent, times)) {
@@ -91,7 +91,7 @@ fn check_free_space(
     percent: u8,
     directory: &Path,
     free: u64,
-) -> Result<(), CliError> {
+) -> Result<(), Problem> {
     let need =
         |percent| dimensions.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
     if need(percent) <= free {
@@ -101,8 +101,7 @@ fn check_free_space(
         Some(percent) => format!("use --percent {percent} or less"),
         None => format!("free some space (--percent 1 needs {})", bytes(need(1))),
     };
-    Err(CliError::new(
-        Code::Local,
+    Err(Problem::local(
         format!("cannot measure in {}", directory.display()),
         format!("it needs about {} of disk, and {} are free", bytes(need(percent)), bytes(free)),
         format!("{smaller}, or name another disk with --scratch"),

@@ -4,18 +4,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 
 /// A tmpfs, to keep disk speed out of the results.
 const MEMORY: &str = "/dev/shm";
 
 /// Network namespaces require root.
-pub(super) fn require_root() -> Result<(), CliError> {
+pub(super) fn require_root() -> Result<(), Problem> {
     if rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    Err(CliError::new(
-        Code::Local,
+    Err(Problem::local(
         "cannot build network namespaces",
         "this requires root",
         "run it with sudo, in a virtual machine if you like",
@@ -23,9 +22,9 @@ pub(super) fn require_root() -> Result<(), CliError> {
 }
 
 /// Path of this executable, which the benchmark's nodes run.
-pub(super) fn this_program() -> Result<PathBuf, CliError> {
+pub(super) fn this_program() -> Result<PathBuf, Problem> {
     std::env::current_exe().map_err(|error| {
-        CliError::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
+        Problem::local("cannot find this program", error.to_string(), "run it from its file")
     })
 }
 
@@ -36,16 +35,16 @@ pub(super) fn blob_directory(given: Option<&PathBuf>) -> PathBuf {
 }
 
 /// Ctrl-C also kills the measured processes, so report the interruption instead of the failure it caused.
-pub(super) fn unless_interrupted(stop: &AtomicBool, failure: CliError) -> CliError {
+pub(super) fn unless_interrupted(stop: &AtomicBool, failure: Problem) -> Problem {
     if stop.load(Ordering::Relaxed) { groundswell_lab::bench::interrupted().into() } else { failure }
 }
 
 /// Returns a flag that SIGINT or SIGTERM sets.
-pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, CliError> {
+pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, Problem> {
     use tokio::signal::unix::{SignalKind, signal};
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
-    let runtime = groundswell_terminal::runtime::runtime("wait for signals")?;
+    let runtime = groundswell_api::runtime::runtime("wait for signals")?;
     std::thread::spawn(move || {
         runtime.block_on(async {
             let (Ok(mut interrupt), Ok(mut end)) =
@@ -67,7 +66,7 @@ mod tests {
     #[test]
     fn interruption_is_reported_instead_of_the_failure_it_caused() {
         for (stop, expected) in [(true, "interrupted"), (false, "an agent ended")] {
-            let failure = CliError::new(Code::Local, "cannot measure", "an agent ended", "try again");
+            let failure = Problem::local("cannot measure", "an agent ended", "try again");
             assert!(format!("{:?}", unless_interrupted(&AtomicBool::new(stop), failure)).contains(expected));
         }
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_lab::bench::{CAP, Case, Contender, ContenderResult, Options, Spread, draw, run as measure};
 use groundswell_release::nearest::nearest;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
@@ -76,7 +76,7 @@ fn parse_contender(text: &str) -> Result<Contender, String> {
     })
 }
 
-pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     require_root()?;
     let (skipped, options) = args.options()?;
 
@@ -90,14 +90,13 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
     };
     let measured = measure(&options, &stop, &on_step).map_err(|why| {
         let todo = "see `swell bench transfer --help` for what it needs";
-        unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
+        unless_interrupted(&stop, Problem::local("cannot measure", why, todo))
     })?;
     drop(progress);
 
     if let Some(path) = &args.svg {
         std::fs::write(path, draw(&measured)).map_err(|error| {
-            CliError::new(
-                Code::Local,
+            Problem::local(
                 format!("cannot write {}", path.display()),
                 error.to_string(),
                 "choose another path with --svg",
@@ -114,7 +113,7 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
 
 impl TransferArgs {
     /// Returns the clients that cannot run on this machine, and the options for measuring the others.
-    fn options(&self) -> Result<(Vec<Skipped>, Options), CliError> {
+    fn options(&self) -> Result<(Vec<Skipped>, Options), Problem> {
         let swell = this_program()?;
         let mut skipped = Vec::new();
         let mut against = Vec::new();

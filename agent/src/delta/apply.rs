@@ -6,14 +6,13 @@ use std::time::Instant;
 use clap::Args;
 use groundswell_release::disk::NewDirectory;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::{bytes, span};
 use serde::Serialize;
 
 use crate::delta::engine::{self, DeltaKind, ProgressFn};
-use groundswell_cli::new_file::NewFile;
+use groundswell_operations::new_file::NewFile;
 
 /// The extension that `swell delta diff` appends.
 const SUFFIX: &str = "delta";
@@ -51,7 +50,7 @@ struct ApplyReport {
     seconds: f64,
 }
 
-pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     let kind = engine::detect_kind(&args.delta)?;
     check_old(&args.old, kind, &args.delta)?;
     let target = args.target()?;
@@ -74,14 +73,14 @@ pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, Cli
     Ok(CommandOutput::new(if args.quiet { String::new() } else { text }, &answer))
 }
 
-fn apply_file(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, CliError> {
+fn apply_file(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, Problem> {
     let mut out = NewFile::begin(target, args.force, engine::mode_of(&args.old)?)?;
     let new_bytes = engine::apply_file(&args.old, &args.delta, target, &mut out, on_progress)?;
     out.finish()?;
     Ok(new_bytes)
 }
 
-fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, CliError> {
+fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, Problem> {
     let out = NewDirectory::begin(target)?;
     let new_bytes = engine::apply_directory(&args.old, &args.delta, target, out.path(), on_progress)?;
     out.finish()?;
@@ -89,7 +88,7 @@ fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>)
 }
 
 /// Rejects a file where the delta needs a directory, and vice versa.
-fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), CliError> {
+fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), Problem> {
     if !old.exists() {
         return Err(Problem::reading(old, &std::io::ErrorKind::NotFound.into()).into());
     }
@@ -100,8 +99,7 @@ fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), CliError> 
     if old.is_dir() == is_directory {
         return Ok(());
     }
-    Err(CliError::new(
-        Code::BadInput,
+    Err(Problem::bad_input(
         format!("cannot use the delta {}", delta.display()),
         format!("it applies to {wanted}, and {} is not one", old.display()),
         "name the old version that it was made from",
@@ -109,15 +107,14 @@ fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), CliError> 
 }
 
 impl ApplyArgs {
-    fn target(&self) -> Result<PathBuf, CliError> {
+    fn target(&self) -> Result<PathBuf, Problem> {
         if let Some(target) = &self.out {
             return Ok(target.clone());
         }
         let name = self.delta.file_name().map(Path::new);
         match name.filter(|name| name.extension().is_some_and(|found| found == SUFFIX)) {
             Some(name) => Ok(name.with_extension("")),
-            None => Err(CliError::new(
-                Code::Usage,
+            None => Err(Problem::usage(
                 "cannot choose a name for the new version",
                 format!("{} does not end in .{SUFFIX}", self.delta.display()),
                 "name the new version with -o",

@@ -11,7 +11,7 @@ use groundswell_lab::delta_bench::{
     BenchEvent, BenchOptions, BenchReport, Goal, Measurement, PairReport, Tool, run as measure,
 };
 use groundswell_release::nearest::nearest;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
@@ -65,10 +65,9 @@ fn parse_peer(text: &str) -> Result<Tool, String> {
     })
 }
 
-pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     if !args.corpus && args.pair.is_empty() {
-        return Err(CliError::new(
-            Code::Usage,
+        return Err(Problem::usage(
             "there is nothing to measure",
             "neither the corpus nor a pair of files was named",
             "use --corpus, or --pair OLD NEW",
@@ -83,9 +82,9 @@ pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, Cli
 }
 
 impl BenchArgs {
-    fn options(&self) -> Result<BenchOptions, CliError> {
+    fn options(&self) -> Result<BenchOptions, Problem> {
         let swell = std::env::current_exe().map_err(|error| {
-            CliError::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
+            Problem::local("cannot find this program", error.to_string(), "run it from its file")
         })?;
         let (pairs, _) = self.pair.as_chunks::<2>();
         Ok(BenchOptions {
@@ -102,12 +101,11 @@ impl BenchArgs {
 }
 
 /// Returns the corpus directory, by the XDG base directory specification.
-fn default_cache() -> Result<PathBuf, CliError> {
+fn default_cache() -> Result<PathBuf, Problem> {
     let from = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = from("XDG_CACHE_HOME").or_else(|| Some(from("HOME")?.join(".cache")));
     cache.map(|cache| cache.join(CACHE)).ok_or_else(|| {
-        CliError::new(
-            Code::Usage,
+        Problem::usage(
             "cannot choose a directory for the corpus",
             "neither XDG_CACHE_HOME nor HOME is set",
             "name a directory with --cache",

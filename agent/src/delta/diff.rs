@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use clap::Args;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::{bytes, span};
@@ -13,7 +12,7 @@ use serde::Serialize;
 
 use super::picture::percent;
 use crate::delta::engine::{self, DeltaEffort, DiffSettings};
-use groundswell_cli::new_file::NewFile;
+use groundswell_operations::new_file::NewFile;
 
 const MODE: u32 = 0o644;
 
@@ -60,7 +59,7 @@ struct DiffReport {
     seconds: f64,
 }
 
-pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     let directories = are_directories(&args.old, &args.new)?;
     let target = args.target()?;
 
@@ -98,7 +97,7 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliE
 }
 
 /// True for two directories, false for two files, an error for one of each.
-fn are_directories(old: &Path, new: &Path) -> Result<bool, CliError> {
+fn are_directories(old: &Path, new: &Path) -> Result<bool, Problem> {
     let old_is_directory = old.is_dir();
     if old_is_directory == new.is_dir() {
         return Ok(old_is_directory);
@@ -108,8 +107,7 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, CliError> {
     if !other.exists() {
         return Err(Problem::reading(other, &std::io::ErrorKind::NotFound.into()).into());
     }
-    Err(CliError::new(
-        Code::Usage,
+    Err(Problem::usage(
         format!("cannot make a delta from {} to {}", old.display(), new.display()),
         format!("{} is a directory and {} is not", directory.display(), other.display()),
         "name two files or two directories",
@@ -117,13 +115,12 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, CliError> {
 }
 
 impl DiffArgs {
-    fn target(&self) -> Result<PathBuf, CliError> {
+    fn target(&self) -> Result<PathBuf, Problem> {
         if let Some(target) = &self.out {
             return Ok(target.clone());
         }
         let Some(name) = self.new.file_name() else {
-            return Err(CliError::new(
-                Code::Usage,
+            return Err(Problem::usage(
                 "cannot choose a name for the delta",
                 format!("{} has no file name", self.new.display()),
                 "name the delta with -o",

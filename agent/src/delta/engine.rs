@@ -19,7 +19,7 @@ use groundswell_release::tree_files::Directory;
 use groundswell_storage::slots::NewFiles;
 use groundswell_storage::slots::scratch::ScratchSpace;
 
-use groundswell_cli::new_file::NewFile;
+use groundswell_operations::new_file::NewFile;
 
 /// How hard to try for a small delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_delta::inspect::{Inspection, Map, Origin, Subject};
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::picture::{self, percent};
 use crate::delta::engine;
-use groundswell_cli::new_file::NewFile;
+use groundswell_operations::new_file::NewFile;
 
 const MODE: u32 = 0o644;
 
@@ -40,7 +39,7 @@ pub(crate) struct InspectArgs {
     force: bool,
 }
 
-pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     let inspection = engine::inspect(&args.delta, args.old.as_deref())?;
     let mut text = render(&inspection, screen);
     if let Some(path) = &args.svg {

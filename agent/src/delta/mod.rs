@@ -8,7 +8,7 @@ mod inspect;
 mod picture;
 
 use clap::Subcommand;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
 /// Creates, applies, inspects and benchmarks deltas between files or directories
@@ -21,7 +21,7 @@ pub(crate) enum DeltaVerb {
     Bench(bench::BenchArgs),
 }
 
-pub(crate) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, Problem> {
     match verb {
         DeltaVerb::Diff(args) => diff::run(&args, screen),
         DeltaVerb::Apply(args) => apply::run(&args, screen),

@@ -21,28 +21,27 @@ use clap::Args;
 use groundswell_api::inspection::MachineFault;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
-use groundswell_cli::daemon::Daemon;
-use groundswell_cli::members::fingerprint;
-use groundswell_cli::status::membership::before_admission;
+use groundswell_api::runtime::single_threaded;
 use groundswell_config::Config;
 use groundswell_daemon::inspect;
 use groundswell_http::proxy::{self, Proxy};
 use groundswell_network::joining::identity::{set_aside_if_cloned, set_key_aside};
+use groundswell_operations::daemon::Daemon;
+use groundswell_operations::members::fingerprint;
+use groundswell_operations::status::membership::before_admission;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::Token;
 use groundswell_release::joining::peer::{parse_ip_and_port, parse_peer};
 use groundswell_release::keys;
+use groundswell_release::labels::{LabelChanges, parse_label};
 use groundswell_release::problem::Problem;
 use groundswell_running::service::OWN_BINARY;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_storage::leaving::{has_left, set_membership_aside};
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::labels::{LabelChanges, parse_label};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
@@ -155,14 +154,13 @@ pub(crate) fn default_config() -> CommandOutput {
     CommandOutput::new(DEFAULT_CONFIG.to_owned(), &serde_json::json!({ "text": DEFAULT_CONFIG }))
 }
 
-pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError> {
+pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, Problem> {
     let token = args.read_token()?;
     if !args.no_start {
         check_kernel()?;
     }
     if args.config == Path::new(SYSTEM_PATH) && !rustix::process::geteuid().is_root() {
-        return Err(CliError::new(
-            Code::Local,
+        return Err(Problem::local(
             "cannot join",
             "only root may set up this machine's agent",
             "run it with sudo, or name a --config of your own",
@@ -348,7 +346,7 @@ impl JoinArgs {
         report: JoinReport,
         outdated: Option<u32>,
         screen: Screen,
-    ) -> Result<ExitCode, CliError> {
+    ) -> Result<ExitCode, Problem> {
         let line = format!(
             "node    fingerprint {}\n",
             screen.strong(report.fingerprint.as_deref().unwrap_or_default())
@@ -412,7 +410,7 @@ fn describe_admission(
     mut report: JoinReport,
     status: &AgentStatus,
     screen: Screen,
-) -> Result<CommandOutput, CliError> {
+) -> Result<CommandOutput, Problem> {
     report.running = true;
     report.admitted = start::takes_part(status);
     report.join = status.membership.join.clone();
@@ -420,7 +418,7 @@ fn describe_admission(
     if !report.admitted {
         if let Some(why) = report.join.as_ref().and_then(|join| join.refused.as_ref()) {
             let todo = "join with a new token from `swell fleet token`";
-            return Err(CliError::new(Code::Refused, "the fleet refuses this machine", why, todo));
+            return Err(Problem::refused("the fleet refuses this machine", why, todo));
         }
         return Ok(CommandOutput::new(before_admission(status, screen), &report));
     }

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::AgentStatus;
-use groundswell_cli::daemon::Daemon;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_operations::daemon::Daemon;
+use groundswell_release::problem::Problem;
 
 use super::config::SYSTEM_PATH;
 
@@ -27,27 +27,22 @@ pub(crate) fn is_systemd_running() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-pub(super) fn start_unit() -> Result<(), CliError> {
+pub(super) fn start_unit() -> Result<(), Problem> {
     systemctl(&["start"])
 }
 
 /// Ends the agent with SIGHUP, and systemd starts the next. Unlike a restart, this leaves services running.
-pub(super) fn hang_up_unit() -> Result<(), CliError> {
+pub(super) fn hang_up_unit() -> Result<(), Problem> {
     systemctl(&["kill", "--kill-who=main", "--signal=HUP"])
 }
 
-fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
+fn systemctl(arguments: &[&str]) -> Result<(), Problem> {
     let why = match Command::new("systemctl").args(arguments).arg(UNIT).output() {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(CliError::new(
-        Code::Local,
-        "cannot start the agent",
-        why,
-        "see `journalctl -u groundswell`, and join again",
-    ))
+    Err(Problem::local("cannot start the agent", why, "see `journalctl -u groundswell`, and join again"))
 }
 
 /// Whether the machine is a member, or a guest that has a link to the fleet.
@@ -61,7 +56,7 @@ pub(super) fn wait(
     daemon: &Daemon,
     replaced: Option<u32>,
     until_admitted: bool,
-) -> Result<AgentStatus, CliError> {
+) -> Result<AgentStatus, Problem> {
     let mut answered_at = Instant::now();
     let mut up_since = None;
     loop {

@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use groundswell_api::client::switch_mark;
+use groundswell_api::runtime::single_threaded;
+use groundswell_release::problem::Problem;
 use groundswell_running::service::proc;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::runtime::single_threaded;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::settings::Settings;
@@ -98,20 +98,20 @@ fn processes(settings: &Settings) -> Vec<Pid> {
 }
 
 /// Refuses if the agent is out of reach, or belongs to something that would start it again.
-pub(super) fn check_stoppable(settings: &Settings) -> Result<(), CliError> {
+pub(super) fn check_stoppable(settings: &Settings) -> Result<(), Problem> {
     let Some(first) = processes(settings).into_iter().find(|pid| proc::shares_namespace(*pid)) else {
         wait_until_unlocked(&settings.data);
         if !is_in_use(&settings.data) {
             return Ok(());
         }
         let why = format!("an agent in a container, or out of sight, uses {}", settings.data.display());
-        return Err(CliError::new(Code::Local, REFUSED, why, "stop it for good, and run the command again"));
+        return Err(Problem::local(REFUSED, why, "stop it for good, and run the command again"));
     };
     match unit_of(first) {
         Some(unit) if unit != UNIT || !settings.is_of_system() => {
             let why = format!("the agent runs in your own unit {unit}, which would start it again");
             let todo = format!("run `systemctl disable --now {unit}`, and then this command again");
-            Err(CliError::new(Code::Local, REFUSED, why, todo))
+            Err(Problem::local(REFUSED, why, todo))
         }
         _ => Ok(()),
     }
@@ -128,7 +128,7 @@ fn unit_of(pid: Pid) -> Option<String> {
 }
 
 /// Returns once no agent runs on the data folder, and its unit starts none.
-pub(super) fn stop(settings: &Settings) -> Result<(), CliError> {
+pub(super) fn stop(settings: &Settings) -> Result<(), Problem> {
     if is_unit_enabled(settings) {
         systemctl(&["disable", UNIT]).map_err(|why| unfinished("disable the agent's unit", why))?;
     }
@@ -169,12 +169,11 @@ fn end(processes: &[Pid]) {
 }
 
 /// Locks the journal, so that no agent of any version starts services meanwhile. Removes the socket of a killed one.
-pub(super) fn keep_out(settings: &Settings) -> Result<Option<File>, CliError> {
+pub(super) fn keep_out(settings: &Settings) -> Result<Option<File>, Problem> {
     let Ok(journal) = File::open(settings.data.join("journal")) else { return Ok(None) };
     wait_until_unlocked(&settings.data);
     if journal.try_lock().is_err() {
-        return Err(CliError::new(
-            Code::Local,
+        return Err(Problem::local(
             "cannot stop the agent",
             "something has started it again, or another `swell leave` is at work",
             "take the agent out of its supervisor, and run the command again",

@@ -30,13 +30,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_api::runtime::single_threaded;
 use groundswell_daemon::resolver;
+use groundswell_release::problem::Problem;
 use groundswell_running::service::{image, leftovers, systemd};
 use groundswell_storage::leaving::mark_as_left;
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
-use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use tokio::runtime::Runtime;
 
@@ -76,7 +76,7 @@ pub(crate) struct LeaveArgs {
 }
 
 /// Shows what leaving would do, asks, and does it.
-pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError> {
+pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, Problem> {
     let settings = Settings::read(&args.config)?;
     settings.check_rights()?;
     let runtime = single_threaded("leave")?;
@@ -99,7 +99,7 @@ pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError
 }
 
 /// Stops the agent and removes what it made. Returns the plan as it was carried out.
-fn carry_out(plan: Plan, args: &LeaveArgs, settings: &Settings, runtime: &Runtime) -> Result<Plan, CliError> {
+fn carry_out(plan: Plan, args: &LeaveArgs, settings: &Settings, runtime: &Runtime) -> Result<Plan, Problem> {
     if plan.needs_left_mark {
         mark_as_left(&settings.data).map_err(|error| unfinished("write to the data directory", error))?;
     }
@@ -128,7 +128,7 @@ fn carry_out(plan: Plan, args: &LeaveArgs, settings: &Settings, runtime: &Runtim
     Ok(done)
 }
 
-async fn stop_services(plan: &Plan, settings: &Settings) -> Result<(), CliError> {
+async fn stop_services(plan: &Plan, settings: &Settings) -> Result<(), Problem> {
     if systemd::is_available().is_ok() {
         plan.units.remove().await.map_err(|error| unfinished("remove the services' units", error))?;
     }
@@ -136,7 +136,7 @@ async fn stop_services(plan: &Plan, settings: &Settings) -> Result<(), CliError>
     leftovers::stop_keepers(&folders).await.map_err(|error| unfinished("stop the services", error))
 }
 
-async fn remove_containers(plan: &Plan, settings: &Settings) -> Result<(), CliError> {
+async fn remove_containers(plan: &Plan, settings: &Settings) -> Result<(), Problem> {
     for component in &plan.with_images {
         image::remove_all(component, &settings.data)
             .await
@@ -146,7 +146,7 @@ async fn remove_containers(plan: &Plan, settings: &Settings) -> Result<(), CliEr
 }
 
 /// The error of a step that comes after the question.
-fn unfinished(step: &str, why: impl Display) -> CliError {
+fn unfinished(step: &str, why: impl Display) -> Problem {
     let todo = "the machine has only partly left: remove the cause, and run the command again";
-    CliError::new(Code::Local, format!("cannot {step}"), why.to_string(), todo)
+    Problem::local(format!("cannot {step}"), why.to_string(), todo)
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use groundswell_cli::daemon::Daemon;
 use groundswell_daemon::resolver;
+use groundswell_operations::daemon::Daemon;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
+use groundswell_release::problem::Problem;
 use groundswell_running::service::systemd::{self, AgentUnits};
 use groundswell_running::service::{Folders, image, leftovers, package};
 use groundswell_storage::leaving::has_left;
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
@@ -58,7 +58,7 @@ pub(super) struct Report {
 
 impl Plan {
     /// Looks at the machine, and changes nothing. Fails if the machine cannot leave as it is.
-    pub(super) fn make(settings: &Settings, purges: bool, runtime: &Runtime) -> Result<Self, CliError> {
+    pub(super) fn make(settings: &Settings, purges: bool, runtime: &Runtime) -> Result<Self, Problem> {
         let data = &settings.data;
         agent::check_stoppable(settings)?;
 
@@ -84,12 +84,7 @@ impl Plan {
 
         if traces.has_packages && package::is_busy() {
             let why = "dpkg is at work, perhaps for a release, and must not be interrupted";
-            return Err(CliError::new(
-                Code::Local,
-                REFUSED,
-                why,
-                "run the command again when it has finished",
-            ));
+            return Err(Problem::local(REFUSED, why, "run the command again when it has finished"));
         }
 
         let has_joined = ["join.json", "journal"].iter().any(|name| data.join(name).exists());
@@ -127,7 +122,7 @@ impl Plan {
     }
 
     /// Adds what `--purge` deletes, and what stays even then.
-    fn add_purge(&mut self, settings: &Settings, components: &[String]) -> Result<(), CliError> {
+    fn add_purge(&mut self, settings: &Settings, components: &[String]) -> Result<(), Problem> {
         let data = &settings.data;
         let config = settings.path.display();
         purge::check_mounts(data)?;

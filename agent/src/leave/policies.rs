@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use groundswell_release::problem::Problem;
 use groundswell_running::firewall;
-use groundswell_terminal::failure::CliError;
 
 use super::unfinished;
 
@@ -14,7 +14,7 @@ pub(super) async fn exist(data: &Path) -> bool {
     !files(data).is_empty() || firewall::exists(data).await
 }
 
-pub(super) async fn remove(data: &Path) -> Result<(), CliError> {
+pub(super) async fn remove(data: &Path) -> Result<(), Problem> {
     if firewall::exists(data).await {
         firewall::remove(data).await.map_err(|error| unfinished(STEP, error))?;
     }

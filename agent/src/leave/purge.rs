@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use groundswell_release::disk::{parent, write_atomic};
 use groundswell_release::problem::Problem;
 use groundswell_storage::leaving::{MARK, is_own, names_in};
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
 use super::settings::{Fate, Settings, USUAL_DATA};
@@ -18,7 +17,7 @@ const REFUSED: &str = "cannot delete the data directory";
 const NAMES_SHOWN: usize = 5;
 
 /// The entries of the data folder that a purge deletes. Refuses if they may include what no agent has made.
-pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
+pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, Problem> {
     let data = &settings.data;
     let names = names_in(data).map_err(|error| Problem::reading(data, &error))?;
     let mut own = Vec::new();
@@ -41,26 +40,21 @@ pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
         let foreign = truncated_list(&foreign, NAMES_SHOWN);
         let why = format!("{} also holds what the agent did not make: {foreign}", data.display());
         let todo = "move that away, or leave without --purge and delete the rest yourself";
-        return Err(CliError::new(Code::Local, REFUSED, why, todo));
+        return Err(Problem::local(REFUSED, why, todo));
     }
     Ok(own)
 }
 
 /// Refuses if another file system is mounted inside the data folder, since deleting would go on there.
-pub(super) fn check_mounts(data: &Path) -> Result<(), CliError> {
+pub(super) fn check_mounts(data: &Path) -> Result<(), Problem> {
     let Some(mount) = mounts::inside(data).pop() else { return Ok(()) };
     let why = format!("another file system is mounted at {}", mount.display());
-    Err(CliError::new(
-        Code::Local,
-        REFUSED,
-        why,
-        "leave without --purge, unmount it, and run the command again",
-    ))
+    Err(Problem::local(REFUSED, why, "leave without --purge, unmount it, and run the command again"))
 }
 
 /// Deletes the data folder, and deletes or resets the configuration. The mark of having left and the configuration go
 /// last, so that an interrupted purge can be run again.
-pub(super) fn delete(settings: &Settings) -> Result<(), CliError> {
+pub(super) fn delete(settings: &Settings) -> Result<(), Problem> {
     let failed = |path: &Path, error| unfinished(&format!("delete {}", path.display()), error);
     let mut entries = entries(settings)?;
     entries.sort_by_key(|path| path.ends_with(MARK));

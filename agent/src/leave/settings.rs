@@ -8,7 +8,6 @@ use groundswell_config::Dns;
 use groundswell_release::disk::{parent, read_bounded};
 use groundswell_release::problem::Problem;
 use groundswell_storage::leaving::{MARK, has_left};
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::text;
 use rustix::process::geteuid;
 
@@ -95,16 +94,11 @@ impl Settings {
     }
 
     /// Refuses unless the agent's own user runs the command, since only that user finds its secrets and its containers.
-    pub(super) fn check_rights(&self) -> Result<(), CliError> {
+    pub(super) fn check_rights(&self) -> Result<(), Problem> {
         let own = geteuid();
         if self.is_of_system() && !own.is_root() {
             let todo = "run it with sudo, or name a --config of your own";
-            return Err(CliError::new(
-                Code::Local,
-                REFUSED,
-                "only root may remove this machine's agent",
-                todo,
-            ));
+            return Err(Problem::local(REFUSED, "only root may remove this machine's agent", todo));
         }
         let Ok(journal) = fs::metadata(self.data.join("journal")) else { return Ok(()) };
         if journal.uid() == own.as_raw() {
@@ -112,7 +106,7 @@ impl Settings {
         }
         let why = format!("the agent of {} runs as another user", self.data.display());
         let todo = format!("run it as that user: sudo -u '#{}' swell leave ...", journal.uid());
-        Err(CliError::new(Code::Local, REFUSED, why, todo))
+        Err(Problem::local(REFUSED, why, todo))
     }
 
     pub(super) fn fate(&self) -> Fate {
@@ -140,7 +134,7 @@ fn fate_of(text: &str, is_of_system: bool) -> Fate {
 
 /// Refuses to run the agent of a machine that has left. That keeps a supervisor, or a habit, from bringing the services
 /// back.
-pub(crate) fn refuse_if_left(config: &Path) -> Result<(), CliError> {
+pub(crate) fn refuse_if_left(config: &Path) -> Result<(), Problem> {
     // The agent has better words for a bad file.
     let Ok(settings) = Settings::read(config) else { return Ok(()) };
     if !has_left(&settings.data) {
@@ -152,7 +146,7 @@ pub(crate) fn refuse_if_left(config: &Path) -> Result<(), CliError> {
         "join a fleet with `swell join TOKEN`; or, unless it was retired, undo the leave by deleting {}{enabling}",
         settings.data.join(MARK).display()
     );
-    Err(CliError::new(Code::Refused, "cannot run the agent", "this machine has left its fleet", todo))
+    Err(Problem::refused("cannot run the agent", "this machine has left its fleet", todo))
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
+use groundswell_release::problem::Problem;
 use groundswell_running::service::Folders;
 use groundswell_running::service::own_user::{self, OwnUser};
-use groundswell_terminal::failure::CliError;
 
 use super::components::{self, Traces};
 use super::{mounts, unfinished};
@@ -75,7 +75,7 @@ impl Users {
 
     /// Removes the users in `going`, but keeps any that still has a process. The services must have ended, so that such
     /// a process is somebody else's.
-    pub(super) fn remove(&mut self, data: &Path) -> Result<(), CliError> {
+    pub(super) fn remove(&mut self, data: &Path) -> Result<(), Problem> {
         let components = components::names(data)?;
         for user in std::mem::take(&mut self.going) {
             let name = &user.name;

@@ -4,10 +4,13 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use groundswell_release::observer::{Meter, Observer, Spinner};
+use groundswell_units::formatting::{literal, sanitise};
 use indicatif::{
     HumanDuration, ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressState, ProgressStyle,
 };
 
+use crate::prompt::{print_labelled_note, print_note};
 use crate::screen::Screen;
 
 /// Work shorter than this shows nothing.
@@ -123,6 +126,62 @@ fn time_left(estimate: Duration, bound: Option<Duration>) -> String {
     match bound {
         Some(bound) if estimate.is_zero() || estimate > bound => format!("at most {}s", bound.as_secs()),
         _ => format!("{:#}", HumanDuration(estimate)),
+    }
+}
+
+impl Observer for Screen {
+    fn say(&self, line: &str) {
+        if !self.json {
+            print_note(line);
+        }
+    }
+
+    fn note(&self, remark: &str) {
+        if !self.json {
+            print_labelled_note(remark);
+        }
+    }
+
+    fn alert(&self, line: &str) {
+        print_note(line);
+    }
+
+    fn spinner(&self, label: &str) -> Option<Box<dyn Spinner>> {
+        Some(Box::new(DrawnSpinner(spinner(label, *self)?)))
+    }
+
+    fn meter(&self) -> Box<dyn Meter> {
+        Box::new(ProgressDisplay::new(*self))
+    }
+}
+
+struct DrawnSpinner(ProgressBar);
+
+impl Spinner for DrawnSpinner {
+    fn set_label(&self, label: &str) {
+        self.0.set_message(literal(label));
+    }
+
+    fn say(&self, line: &str) {
+        self.0.println(sanitise(line));
+    }
+}
+
+impl Meter for ProgressDisplay {
+    fn set_bytes(&self, label: &str, done: u64, total: Option<u64>) {
+        Self::set_bytes(self, label, done, total);
+    }
+
+    fn step(&self, label: &str, done: u64, total: u64) {
+        Self::step(self, label, done, total);
+    }
+
+    fn set_deadline(&self, left: Duration) {
+        Self::set_deadline(self, left);
+    }
+
+    fn alert(&self, line: &str) {
+        self.print_line(line);
     }
 }
 

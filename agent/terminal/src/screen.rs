@@ -4,13 +4,14 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_units::formatting::sanitise;
 use ratatui::text::Span;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::diagnostics::{self, LineKind};
-use crate::failure::{CliError, Code};
+use crate::failure::{self, exit_code};
 
 /// How a command prints: as text or JSON, with or without colour.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +25,7 @@ pub struct Screen {
 pub struct CommandOutput {
     human: String,
     json: Value,
-    failure: Option<Code>,
+    failure: Option<ProblemKind>,
 }
 
 impl Screen {
@@ -66,31 +67,30 @@ impl Screen {
     }
 
     /// Prints to standard error, as text or one line of JSON, and returns the error's exit code.
-    pub fn print_error(self, error: &CliError) -> ExitCode {
+    pub fn print_error(self, error: &Problem) -> ExitCode {
         if self.json {
-            let _ = writeln!(io::stderr(), "{}", error.to_json());
+            let _ = writeln!(io::stderr(), "{}", failure::to_json(error));
         } else {
-            diagnostics::print(LineKind::Error, &sanitise(&error.to_string()));
+            diagnostics::print(LineKind::Error, &sanitise(&failure::to_text(error)));
         }
-        ExitCode::from(error.code as u8)
+        ExitCode::from(exit_code(error.kind))
     }
 
     /// Prints a result to standard output, and returns its exit code.
-    pub fn print(self, answer: &CommandOutput) -> Result<ExitCode, CliError> {
+    pub fn print(self, answer: &CommandOutput) -> Result<ExitCode, Problem> {
         self.show(answer)?;
-        Ok(answer.failure.map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
+        Ok(answer.failure.map_or(ExitCode::SUCCESS, |kind| ExitCode::from(exit_code(kind))))
     }
 
     /// Prints to standard output what does not decide the exit code. A closed pipe is not an error.
-    pub fn show(self, answer: &CommandOutput) -> Result<(), CliError> {
+    pub fn show(self, answer: &CommandOutput) -> Result<(), Problem> {
         let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };
         let mut out = io::stdout().lock();
         let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
         if let Err(error) = written
             && error.kind() != io::ErrorKind::BrokenPipe
         {
-            return Err(CliError::new(
-                Code::Local,
+            return Err(Problem::local(
                 "cannot print the output",
                 error.to_string(),
                 "check where the output goes; the command itself has completed",
@@ -106,22 +106,24 @@ impl CommandOutput {
         Self { human, json, failure: None }
     }
 
+    /// Adds a field to the JSON, if that is an object.
+    pub fn with_field(mut self, name: &str, value: &impl Serialize) -> Self {
+        if let Value::Object(fields) = &mut self.json {
+            fields.insert(name.to_owned(), serde_json::json!(value));
+        }
+        self
+    }
+
     /// Chooses between exit codes 0 and 1.
     pub fn with_success(self, success: bool) -> Self {
-        self.with_failure(if success { None } else { Some(Code::Bad) })
+        self.with_failure(if success { None } else { Some(ProblemKind::Failed) })
     }
 
     /// Sets the exit code; `None` is 0.
-    pub fn with_failure(mut self, failure: Option<Code>) -> Self {
+    pub fn with_failure(mut self, failure: Option<ProblemKind>) -> Self {
         self.failure = failure;
         self
     }
-}
-
-/// Makes untrusted text safe for a terminal, so that it can neither change colours nor begin a new line. Tabs become four
-/// spaces.
-pub fn literal(text: &str) -> String {
-    sanitise(&text.replace(['\u{1b}', '\n'], "\u{fffd}").replace('\t', "    "))
 }
 
 fn display_width(text: &str) -> usize {

@@ -14,3 +14,15 @@ pub fn unix_seconds() -> u64 {
 pub fn unix_ms() -> u64 {
     u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Returns the Unix time, in seconds, that lies `days` from now.
+pub fn in_days(days: u32) -> u64 {
+    unix_seconds() + u64::from(days) * 86_400
+}
+
+/// Formats a date and time in this machine's zone. One that is out of range becomes `-`.
+pub fn local_time(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let Some(time) = time else { return "-".to_owned() };
+    time.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%F %T").to_string()
+}

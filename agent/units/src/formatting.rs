@@ -144,6 +144,12 @@ pub fn sanitise(text: &str) -> String {
     clean
 }
 
+/// Makes untrusted text safe for a terminal, so that it can neither change colours nor begin a new line. Tabs become four
+/// spaces.
+pub fn literal(text: &str) -> String {
+    sanitise(&text.replace(['\u{1b}', '\n'], "\u{fffd}").replace('\t', "    "))
+}
+
 fn printable(letter: char) -> char {
     let changes_direction =
         matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

@@ -3,6 +3,7 @@
 use std::io;
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_release::problem::{Problem, ProblemKind};
 
 use super::permit::STALE_PERMIT;
 
@@ -35,6 +36,23 @@ pub enum CallErrorKind {
 impl CallError {
     pub(super) fn new(callee: NodeId, cause: io::Error) -> Self {
         Self { callee: Some(callee), ..cause.into() }
+    }
+
+    /// Returns the problem for a user, with the hint that fits this kind. `what` was attempted.
+    pub fn to_problem(&self, what: impl Into<String>) -> Problem {
+        use CallErrorKind as Kind;
+        let (kind, todo) = match self.kind {
+            Kind::Refused => (
+                ProblemKind::Refused,
+                "use a key that may; if the reason is in that machine's agent.toml, change it and run `swell reload` there",
+            ),
+            Kind::NotFound => (ProblemKind::NotFound, "check the name, and that machine's agent.toml"),
+            Kind::Unreachable | Kind::TimedOut | Kind::ConnectionLost => {
+                (ProblemKind::Unreachable, "`swell status --links` shows who reaches whom")
+            }
+            Kind::Failed => (ProblemKind::Local, "remove the cause, and run the command again"),
+        };
+        Problem::new(kind, what, self, todo)
     }
 
     pub fn kind(&self) -> CallErrorKind {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use groundswell_release::problem::{Problem, ProblemKind};
 use hyper::StatusCode;
 
 use crate::messages::ErrorAnswer;
@@ -83,5 +84,21 @@ pub(super) fn error_from_response(status: StatusCode, body: &[u8]) -> ClientErro
     match serde_json::from_slice::<ErrorAnswer>(body) {
         Ok(ErrorAnswer { error }) => ClientError { kind, what: error.what, why: error.why, todo: error.todo },
         Err(_) => ClientError::invalid_response(format!("it answered {status} without saying why")),
+    }
+}
+
+impl From<ClientError> for Problem {
+    fn from(error: ClientError) -> Self {
+        let kind = match error.kind {
+            ClientErrorKind::NotRunning | ClientErrorKind::NotPermitted | ClientErrorKind::AgentFailure => {
+                ProblemKind::Unreachable
+            }
+            ClientErrorKind::Refused => ProblemKind::Refused,
+            ClientErrorKind::BadInput => ProblemKind::BadInput,
+            ClientErrorKind::NotFound => ProblemKind::NotFound,
+            ClientErrorKind::ActionFailed => ProblemKind::Failed,
+            ClientErrorKind::Disk => ProblemKind::Local,
+        };
+        Self { what: error.what, why: error.why, todo: error.todo, kind }
     }
 }

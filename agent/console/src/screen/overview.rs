@@ -6,7 +6,7 @@ use groundswell_explain::health::components::{Standing, coverage};
 use groundswell_explain::model::applications::{ApplicationRow, Column};
 use groundswell_explain::model::rollouts::live;
 use groundswell_explain::{Wording, environments};
-use groundswell_terminal::screen::literal;
+use groundswell_units::formatting::literal;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::Style;

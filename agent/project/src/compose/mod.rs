@@ -57,8 +57,7 @@ use groundswell_release::definition::{Source, Volume};
 use groundswell_release::image::Defaults;
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::literal;
+use groundswell_units::formatting::literal;
 use serde_json::Value;
 
 pub use self::build_arguments::differing_build_argument;
@@ -168,7 +167,7 @@ fn usual_files(folder: &Path) -> Vec<PathBuf> {
 
 impl Compose {
     /// Reads the project in `folder`. `file` and `name` replace Compose's own choices.
-    pub fn open(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
+    pub fn open(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, Problem> {
         let canonical = |path: &Path| path.canonicalize().map_err(|error| Problem::reading(path, &error));
         let folder = canonical(folder)?;
         let file = file.map(canonical).transpose()?;
@@ -183,7 +182,7 @@ impl Compose {
         files: Vec<PathBuf>,
         tool: Tool,
         warnings: Vec<String>,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, Problem> {
         let mut project = Self {
             name: model["name"].as_str().unwrap_or_default().to_owned(),
             folder: source_files::normalise(
@@ -205,12 +204,7 @@ impl Compose {
         if project.services.is_empty() {
             project.check()?;
             let todo = "if its services have profiles, choose some with $COMPOSE_PROFILES";
-            return Err(CliError::new(
-                Code::BadInput,
-                UNBUILT,
-                "the Compose project has no service to run",
-                todo,
-            ));
+            return Err(Problem::bad_input(UNBUILT, "the Compose project has no service to run", todo));
         }
         Ok(project)
     }
@@ -425,14 +419,13 @@ impl Compose {
     }
 
     /// Fails if something cannot be honoured. Returns the warnings so far.
-    pub fn check(&self) -> Result<Vec<String>, CliError> {
+    pub fn check(&self) -> Result<Vec<String>, Problem> {
         let refusals = self.lines(&self.findings.refusals);
         if refusals.is_empty() {
             return Ok([self.warnings.clone(), self.lines(&self.findings.notes)].concat());
         }
         let why = format!("not all of the Compose file can be honoured:\n  {}", refusals.join("\n  "));
-        Err(CliError::new(
-            Code::BadInput,
+        Err(Problem::bad_input(
             UNBUILT,
             why,
             "change that, or keep a file for the fleet and name it with --definition",
@@ -460,12 +453,12 @@ impl Compose {
     }
 
     /// Returns the services with these names in the order of their dependencies, or all if none is named.
-    pub fn choose_services(&self, names: &[String]) -> Result<Vec<&Service>, CliError> {
+    pub fn choose_services(&self, names: &[String]) -> Result<Vec<&Service>, Problem> {
         let known: Vec<&str> = self.services.iter().map(|service| service.name.as_str()).collect();
         if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
             let why = format!("the project runs no service {name}; it has {}", known.join(", "));
             let todo = "correct --service, or turn its profile on with $COMPOSE_PROFILES";
-            return Err(CliError::new(Code::NotFound, UNBUILT, why, todo));
+            return Err(Problem::not_found(UNBUILT, why, todo));
         }
         Ok(self.services.iter().filter(|service| names.is_empty() || names.contains(&service.name)).collect())
     }
@@ -476,7 +469,7 @@ impl Compose {
         service: &Service,
         mut wanted: WantedPlatforms,
         images: &Images<'_>,
-    ) -> Result<CachedImage, CliError> {
+    ) -> Result<CachedImage, Problem> {
         let model = &self.model["services"][&service.name];
         let name = self.image_name(service);
         if let Some(platform) = model["platform"].as_str() {
@@ -509,7 +502,7 @@ impl Compose {
         service: &Service,
         platform: &str,
         wanted: &WantedPlatforms,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), Problem> {
         let platform = platforms::parse(platform).ok();
         for machine in &wanted.known {
             let can_run = platform

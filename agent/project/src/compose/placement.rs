@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_terminal::labels::{LabelKey, parse_label};
+use groundswell_release::labels::{LabelKey, parse_label};
 use serde_json::Value;
 
 use super::keys::{Keys, text_of};

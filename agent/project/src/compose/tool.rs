@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::literal;
+use groundswell_release::problem::Problem;
+use groundswell_units::formatting::literal;
 use serde_json::{Value, json};
 
 use super::keys::EXTENSION;
@@ -24,7 +24,7 @@ pub(super) struct Tool {
 
 impl Tool {
     /// Finds the first Compose program that can print a resolved project.
-    pub(super) fn find(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
+    pub(super) fn find(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, Problem> {
         let mut options = Vec::new();
         if let Some(file) = file {
             options.push(format!("--file={}", file.display()));
@@ -40,7 +40,7 @@ impl Tool {
             }
         }
         let why = "a Compose file is read by Docker Compose 2 or later, and there is none here";
-        Err(CliError::new(Code::NotFound, UNBUILT, why, "install it here; the machines do not need it"))
+        Err(Problem::not_found(UNBUILT, why, "install it here; the machines do not need it"))
     }
 
     /// Returns false for version 1 and for podman-compose, both in Python.
@@ -62,10 +62,9 @@ impl Tool {
     }
 
     /// Returns the resolved project, and Compose's warnings.
-    pub(super) fn resolve(&self) -> Result<(Value, Vec<String>), CliError> {
+    pub(super) fn resolve(&self) -> Result<(Value, Vec<String>), Problem> {
         self.read_project().map_err(|why| {
-            CliError::new(
-                Code::BadInput,
+            Problem::bad_input(
                 UNBUILT,
                 format!("Compose cannot read the project: {why}"),
                 "correct it; `docker compose config` checks it",

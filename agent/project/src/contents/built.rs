@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::Runs;
 use groundswell_release::disk::write_atomic;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::checkout::Checkout;
 use super::conventions::{self, Recipe};
@@ -66,7 +66,7 @@ impl Snapshot {
         before: &Self,
         root: &Path,
         context: &Context<'_>,
-    ) -> Result<Vec<Verdict>, CliError> {
+    ) -> Result<Vec<Verdict>, Problem> {
         if self.0.is_empty() {
             return Ok(Vec::new());
         }
@@ -173,7 +173,7 @@ fn add_stamps(path: &Path, is_in_package: bool, stamps: &mut Stamps) {
     }
 }
 
-fn record_path(context: &Context<'_>) -> Result<PathBuf, CliError> {
+fn record_path(context: &Context<'_>) -> Result<PathBuf, Problem> {
     let mut key = Key::default();
     key.add(context.project.as_os_str().as_bytes());
     key.add(context.build.command.as_deref().unwrap_or_default());

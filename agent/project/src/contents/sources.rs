@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use groundswell_release::contents::name_some;
 use groundswell_release::ignoring::{IGNORE_FILE, Ignoring};
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 
 use super::built::{self, Snapshot, Verdict};
 use super::checkout::{Checkout, Gap, GapKind};
@@ -59,8 +58,8 @@ impl Sources {
     pub(crate) fn with_build(
         root: &Path,
         context: &Context<'_>,
-        build: impl FnOnce() -> Result<(), CliError>,
-    ) -> Result<Self, CliError> {
+        build: impl FnOnce() -> Result<(), Problem>,
+    ) -> Result<Self, Problem> {
         let checkout = Checkout::read(root)?;
         let before = Snapshot::take(&checkout, context);
         let outcome = build();

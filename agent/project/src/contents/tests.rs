@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use groundswell_terminal::failure::CliError;
-use groundswell_terminal::screen::Screen;
+use groundswell_release::observer::Unobserved;
+use groundswell_release::problem::Problem;
 use tempfile::TempDir;
 
 use super::{Sources, check_image_context};
@@ -38,13 +38,14 @@ impl Fixture {
         assert!(output.status.success(), "{output:?}");
     }
 
-    fn make(&self, definition: &str) -> Result<(String, BuildOutput), CliError> {
+    fn make(&self, definition: &str) -> Result<(String, BuildOutput), Problem> {
         let scratch = tempfile::tempdir().unwrap();
         let file = scratch.path().join("definition");
         let tree = scratch.path().join("tree");
         std::fs::write(&file, format!("run = ['./target/server']\n{definition}")).unwrap();
         let project = Project::open(&self.0.path().join("app"), Some(&file))?;
-        let output = project.make("web", Targets::default(), &|_| tree.clone(), Screen::new(true))?;
+        let output =
+            project.make("web", Targets::default(), &|_| tree.clone(), std::sync::Arc::new(Unobserved))?;
         Ok((list(&tree), output))
     }
 

@@ -27,8 +27,6 @@ use groundswell_release::image::{self, Image, ImageConfig};
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::Screen;
 use oci_client::Reference;
 
 use self::cache::Cache;
@@ -79,12 +77,11 @@ pub(crate) struct ImageBuild {
 pub struct Images<'a> {
     pub(crate) cache: Cache,
     pub(super) tools: &'a Tools,
-    screen: Screen,
 }
 
 impl WantedPlatforms {
     /// Pairs each wanted platform with the offered one that its machines get. Fails if none fits.
-    fn choose(&self, name: &str, offered: &[String]) -> Result<Vec<Choice>, CliError> {
+    fn choose(&self, name: &str, offered: &[String]) -> Result<Vec<Choice>, Problem> {
         let mut chosen: Vec<_> =
             self.known.iter().filter_map(|platform| Choice::best(platform, offered)).collect();
         if chosen.is_empty() && !self.known.is_empty() {
@@ -102,12 +99,12 @@ impl WantedPlatforms {
         Ok(chosen)
     }
 
-    fn nothing_fits(&self, name: &str, offered: &[String]) -> CliError {
+    fn nothing_fits(&self, name: &str, offered: &[String]) -> Problem {
         let offered = offered.join(", ");
         let offered = if offered.is_empty() { "no Linux" } else { &offered };
         if self.known.is_empty() {
             let why = format!("{name} is for {offered}, and none of its machines says what it is");
-            return CliError::new(Code::Refused, UNBUILT, why, "start one");
+            return Problem::refused(UNBUILT, why, "start one");
         }
 
         let wanted = Vec::from_iter(self.known.iter().map(String::as_str)).join(", ");
@@ -116,7 +113,7 @@ impl WantedPlatforms {
             "build it for them, as with `docker buildx build --platform linux/{}`",
             self.known.first().map_or("", String::as_str)
         );
-        CliError::new(Code::Refused, UNBUILT, why, todo)
+        Problem::refused(UNBUILT, why, todo)
     }
 }
 
@@ -168,16 +165,16 @@ pub fn without_digest(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
-fn parse_reference(name: &str) -> Result<Reference, CliError> {
+fn parse_reference(name: &str) -> Result<Reference, Problem> {
     name.parse().map_err(|why| {
         let todo = "write it like registry.example/shop/web:1.4, in small letters; or name a Dockerfile, or an archive in the project";
-        CliError::new(Code::BadInput, UNBUILT, format!("{name:?} is no image's name: {why}"), todo)
+        Problem::bad_input(UNBUILT, format!("{name:?} is no image's name: {why}"), todo)
     })
 }
 
 impl<'a> Images<'a> {
-    pub fn new(tools: &'a Tools, screen: Screen) -> Result<Self, CliError> {
-        Ok(Self { cache: Cache::open()?, tools, screen })
+    pub fn new(tools: &'a Tools) -> Result<Self, Problem> {
+        Ok(Self { cache: Cache::open()?, tools })
     }
 
     /// Makes a temporary folder. Returns it with the lock that keeps it from being cleared away.
@@ -188,7 +185,7 @@ impl<'a> Images<'a> {
 
     /// Pulls an image. The local engine's is taken instead if it was built here and never pushed, or if no registry has
     /// the name.
-    pub(crate) fn fetch(&self, name: &str, wanted: &WantedPlatforms) -> Result<CachedImage, CliError> {
+    pub(crate) fn fetch(&self, name: &str, wanted: &WantedPlatforms) -> Result<CachedImage, Problem> {
         let reference = parse_reference(name)?;
         let local = Engine::find_image(name);
         if let Some(local) = &local
@@ -221,7 +218,7 @@ impl<'a> Images<'a> {
         wanted: &WantedPlatforms,
     ) -> Result<CachedImage, Failure> {
         if !logins::has_client_certificate(reference.registry()) {
-            return registry::pull(name, reference, wanted, &self.cache, self.screen);
+            return registry::pull(name, reference, wanted, &self.cache, &*self.tools.observer);
         }
         let engine = Engine::for_building();
         let pulled = self.build(Some(engine), name, wanted, |platform| {
@@ -240,11 +237,10 @@ impl<'a> Images<'a> {
     }
 
     /// Takes an image from the local engine, and asks no registry.
-    pub(crate) fn export_local(&self, name: &str, wanted: &WantedPlatforms) -> Result<CachedImage, CliError> {
+    pub(crate) fn export_local(&self, name: &str, wanted: &WantedPlatforms) -> Result<CachedImage, Problem> {
         let reference = parse_reference(name)?;
         let Some(local) = Engine::find_image(name) else {
-            return Err(CliError::new(
-                Code::NotFound,
+            return Err(Problem::not_found(
                 UNBUILT,
                 format!("the local engine has no image {name}"),
                 "build it, or let it be pulled",
@@ -259,7 +255,7 @@ impl<'a> Images<'a> {
         name: &str,
         reference: &Reference,
         wanted: &WantedPlatforms,
-    ) -> Result<CachedImage, CliError> {
+    ) -> Result<CachedImage, Problem> {
         let builds = self.export(local, name, wanted)?;
         Ok(CachedImage {
             name: pinned(without_digest(name), &builds),
@@ -276,8 +272,8 @@ impl<'a> Images<'a> {
         engine: Option<Engine>,
         tag: &str,
         wanted: &WantedPlatforms,
-        run_build: impl Fn(&str) -> Result<(), CliError>,
-    ) -> Result<CachedImage, CliError> {
+        run_build: impl Fn(&str) -> Result<(), Problem>,
+    ) -> Result<CachedImage, Problem> {
         let mut targets = wanted.known.clone();
         if targets.is_empty() {
             targets.insert(platforms::own());
@@ -291,8 +287,7 @@ impl<'a> Images<'a> {
                 None => Engine::find_image(tag),
             };
             let Some(local) = local else {
-                return Err(CliError::new(
-                    Code::NotFound,
+                return Err(Problem::not_found(
                     UNBUILT,
                     format!("the build has left no image {tag} in the local engine"),
                     "let it load its result, as with --load",
@@ -318,14 +313,9 @@ impl<'a> Images<'a> {
         file: &str,
         name: &str,
         wanted: &WantedPlatforms,
-    ) -> Result<CachedImage, CliError> {
+    ) -> Result<CachedImage, Problem> {
         if !project.join(file).is_file() {
-            return Err(CliError::new(
-                Code::NotFound,
-                UNBUILT,
-                format!("the project has no {file}"),
-                "correct `image`",
-            ));
+            return Err(Problem::not_found(UNBUILT, format!("the project has no {file}"), "correct `image`"));
         }
         let engine = Engine::for_building();
         let tag = format!("{BUILT_PREFIX}{}", name.replace(['.', '_'], "-").trim_matches('-'));
@@ -348,7 +338,7 @@ impl<'a> Images<'a> {
         &self,
         archive: &Path,
         wanted: &WantedPlatforms,
-    ) -> Result<CachedImage, CliError> {
+    ) -> Result<CachedImage, Problem> {
         let name = archive.file_name().unwrap_or_default().to_string_lossy();
         let builds = self.unpack(archive, &name, wanted)?;
         Ok(CachedImage {
@@ -366,7 +356,7 @@ impl<'a> Images<'a> {
         local: &LocalImage,
         name: &str,
         wanted: &WantedPlatforms,
-    ) -> Result<Vec<ImageBuild>, CliError> {
+    ) -> Result<Vec<ImageBuild>, Problem> {
         if let Some(config) = self.cache.whole_image(&local.id) {
             let chosen = wanted.choose(name, &[config.platform()])?;
             let builds = chosen
@@ -392,7 +382,7 @@ impl<'a> Images<'a> {
         archive: &Path,
         name: &str,
         wanted: &WantedPlatforms,
-    ) -> Result<Vec<ImageBuild>, CliError> {
+    ) -> Result<Vec<ImageBuild>, Problem> {
         let unusable = |error: std::io::Error| {
             Problem::bad_input(
                 UNBUILT,
@@ -400,7 +390,7 @@ impl<'a> Images<'a> {
                 "write it with `docker save`, and do not compress the file",
             )
         };
-        let _spinner = groundswell_terminal::progress::spinner("reading the image", self.screen);
+        let _spinner = self.tools.spinner("reading the image");
         let mut images = Image::all_in_archive(archive).map_err(unusable)?;
         images.retain(|image| image.config.os == "linux");
         let offered: Vec<String> = images.iter().map(|image| image.config.platform()).collect();
@@ -436,16 +426,18 @@ pub(super) fn build_advice(platform: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_release::problem::ProblemKind;
+
     use super::*;
 
     #[test]
     fn without_a_known_platform_a_common_build_is_chosen_or_the_image_is_refused() {
         let builds = |has_unknown, offered: &str| {
             let wanted = WantedPlatforms { known: BTreeSet::new(), has_unknown };
-            wanted.choose("app", &[offered.to_owned()]).map(|chosen| chosen.len()).map_err(|error| error.code)
+            wanted.choose("app", &[offered.to_owned()]).map(|chosen| chosen.len()).map_err(|error| error.kind)
         };
         assert_eq!(builds(true, "amd64"), Ok(1));
-        assert_eq!(builds(true, "riscv64"), Err(Code::Refused));
-        assert_eq!(builds(false, "amd64"), Err(Code::Refused));
+        assert_eq!(builds(true, "riscv64"), Err(ProblemKind::Refused));
+        assert_eq!(builds(false, "amd64"), Err(ProblemKind::Refused));
     }
 }

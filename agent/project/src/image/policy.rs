@@ -7,7 +7,6 @@ use std::time::Duration;
 use groundswell_release::build::PlatformTree;
 use groundswell_release::image::{self, FOLDER, Image};
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 
 use super::engine::Engine;
 use super::{CachedImage, ImageBuild, Images, WantedPlatforms, cache, parse_reference, without_digest};
@@ -57,7 +56,7 @@ impl Images<'_> {
         policy: PullPolicy,
         name: &str,
         wanted: &WantedPlatforms,
-    ) -> Result<CachedImage, CliError> {
+    ) -> Result<CachedImage, Problem> {
         match policy {
             PullPolicy::Newest => self.fetch(name, wanted),
             PullPolicy::Never => self.export_local(name, wanted),
@@ -79,7 +78,7 @@ impl Images<'_> {
     }
 
     /// Takes the image `pinned` out of the trees of an earlier release, of which there is at least one.
-    pub fn load_released(&self, pinned: &str, trees: &[PlatformTree]) -> Result<CachedImage, CliError> {
+    pub fn load_released(&self, pinned: &str, trees: &[PlatformTree]) -> Result<CachedImage, Problem> {
         let mut builds = Vec::new();
         for tree in trees {
             let folder = tree.path.join(FOLDER);

@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use groundswell_release::image::{self, DOCUMENT_BYTES_MAX, ImageConfig};
+use groundswell_release::observer::{Meter, Observer};
 use groundswell_release::platforms;
-use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::{Screen, literal};
+use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_units::formatting::literal;
 use oci_client::client::{BlobResponse, ClientConfig, ClientProtocol};
 use oci_client::errors::{OciDistributionError as Error, OciErrorCode};
 use oci_client::manifest::{
@@ -76,12 +75,12 @@ struct Platform {
 
 /// Why an image could not be pulled.
 pub(super) struct Failure {
-    pub(super) error: CliError,
+    pub(super) error: Problem,
     /// The registry has no such image, or none for this login.
     pub(super) is_absent: bool,
 }
 
-impl<E: Into<CliError>> From<E> for Failure {
+impl<E: Into<Problem>> From<E> for Failure {
     fn from(error: E) -> Self {
         Self { error: error.into(), is_absent: false }
     }
@@ -176,17 +175,17 @@ pub(super) fn pull(
     reference: &Reference,
     wanted: &WantedPlatforms,
     cache: &Cache,
-    screen: Screen,
+    observer: &dyn Observer,
 ) -> Result<CachedImage, Failure> {
-    groundswell_terminal::runtime::single_threaded("pull an image")?.block_on(async {
-        let progress = ProgressDisplay::new(screen);
+    groundswell_api::runtime::single_threaded("pull an image")?.block_on(async {
+        let progress = observer.meter();
         progress.set_bytes(&format!("asking for {name}"), 0, None);
 
         let mut warnings = Vec::new();
         for mirror in logins::mirrors_of(reference.registry()) {
             let mirrored = on_mirror(reference, &mirror);
             let pulled = async {
-                Pull::begin_at_mirror(name, &mirrored, &mirror, cache).await?.run(wanted, &progress).await
+                Pull::begin_at_mirror(name, &mirrored, &mirror, cache).await?.run(wanted, &*progress).await
             };
             match pulled.await {
                 Ok(image) => {
@@ -198,7 +197,7 @@ pub(super) fn pull(
 
         let protocol = protocol_for(reference).await?;
         let mut pull = Pull::new(name, reference, protocol, cache)?;
-        match pull.run(wanted, &progress).await {
+        match pull.run(wanted, &*progress).await {
             Ok(image) => Ok(CachedImage { warnings, ..image }),
             Err(mut failure) => {
                 warnings.insert(0, failure.error.why);
@@ -223,7 +222,7 @@ fn on_mirror(reference: &Reference, mirror: &Mirror) -> Reference {
 }
 
 /// Returns HTTPS, or HTTP if the registry may be insecure and HTTPS fails.
-async fn protocol_for(reference: &Reference) -> Result<ClientProtocol, CliError> {
+async fn protocol_for(reference: &Reference) -> Result<ClientProtocol, Problem> {
     let registry = reference.resolve_registry();
     if logins::is_insecure(registry) {
         let secure = new_client(registry, ClientProtocol::Https)?;
@@ -255,10 +254,9 @@ fn client_config(registry: &str, protocol: ClientProtocol) -> ClientConfig {
     config
 }
 
-fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, CliError> {
+fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, Problem> {
     let unusable = |error: Error| {
-        CliError::new(
-            Code::Local,
+        Problem::local(
             UNBUILT,
             format!("no registry can be asked: {}", root_cause(&error)),
             "install this system's CA certificates",
@@ -324,7 +322,7 @@ impl<'a> Pull<'a> {
         reference: &'a Reference,
         protocol: ClientProtocol,
         cache: &'a Cache,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, Problem> {
         let client = new_client(reference.resolve_registry(), protocol.clone())?;
         Ok(Self { name, reference, protocol, client, login: logins::login_for(reference.registry()), cache })
     }
@@ -350,11 +348,7 @@ impl<'a> Pull<'a> {
         Ok(pull)
     }
 
-    async fn run(
-        &mut self,
-        wanted: &WantedPlatforms,
-        progress: &ProgressDisplay,
-    ) -> Result<CachedImage, Failure> {
+    async fn run(&mut self, wanted: &WantedPlatforms, progress: &dyn Meter) -> Result<CachedImage, Failure> {
         self.withhold_unsafe_login().await?;
         let (document, digest) = self.fetch_document(self.reference).await?;
         let resolved = match &document.manifests {
@@ -398,9 +392,9 @@ impl<'a> Pull<'a> {
         let registry = self.reference.registry();
         let log_in = format!("run `docker login {registry}`");
         let is_absent = matches!(error, RequestError::Absent | RequestError::Denied);
-        let (code, why, todo) = match error {
+        let (kind, why, todo) = match error {
             RequestError::Absent => (
-                Code::NotFound,
+                ProblemKind::NotFound,
                 format!("{registry} has no image {name}"),
                 "check its name and its tag, or push it first".to_owned(),
             ),
@@ -412,23 +406,23 @@ impl<'a> Pull<'a> {
                     .map(|why| format!(", and {}", literal(why)))
                     .unwrap_or_default();
                 (
-                    Code::Refused,
+                    ProblemKind::Refused,
                     format!("{registry} has no image {name} without a login{more}"),
                     format!("check its name, or {log_in}"),
                 )
             }
             RequestError::Denied => (
-                Code::Refused,
+                ProblemKind::Refused,
                 format!("{registry} refuses your login for {name}"),
                 format!("check its name, or {log_in} again"),
             ),
             RequestError::RateLimited => (
-                Code::Unreachable,
+                ProblemKind::Unreachable,
                 format!("{registry} limits how often you may pull"),
                 format!("try again later, or {log_in}; what has arrived is kept"),
             ),
             RequestError::Unreachable { fault: NetworkFault::Tls, why } => (
-                Code::Unreachable,
+                ProblemKind::Unreachable,
                 format!("there is no TLS connection with {registry}: {why}"),
                 format!(
                     "put its CA certificate into /etc/docker/certs.d/{registry}/ca.crt, or name it in \
@@ -436,7 +430,7 @@ impl<'a> Pull<'a> {
                 ),
             ),
             RequestError::Unreachable { fault: NetworkFault::NoClientCertificate, .. } => (
-                Code::Refused,
+                ProblemKind::Refused,
                 format!("{registry} demands a client certificate"),
                 format!(
                     "put client.cert and client.key into /etc/docker/certs.d/{registry}, and let your user list \
@@ -444,17 +438,17 @@ impl<'a> Pull<'a> {
                 ),
             ),
             RequestError::Unreachable { why, .. } => (
-                Code::Unreachable,
+                ProblemKind::Unreachable,
                 format!("{name} cannot be had from {registry}: {why}"),
                 "try again; the layers that have arrived are kept".to_owned(),
             ),
             RequestError::Other(why) => (
-                Code::BadInput,
+                ProblemKind::BadInput,
                 format!("{name} cannot be used as {registry} has it: {why}"),
                 "push the image again".to_owned(),
             ),
         };
-        Failure { error: CliError::new(code, UNBUILT, why, todo), is_absent }
+        Failure { error: Problem::new(kind, UNBUILT, why, todo), is_absent }
     }
 
     fn unusable(&self, why: &dyn std::fmt::Display) -> Failure {
@@ -549,7 +543,7 @@ impl<'a> Pull<'a> {
     async fn fetch_missing_layers(
         &self,
         resolved: &[ResolvedBuild],
-        progress: &ProgressDisplay,
+        progress: &dyn Meter,
     ) -> Result<(), Failure> {
         let mut missing: BTreeMap<&String, &Descriptor> = BTreeMap::new();
         for ResolvedBuild { build, layers } in resolved {

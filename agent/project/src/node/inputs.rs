@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::installer::{Installer, version_of};
 use super::manager::{Kind, lock_files};
@@ -22,7 +22,7 @@ const NODE_VERSIONS: [&str; 3] = [".nvmrc", ".node-version", ".tool-versions"];
 const FOLDERS: [&str; 4] = ["patches", ".yarn/patches", ".yarn/plugins", ".yarn/releases"];
 
 /// Returns the files that the manager reads, whether or not they belong in a release.
-pub(super) fn files(workspace: &Workspace) -> Result<BTreeSet<PathBuf>, CliError> {
+pub(super) fn files(workspace: &Workspace) -> Result<BTreeSet<PathBuf>, Problem> {
     let mut found: BTreeSet<PathBuf> = workspace.archives.iter().cloned().collect();
     for package in &workspace.packages {
         let folder = &package.folder;
@@ -49,7 +49,7 @@ pub(super) fn files(workspace: &Workspace) -> Result<BTreeSet<PathBuf>, CliError
 }
 
 /// Returns the local packages that the manager copies into `node_modules`, in place of a link.
-pub(super) fn copied_packages(installer: &Installer<'_>) -> Result<BTreeSet<PathBuf>, CliError> {
+pub(super) fn copied_packages(installer: &Installer<'_>) -> Result<BTreeSet<PathBuf>, Problem> {
     let workspace = installer.workspace;
     let top = &workspace.top.folder;
     let copies_folders = installer.manager.kind != Kind::Npm || is_set(top, "install-links");
@@ -80,7 +80,7 @@ pub(super) fn is_set(folder: &Path, setting: &str) -> bool {
 }
 
 /// Returns a key that changes whenever an installation could give something else.
-pub(super) fn key(installer: &Installer<'_>) -> Result<Key, CliError> {
+pub(super) fn key(installer: &Installer<'_>) -> Result<Key, Problem> {
     let workspace = installer.workspace;
     let mut key = Key::default();
     key.add(env!("CARGO_PKG_VERSION"));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use groundswell_api::calls::Platform;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use serde_json::json;
 
 use super::manager::{Kind, Manager};
@@ -49,13 +49,13 @@ pub(super) struct Installer<'a> {
 }
 
 impl<'a> Installer<'a> {
-    pub(super) fn new(context: &'a Context<'a>, workspace: &'a Workspace) -> Result<Self, CliError> {
+    pub(super) fn new(context: &'a Context<'a>, workspace: &'a Workspace) -> Result<Self, Problem> {
         let manager = Manager::of(workspace)?;
         manager.check_lock(workspace)?;
         Ok(Self { context, workspace, manager, program: OnceCell::new() })
     }
 
-    fn program(&self) -> Result<&Program, CliError> {
+    fn program(&self) -> Result<&Program, Problem> {
         if let Some(program) = self.program.get() {
             return Ok(program);
         }
@@ -76,7 +76,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Gets the manager from the project's registry, into the cache.
-    fn fetch(&self) -> Result<Program, CliError> {
+    fn fetch(&self) -> Result<Program, Problem> {
         let name = self.manager.kind.program();
         let top = &self.workspace.top.folder;
         let package = match (self.manager.kind, self.manager.range.as_str()) {
@@ -102,7 +102,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Prepares `npm install` in a new folder, for packages that the project does not list, with its registry settings.
-    pub(super) fn npm_apart(&self, folder: &Path) -> Result<Command, CliError> {
+    pub(super) fn npm_apart(&self, folder: &Path) -> Result<Command, Problem> {
         paths::make_folder(folder)?;
         files::write(&folder.join(MANIFEST), b"{}")?;
         let settings = self.workspace.top.folder.join(".npmrc");
@@ -115,7 +115,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Returns the variables by which a command in `folder` finds the manager, and the programs of packages.
-    pub(super) fn variables(&self, folder: &Path) -> Result<Variables, CliError> {
+    pub(super) fn variables(&self, folder: &Path) -> Result<Variables, Problem> {
         let mut folders = Vec::new();
         let program = self.program()?;
         if program.is_fetched {
@@ -139,14 +139,14 @@ impl<'a> Installer<'a> {
         Ok(variables)
     }
 
-    pub(super) fn command(&self, folder: &Path) -> Result<Command, CliError> {
+    pub(super) fn command(&self, folder: &Path) -> Result<Command, Problem> {
         let mut command = Tools::command(&self.program()?.path.to_string_lossy(), folder);
         command.envs(self.context.environment()).envs(self.variables(folder)?);
         Ok(command)
     }
 
     /// Prepares an installation in `top` that changes no lock file, and writes none.
-    pub(super) fn frozen(&self, top: &Path, with_development: bool) -> Result<Command, CliError> {
+    pub(super) fn frozen(&self, top: &Path, with_development: bool) -> Result<Command, Problem> {
         let words: &[&str] = match (self.manager.kind, self.manager.lock.is_some()) {
             (Kind::Npm, true) => &["ci"],
             (Kind::Npm, false) => &["install", "--no-package-lock"],
@@ -186,7 +186,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Makes an installation in the stage's `top` share no files with others, which someone may edit.
-    pub(super) fn keep_apart(&self, command: &mut Command, top: &Path) -> Result<(), CliError> {
+    pub(super) fn keep_apart(&self, command: &mut Command, top: &Path) -> Result<(), Problem> {
         command.envs(SELF_CONTAINED);
         if self.manager.kind == Kind::Bun {
             command.arg("--backend=copyfile");
@@ -210,7 +210,7 @@ impl<'a> Installer<'a> {
         command: &mut Command,
         top: &Path,
         stage: &Path,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), Problem> {
         let options = native::options(machine);
         // Scripts run on this computer, so its own packages are installed too, where the manager can.
         let architectures = json!({
@@ -245,7 +245,7 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
-    pub(super) fn run(&self, label: &str, command: &mut Command) -> Result<(), CliError> {
+    pub(super) fn run(&self, label: &str, command: &mut Command) -> Result<(), Problem> {
         let todo = format!("correct package.json, or {}", self.manager.how_to_lock());
         self.context.tools.run(label, command, &todo)
     }

@@ -9,7 +9,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 
 use super::package::{MANIFEST, Package};
 use super::selection::Selection;
@@ -45,7 +44,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Points the links that a build has made to packages, as Next.js does, at the release's. Returns those packages.
-    pub(super) fn redirect_links(&self) -> Result<Vec<PathBuf>, CliError> {
+    pub(super) fn redirect_links(&self) -> Result<Vec<PathBuf>, Problem> {
         let workspace = self.stage.installer.workspace;
         let mut linked = Vec::new();
         for path in paths::files_below(self.tree, &|_| false)? {
@@ -71,7 +70,7 @@ impl<'a> Layout<'a> {
     }
 
     /// `written` has the files that the project's scripts wrote among the source.
-    pub(super) fn fill(&self, selection: &Selection, written: &[PathBuf]) -> Result<(), CliError> {
+    pub(super) fn fill(&self, selection: &Selection, written: &[PathBuf]) -> Result<(), Problem> {
         let mut searched = BTreeSet::new();
         for folder in selection.packages.keys() {
             searched.extend(self.stage.search_path(folder));

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::installer::Installer;
 use super::manager::Kind;
@@ -23,7 +23,7 @@ const RECORDS: [&str; 5] = [
     ".pnp.cjs",
 ];
 
-pub(super) fn install(installer: &Installer<'_>) -> Result<(), CliError> {
+pub(super) fn install(installer: &Installer<'_>) -> Result<(), Problem> {
     let stamp = stamp(installer)?;
     if installer.context.build.command.as_deref().is_some_and(installs_by_itself) {
         return Ok(paths::remove(&stamp)?);
@@ -41,12 +41,12 @@ pub(super) fn install(installer: &Installer<'_>) -> Result<(), CliError> {
 }
 
 /// Makes the next build install its packages again.
-pub(super) fn forget(installer: &Installer<'_>) -> Result<(), CliError> {
+pub(super) fn forget(installer: &Installer<'_>) -> Result<(), Problem> {
     Ok(paths::remove(&stamp(installer)?)?)
 }
 
 /// Managers keep a package whose version fits, even if a script has changed it, or it is an old copy of a local folder.
-fn remove_stale_packages(installer: &Installer<'_>) -> Result<(), CliError> {
+fn remove_stale_packages(installer: &Installer<'_>) -> Result<(), Problem> {
     if scripts::for_machines(installer)?.is_empty() && inputs::copied_packages(installer)?.is_empty() {
         return Ok(());
     }
@@ -66,7 +66,7 @@ fn remove_stale_packages(installer: &Installer<'_>) -> Result<(), CliError> {
     Ok(())
 }
 
-fn run_scripts(installer: &Installer<'_>) -> Result<(), CliError> {
+fn run_scripts(installer: &Installer<'_>) -> Result<(), Problem> {
     for script in scripts::all(installer)? {
         let mut command = installer.command(&script.package.folder)?;
         let label = format!("running `{}` of {}", script.event, script.package.name());
@@ -76,7 +76,7 @@ fn run_scripts(installer: &Installer<'_>) -> Result<(), CliError> {
 }
 
 /// Generates Prisma's clients where no script does, since the schema may have changed without an installation.
-fn generate_clients(installer: &Installer<'_>) -> Result<(), CliError> {
+fn generate_clients(installer: &Installer<'_>) -> Result<(), Problem> {
     let verb = if matches!(installer.manager.kind, Kind::Npm | Kind::Pnpm) { "exec" } else { "run" };
     for package in installer.workspace.involved() {
         let build_does_it = package.script("build").is_some_and(|line| line.contains("prisma generate"));
@@ -98,14 +98,14 @@ fn installs_by_itself(line: &str) -> bool {
 }
 
 /// Returns the file that has the fingerprint of the project's last installation, and its time.
-fn stamp(installer: &Installer<'_>) -> Result<PathBuf, CliError> {
+fn stamp(installer: &Installer<'_>) -> Result<PathBuf, Problem> {
     let mut key = Key::default();
     key.add(installer.context.project.as_os_str().as_encoded_bytes());
     Ok(cache::folder("node-installed", &key, |_| Ok(()))?.join("fingerprint"))
 }
 
 /// Sums up what should be installed and what is, so that `npm link` or a deleted folder is noticed.
-fn fingerprint(installer: &Installer<'_>) -> Result<String, CliError> {
+fn fingerprint(installer: &Installer<'_>) -> Result<String, Problem> {
     let mut key = inputs::key(installer)?;
     // A static site has no stage that would show whether its scripts change packages.
     for script in scripts::all(installer)? {
@@ -126,7 +126,7 @@ fn fingerprint(installer: &Installer<'_>) -> Result<String, CliError> {
 }
 
 /// Warns if the build, or someone, has changed a package here that the machines get as it is locked.
-pub(super) fn change_warning(stage: &Stage<'_>, selection: &Selection) -> Result<Option<String>, CliError> {
+pub(super) fn change_warning(stage: &Stage<'_>, selection: &Selection) -> Result<Option<String>, Problem> {
     if stage.installer.context.build.command.is_none() {
         return Ok(None);
     }

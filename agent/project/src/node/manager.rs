@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 
 use super::package::Package;
 use super::workspace::{PNPM_WORKSPACE, Workspace, local_path};
@@ -59,7 +58,7 @@ pub(super) struct Manager {
 }
 
 impl Manager {
-    pub(super) fn of(workspace: &Workspace) -> Result<Self, CliError> {
+    pub(super) fn of(workspace: &Workspace) -> Result<Self, Problem> {
         let top = &workspace.top;
         // pnpm can keep a lock file in each member.
         let folder =
@@ -105,7 +104,7 @@ impl Manager {
     }
 
     /// Refuses the faults of a lock file that its manager would not report.
-    pub(super) fn check_lock(&self, workspace: &Workspace) -> Result<(), CliError> {
+    pub(super) fn check_lock(&self, workspace: &Workspace) -> Result<(), Problem> {
         match (self.kind, &self.lock) {
             (Kind::Berry, None) => Err(refusal("there is no yarn.lock", self.how_to_lock())),
             (Kind::Yarn, Some(_)) => self.check_yarn_members(workspace),
@@ -114,7 +113,7 @@ impl Manager {
     }
 
     /// Yarn 1 applies `--frozen-lockfile` only to the top, and takes the newest version of what a member has added.
-    fn check_yarn_members(&self, workspace: &Workspace) -> Result<(), CliError> {
+    fn check_yarn_members(&self, workspace: &Workspace) -> Result<(), Problem> {
         let text = self.lock_text()?;
         let headings = text.lines().filter_map(|line| line.strip_suffix(':'));
         let locked: BTreeSet<&str> =
@@ -168,7 +167,7 @@ struct Declared<'a> {
     range: Option<&'a str>,
 }
 
-fn declared(top: &Package) -> Result<Option<Declared<'_>>, CliError> {
+fn declared(top: &Package) -> Result<Option<Declared<'_>>, Problem> {
     let engine = &top.manifest["devEngines"]["packageManager"];
     let Some(text) = top.manifest["packageManager"].as_str().or(engine["name"].as_str()) else {
         return Ok(None);

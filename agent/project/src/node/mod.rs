@@ -36,7 +36,7 @@ mod workspace;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::Runs;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 
 use self::commands::Commands;
 use self::installer::Installer;
@@ -59,7 +59,7 @@ pub(crate) fn root(project: &Path) -> PathBuf {
 }
 
 /// Refuses a project whose manager is unclear, or that asks for another Node than the machines have. Returns warnings.
-pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
+pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, Problem> {
     let workspace = Workspace::find(context.project)?;
     let mut warnings = Manager::of(&workspace)?.warnings(&workspace);
     if !matches!(context.definition.runs, Runs::Folder(_)) {
@@ -69,7 +69,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
 }
 
 /// Installs the packages for the build's command, and returns the variables by which it finds them and the manager.
-pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
+pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, Problem> {
     if !context.project.join(MANIFEST).exists() {
         return Ok(Vec::new());
     }
@@ -80,11 +80,7 @@ pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
 }
 
 /// Installs the packages for the machines into `tree`, which has the project's files already. Returns warnings.
-pub(crate) fn install(
-    context: &Context<'_>,
-    sources: &Sources,
-    tree: &Path,
-) -> Result<Vec<String>, CliError> {
+pub(crate) fn install(context: &Context<'_>, sources: &Sources, tree: &Path) -> Result<Vec<String>, Problem> {
     let machine = context.machines.first().ok_or_else(|| missing_on_machines("node"))?;
     let tree = paths::real(tree)?;
     paths::remove(&tree.join(MODULES))?;
@@ -163,6 +159,6 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-fn refusal(why: impl Into<String>, todo: impl Into<String>) -> CliError {
-    CliError::new(Code::Refused, UNBUILT, why, todo)
+fn refusal(why: impl std::fmt::Display, todo: impl Into<String>) -> Problem {
+    Problem::refused(UNBUILT, why, todo)
 }

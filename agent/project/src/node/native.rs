@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::Platform;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 
 use super::installer::version_of;
 use super::package::{MANIFEST, OPTIONAL, Package, strings};
@@ -78,7 +77,7 @@ pub(super) fn check(
     machines: &[Platform],
     selection: &Selection,
     tree: &Path,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, Problem> {
     let mut warnings = check_addons(machines, tree)?;
     for package in selection.packages.values() {
         let name = package.name();
@@ -119,7 +118,7 @@ fn is_addon(path: &Path) -> bool {
     path.extension().is_some_and(|ending| ending == "node") && path.is_file()
 }
 
-fn check_addons(machines: &[Platform], tree: &Path) -> Result<BTreeSet<String>, CliError> {
+fn check_addons(machines: &[Platform], tree: &Path) -> Result<BTreeSet<String>, Problem> {
     let Some(first) = machines.first() else { return Ok(BTreeSet::new()) };
     let are_alike = machines.iter().all(|machine| take_same_addons(first, machine));
     // A package may have an addon for every platform, and then one that fits is enough.

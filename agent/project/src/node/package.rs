@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 use groundswell_units::text;
 use serde_json::Value;
 
@@ -24,7 +23,7 @@ pub(super) struct Package {
 }
 
 impl Package {
-    pub(super) fn read(folder: &Path) -> Result<Self, CliError> {
+    pub(super) fn read(folder: &Path) -> Result<Self, Problem> {
         let path = folder.join(MANIFEST);
         if !path.exists() {
             return Ok(Self { folder: folder.to_owned(), manifest: Value::Null });

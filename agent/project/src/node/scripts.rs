@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::inputs;
 use super::installer::Installer;
@@ -46,7 +46,7 @@ impl Script<'_> {
 }
 
 /// Returns the scripts in the order in which they run.
-pub(super) fn all<'a>(installer: &Installer<'a>) -> Result<Vec<Script<'a>>, CliError> {
+pub(super) fn all<'a>(installer: &Installer<'a>) -> Result<Vec<Script<'a>>, Problem> {
     let mut found = Vec::new();
     if inputs::is_set(&installer.workspace.top.folder, "ignore-scripts") {
         return Ok(found);
@@ -67,7 +67,7 @@ pub(super) fn all<'a>(installer: &Installer<'a>) -> Result<Vec<Script<'a>>, CliE
 }
 
 /// Returns what must run on the packages for the machines.
-pub(super) fn for_machines<'a>(installer: &Installer<'a>) -> Result<Vec<Script<'a>>, CliError> {
+pub(super) fn for_machines<'a>(installer: &Installer<'a>) -> Result<Vec<Script<'a>>, Problem> {
     let workspace = installer.workspace;
     let was_built = installer.context.build.command.is_some();
     let mut found = implied(installer, was_built);

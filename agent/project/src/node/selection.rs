@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::commands::Commands;
 use super::package::{DEVELOPMENT, OPTIONAL, PEERS, Package, REQUIRED};
@@ -19,7 +19,7 @@ pub(super) struct Selection {
 
 impl Selection {
     /// `linked` has the packages that links among the project's files lead to.
-    pub(super) fn of(stage: &Stage<'_>, commands: &Commands, linked: &[PathBuf]) -> Result<Self, CliError> {
+    pub(super) fn of(stage: &Stage<'_>, commands: &Commands, linked: &[PathBuf]) -> Result<Self, Problem> {
         let workspace = stage.installer.workspace;
         let mut pending = stage.added()?;
         pending.extend(stage.made_by_scripts()?);
@@ -52,7 +52,7 @@ impl Selection {
 }
 
 /// Returns the folders of the packages that `package` needs on the machines.
-fn needs(stage: &Stage<'_>, commands: &Commands, package: &Package) -> Result<Vec<PathBuf>, CliError> {
+fn needs(stage: &Stage<'_>, commands: &Commands, package: &Package) -> Result<Vec<PathBuf>, Problem> {
     let is_own = stage.is_source(&package.folder);
     let mut found = Vec::new();
     let mut optional = Vec::new();
@@ -105,7 +105,7 @@ fn needs(stage: &Stage<'_>, commands: &Commands, package: &Package) -> Result<Ve
     Ok(found)
 }
 
-fn not_installed(stage: &Stage<'_>, package: &Package, name: &str) -> CliError {
+fn not_installed(stage: &Stage<'_>, package: &Package, name: &str) -> Problem {
     let manager = &stage.installer.manager;
     let why = format!("{} needs {name}, which {} has not installed", package.name(), manager.kind.program());
     if stage.installer.workspace.members.contains(&stage.original(&package.folder)) {
@@ -122,7 +122,7 @@ fn refuse_stranger(
     name: &str,
     range: &str,
     found: &Path,
-) -> Result<(), CliError> {
+) -> Result<(), Problem> {
     let workspace = stage.installer.workspace;
     let Some(member) = workspace.member_named(name) else { return Ok(()) };
     let folder = stage.original(&user.folder);

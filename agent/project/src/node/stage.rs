@@ -7,7 +7,6 @@ use std::time::SystemTime;
 
 use groundswell_api::calls::Platform;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 use serde_json::{Value, json};
 
 use super::installer::{Installer, SELF_CONTAINED};
@@ -56,7 +55,7 @@ impl<'a> Stage<'a> {
         origin: Origin<'a>,
         machine: &Platform,
         needs_tools: bool,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, Problem> {
         let add = &installer.context.build.add;
         let with_development =
             needs_tools || !add.is_empty() || !scripts::for_machines(installer)?.is_empty();
@@ -95,7 +94,7 @@ impl<'a> Stage<'a> {
         std::fs::rename(entry, bin.path().join(COPY)).map_err(failed)
     }
 
-    fn at(entry: &Path, installer: &'a Installer<'a>, origin: Origin<'a>) -> Result<Self, CliError> {
+    fn at(entry: &Path, installer: &'a Installer<'a>, origin: Origin<'a>) -> Result<Self, Problem> {
         let path = entry.join("in-use");
         let lock = File::create(&path).map_err(|error| Problem::writing(&path, &error))?;
         lock.lock().map_err(|error| Problem::writing(&path, &error))?;
@@ -146,7 +145,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    fn copy_workspace(&self) -> Result<(), CliError> {
+    fn copy_workspace(&self) -> Result<(), Problem> {
         let workspace = self.installer.workspace;
         let top = &workspace.top.folder;
         self.copy_source(top, &self.staged(top))?;
@@ -159,7 +158,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    fn install(&self, entry: &Path, machine: &Platform, with_development: bool) -> Result<(), CliError> {
+    fn install(&self, entry: &Path, machine: &Platform, with_development: bool) -> Result<(), Problem> {
         self.copy_workspace()?;
         self.remove_scripts()?;
         let top = self.staged(&self.installer.workspace.top.folder);
@@ -196,7 +195,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Keeps the manager from running the project's own scripts, which `run_scripts` does.
-    fn remove_scripts(&self) -> Result<(), CliError> {
+    fn remove_scripts(&self) -> Result<(), Problem> {
         let copied = inputs::copied_packages(self.installer)?;
         for original in
             self.installer.workspace.packages.iter().filter(|package| !copied.contains(&package.folder))
@@ -211,7 +210,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Installs those packages of `add` that the project does not list itself.
-    fn install_added(&self, machine: &Platform) -> Result<(), CliError> {
+    fn install_added(&self, machine: &Platform) -> Result<(), Problem> {
         let context = self.installer.context;
         let application = self.application();
         let missing: Vec<&String> = context.build.add.iter().filter(|name| !self.is_listed(name)).collect();
@@ -241,7 +240,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Returns the folders of the packages that `add` names.
-    pub(super) fn added(&self) -> Result<Vec<PathBuf>, CliError> {
+    pub(super) fn added(&self) -> Result<Vec<PathBuf>, Problem> {
         let application = self.application();
         let apart = Package::read(&application.join(ADDED))?;
         let mut names: Vec<&str> = apart.table(REQUIRED).into_iter().map(|(name, _)| name).collect();
@@ -252,7 +251,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs the project's own scripts on today's source. Returns the files that they wrote among it.
-    pub(super) fn run_scripts(&self) -> Result<Vec<PathBuf>, CliError> {
+    pub(super) fn run_scripts(&self) -> Result<Vec<PathBuf>, Problem> {
         let scripts = scripts::for_machines(self.installer)?;
         if scripts.is_empty() {
             return Ok(Vec::new());
@@ -274,7 +273,7 @@ impl<'a> Stage<'a> {
         Ok(written)
     }
 
-    fn run_each(&self, scripts: Vec<Script<'_>>) -> Result<Vec<PathBuf>, CliError> {
+    fn run_each(&self, scripts: Vec<Script<'_>>) -> Result<Vec<PathBuf>, Problem> {
         let before = self.source_times()?;
 
         let context = self.installer.context;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use groundswell_api::calls::Platform;
-use groundswell_terminal::failure::CliError;
-use groundswell_terminal::screen::Screen;
+use groundswell_release::observer::Unobserved;
+use groundswell_release::problem::Problem;
 
 use super::manager::{Kind, Manager};
 use super::workspace::Workspace;
@@ -49,7 +49,7 @@ impl Fixture {
         Workspace::find(&self.web()).unwrap()
     }
 
-    fn deploy(&self, keys: &str) -> Result<PathBuf, CliError> {
+    fn deploy(&self, keys: &str) -> Result<PathBuf, Problem> {
         let definition = format!("run = ['node', '.']\nbuild.dependencies = 'node'\n{keys}");
         fs::write(self.web().join("component.toml"), definition).unwrap();
         self.trees.set(self.trees.get() + 1);
@@ -60,7 +60,7 @@ impl Fixture {
             "web",
             targets,
             &|_| tree.clone(),
-            Screen { json: true, colour: false },
+            std::sync::Arc::new(Unobserved),
         )?;
         Ok(tree)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use groundswell_api::calls::Platform;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use semver::{Version, VersionReq};
 
 use super::refusal;
@@ -31,7 +31,7 @@ pub(super) fn check(
     workspace: &Workspace,
     machines: &[Platform],
     holder: &str,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, Problem> {
     if machines.is_empty() || machines.iter().any(|machine| machine.node.is_none()) {
         return Err(missing_on_machines("node"));
     }

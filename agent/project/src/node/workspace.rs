@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use globset::{GlobBuilder, GlobMatcher};
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use serde_json::Value;
 
 use super::manager::lock_files;
@@ -30,7 +30,7 @@ pub(super) struct Workspace {
 }
 
 impl Workspace {
-    pub(super) fn find(project: &Path) -> Result<Self, CliError> {
+    pub(super) fn find(project: &Path) -> Result<Self, Problem> {
         let application = Package::read(&paths::real(project)?)?;
         let project = application.folder.clone();
         for folder in project.ancestors() {
@@ -52,7 +52,7 @@ impl Workspace {
     }
 
     /// Returns the workspace of a package that the build has written in place of the application.
-    pub(super) fn replaced_by(&self, written: Package) -> Result<Self, CliError> {
+    pub(super) fn replaced_by(&self, written: Package) -> Result<Self, Problem> {
         let other = Self::alone(written)?;
         for (name, range) in other.application.all_dependencies() {
             if self.member_named(name).is_some() && other.member_named(name).is_none() && !range.contains(':')
@@ -70,12 +70,12 @@ impl Workspace {
     }
 
     /// Returns the workspace whose top is the application.
-    fn alone(application: Package) -> Result<Self, CliError> {
+    fn alone(application: Package) -> Result<Self, Problem> {
         let members = members(&application)?;
         Self::gather(application.clone(), application, members)
     }
 
-    fn gather(application: Package, top: Package, members: BTreeSet<PathBuf>) -> Result<Self, CliError> {
+    fn gather(application: Package, top: Package, members: BTreeSet<PathBuf>) -> Result<Self, Problem> {
         let mut pending: Vec<PathBuf> = members.iter().cloned().collect();
         let mut seen = BTreeSet::new();
         let base = top.folder.clone();
@@ -97,7 +97,7 @@ impl Workspace {
         Ok(workspace)
     }
 
-    fn widen_to(&mut self, path: &Path) -> Result<(), CliError> {
+    fn widen_to(&mut self, path: &Path) -> Result<(), Problem> {
         while !path.starts_with(&self.base) {
             if self.base.join(".git").exists() || !self.base.pop() {
                 let why = format!("the package {} is outside the repository", path.display());
@@ -161,7 +161,7 @@ impl Workspace {
 }
 
 /// Returns the ranges of a package's dependencies and overrides.
-pub(super) fn ranges(package: &Package) -> Result<Vec<String>, CliError> {
+pub(super) fn ranges(package: &Package) -> Result<Vec<String>, Problem> {
     let manifest = &package.manifest;
     let pnpm = pnpm_settings(&package.folder)?;
     let mut found: Vec<&str> = package.all_dependencies().into_iter().map(|(_, range)| range).collect();
@@ -183,7 +183,7 @@ pub(super) fn local_path(folder: &Path, range: &str) -> Option<PathBuf> {
     folder.join(path).canonicalize().ok()
 }
 
-pub(super) fn pnpm_settings(folder: &Path) -> Result<Value, CliError> {
+pub(super) fn pnpm_settings(folder: &Path) -> Result<Value, Problem> {
     let text = read_or_empty(folder, PNPM_WORKSPACE);
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Ok(Value::Null);
@@ -193,7 +193,7 @@ pub(super) fn pnpm_settings(folder: &Path) -> Result<Value, CliError> {
 }
 
 /// Returns the folder of `top` and those of the packages that it lists.
-fn members(top: &Package) -> Result<BTreeSet<PathBuf>, CliError> {
+fn members(top: &Package) -> Result<BTreeSet<PathBuf>, Problem> {
     let pnpm = pnpm_settings(&top.folder)?;
     let lists = [&pnpm["packages"], &top.manifest["workspaces"]["packages"], &top.manifest["workspaces"]];
     let patterns = lists.into_iter().find(|list| list.is_array()).map(strings).unwrap_or_default();
@@ -213,7 +213,7 @@ fn members(top: &Package) -> Result<BTreeSet<PathBuf>, CliError> {
 }
 
 /// Finds the packages below `folder` that match the `parts` of a pattern.
-fn expand(folder: &Path, parts: &[&str], found: &mut BTreeSet<PathBuf>) -> Result<(), CliError> {
+fn expand(folder: &Path, parts: &[&str], found: &mut BTreeSet<PathBuf>) -> Result<(), Problem> {
     let Some((&part, rest)) = parts.split_first() else {
         if folder.join(MANIFEST).is_file() {
             found.insert(paths::real(folder)?);
@@ -238,7 +238,7 @@ fn expand(folder: &Path, parts: &[&str], found: &mut BTreeSet<PathBuf>) -> Resul
     Ok(())
 }
 
-fn matcher(pattern: &str) -> Result<GlobMatcher, CliError> {
+fn matcher(pattern: &str) -> Result<GlobMatcher, Problem> {
     match GlobBuilder::new(pattern).literal_separator(true).build() {
         Ok(glob) => Ok(glob.compile_matcher()),
         Err(error) => Err(refusal(format!("the list of workspaces cannot be read: {error}"), "correct it")),

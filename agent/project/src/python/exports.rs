@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use toml::{Table, Value};
 
 use super::indexes::is_pypi;
@@ -41,7 +41,7 @@ const PIPENV: Exporter = Exporter {
 };
 
 /// Returns the project's packages, without those for development, in a form that `installer` can take.
-pub(super) fn requirements(listing: &Listing, installer: &Installer<'_>) -> Result<Requirements, CliError> {
+pub(super) fn requirements(listing: &Listing, installer: &Installer<'_>) -> Result<Requirements, Problem> {
     let programs = installer.programs;
     if let Some(constraints) = pins_without_export(listing, programs) {
         let warning = format!(
@@ -84,7 +84,7 @@ fn pins_without_export(listing: &Listing, programs: &Programs<'_>) -> Option<Vec
 }
 
 impl Exporter {
-    fn print(&self, listing: &Listing, programs: &Programs<'_>) -> Result<String, CliError> {
+    fn print(&self, listing: &Listing, programs: &Programs<'_>) -> Result<String, Problem> {
         let lock = listing.kind.file_name();
         let fetched = programs.provide(&self.manager, lock)?;
         let run = |arguments: &[&str]| {
@@ -101,7 +101,7 @@ impl Exporter {
         Ok(String::from_utf8_lossy_owned(run(self.export)?))
     }
 
-    fn run(&self, listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, CliError> {
+    fn run(&self, listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, Problem> {
         let mut lines = Vec::new();
         for line in self.print(listing, programs)?.lines() {
             // Pipenv writes a folder as the Pipfile does, which may look like a name in an index.
@@ -119,7 +119,7 @@ impl Exporter {
     }
 }
 
-fn of_pdm(listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, CliError> {
+fn of_pdm(listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, Problem> {
     // In pip's notation PDM exports no hashes beside a folder or a repository, nor which index a package is from.
     let all_have_hashes =
         entries(&listing.lock, "package").iter().all(|package| package.get("files").is_some());
@@ -130,7 +130,7 @@ fn of_pdm(listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, Cl
     of_exported_pylock(&exporter.print(listing, programs)?, listing)
 }
 
-fn of_uv(listing: &Listing, installer: &Installer<'_>) -> Result<Requirements, CliError> {
+fn of_uv(listing: &Listing, installer: &Installer<'_>) -> Result<Requirements, Problem> {
     let programs = installer.programs;
     let mut uv = programs.uv_for("uv.lock")?;
     uv.args(["export", "--no-dev", "--no-emit-project", "--no-header", "--color=never"]);
@@ -168,7 +168,7 @@ fn of_uv(listing: &Listing, installer: &Installer<'_>) -> Result<Requirements, C
 }
 
 /// Its paths begin where the tool has run, also in a workspace.
-fn of_exported_pylock(text: &str, listing: &Listing) -> Result<Requirements, CliError> {
+fn of_exported_pylock(text: &str, listing: &Listing) -> Result<Requirements, Problem> {
     let lock = text.parse::<Table>().map_err(|error| unreadable(&listing.file(), &error))?;
     Ok(of_pylock(lock, &listing.project))
 }
@@ -217,7 +217,7 @@ fn make_paths_absolute(value: &mut Value, base: &Path) {
     }
 }
 
-fn of_pyproject(listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, CliError> {
+fn of_pyproject(listing: &Listing, programs: &Programs<'_>) -> Result<Requirements, Problem> {
     // uv reads none of these, and would take a private package's namesake.
     let of_poetry = listing.setting("tool.poetry.dependencies").and_then(Value::as_table);
     let has_poetry_packages = of_poetry.is_some_and(|packages| packages.keys().any(|name| name != "python"));
@@ -243,7 +243,7 @@ fn of_pyproject(listing: &Listing, programs: &Programs<'_>) -> Result<Requiremen
 }
 
 /// Returns the `dependencies` of pyproject.toml.
-fn declared(listing: &Listing) -> Result<Requirements, CliError> {
+fn declared(listing: &Listing) -> Result<Requirements, Problem> {
     let Some(dependencies) = listing.setting("project.dependencies") else {
         return Ok(Requirements::default());
     };
@@ -252,7 +252,7 @@ fn declared(listing: &Listing) -> Result<Requirements, CliError> {
     Requirements::parse(&lines.join("\n"), &listing.project)
 }
 
-fn needs_lock(listing: &Listing, manager: &str) -> CliError {
+fn needs_lock(listing: &Listing, manager: &str) -> Problem {
     refusal(format!("{} has no lock file", listing.kind.file_name()), lock_again(manager))
 }
 

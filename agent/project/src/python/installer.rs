@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::indexes::Indexes;
 use super::programs::{Interpreter, Programs};
@@ -23,7 +23,7 @@ pub(super) struct Installer<'a> {
 }
 
 impl Installer<'_> {
-    pub(super) fn install(&self, list: &Requirements, site: &Path) -> Result<(), CliError> {
+    pub(super) fn install(&self, list: &Requirements, site: &Path) -> Result<(), Problem> {
         if list.is_empty() {
             return Ok(());
         }
@@ -72,7 +72,7 @@ impl Installer<'_> {
     }
 
     /// Prepares `uv pip VERB` for `list`, whose files it writes into `scratch`.
-    pub(super) fn uv(&self, verb: &str, list: &Requirements, scratch: &Path) -> Result<Command, CliError> {
+    pub(super) fn uv(&self, verb: &str, list: &Requirements, scratch: &Path) -> Result<Command, Problem> {
         let mut uv = self.programs.uv_for(&format!("installing packages for {}", self.target.describe()))?;
         uv.args(["pip", verb, "--quiet", "--color=never", "--python"]).arg(&self.python.path);
         let mut indexes = list.indexes.over(&self.programs.pip_settings);
@@ -119,11 +119,7 @@ impl Installer<'_> {
 }
 
 /// Writes `list` into `scratch`, and returns its file.
-pub(super) fn write_list(
-    list: &Requirements,
-    indexes: &Indexes,
-    scratch: &Path,
-) -> Result<PathBuf, CliError> {
+pub(super) fn write_list(list: &Requirements, indexes: &Indexes, scratch: &Path) -> Result<PathBuf, Problem> {
     let mut lines = indexes.lines();
     lines.extend_from_slice(&list.options);
     lines.extend_from_slice(&list.packages);

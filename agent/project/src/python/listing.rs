@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::disk::read_bounded;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use groundswell_units::text;
 use toml::{Table, Value};
 
@@ -71,7 +71,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub(super) fn find(project: &Path) -> Result<Self, CliError> {
+    pub(super) fn find(project: &Path) -> Result<Self, Problem> {
         let pyproject = read_table(&project.join(PYPROJECT))?;
         let mut by_rank =
             [Kind::Requirements].into_iter().chain(LOCKS).chain([Kind::Pipfile, Kind::Pyproject]);
@@ -156,7 +156,7 @@ impl Listing {
 }
 
 /// Returns the top of the uv workspace that has `project` as a member, if that has a lock file.
-fn locked_workspace(project: &Path) -> Result<Option<&Path>, CliError> {
+fn locked_workspace(project: &Path) -> Result<Option<&Path>, Problem> {
     let Some(top) = project.ancestors().find(|folder| Kind::Uv.is_in(folder)) else { return Ok(None) };
     let manifest = read_table(&top.join(PYPROJECT))?;
     let member = project.trim_prefix(top);
@@ -180,19 +180,19 @@ fn is_there(file: &Path) -> bool {
     file.symlink_metadata().is_ok()
 }
 
-pub(super) fn read(file: &Path) -> Result<String, CliError> {
+pub(super) fn read(file: &Path) -> Result<String, Problem> {
     text::decode(&read_bounded(file, LIST_BYTES_MAX)?).map_err(|error| unreadable(file, &error))
 }
 
 /// Returns an empty table only if there is no such file.
-pub(super) fn read_table(file: &Path) -> Result<Table, CliError> {
+pub(super) fn read_table(file: &Path) -> Result<Table, Problem> {
     if !is_there(file) {
         return Ok(Table::new());
     }
     read(file)?.parse::<Table>().map_err(|error| unreadable(file, &error))
 }
 
-pub(super) fn unreadable(file: &Path, why: &impl Display) -> CliError {
+pub(super) fn unreadable(file: &Path, why: &impl Display) -> Problem {
     refusal(
         format!("{} cannot be read: {why}", file.display()),
         "correct it, or write it again with its tool",

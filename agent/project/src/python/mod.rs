@@ -38,8 +38,6 @@ use std::path::Path;
 
 use groundswell_release::definition::{PYTHON_PACKAGES, Runs};
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::prompt::print_note;
 use tempfile::TempDir;
 
 use self::installer::Installer;
@@ -53,7 +51,7 @@ use crate::context::{Context, Variables};
 use crate::{UNBUILT, cache, files};
 
 /// Refuses lists that cannot be read, and machines whose Python the project excludes. Returns warnings.
-pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
+pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, Problem> {
     let listing = Listing::find(context.project)?;
     let wishes = Wishes::read(&listing)?;
     let mut warnings = listing.warnings();
@@ -65,7 +63,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
 }
 
 /// Installs the packages for the build's command, and returns the variables by which it finds them.
-pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
+pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, Problem> {
     let listing = Listing::find(context.project)?;
     match install_for_build(context, &listing) {
         Ok(variables) => Ok(variables),
@@ -73,8 +71,8 @@ pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
         Err(error) if matches!(context.definition.runs, Runs::Folder(_)) => Err(error),
         // The command may write the list or its wheels, and a package may exist only for the machines. A list that is
         // wrong is refused by `install`.
-        Err(CliError { why, todo, .. }) => {
-            print_note(&format!(
+        Err(Problem { why, todo, .. }) => {
+            context.tools.observer.alert(&format!(
                 "the build runs without the project's Python packages: {why}\nif it needs them, {todo}"
             ));
             Ok(Variables::new())
@@ -82,7 +80,7 @@ pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
     }
 }
 
-fn install_for_build(context: &Context<'_>, listing: &Listing) -> Result<Variables, CliError> {
+fn install_for_build(context: &Context<'_>, listing: &Listing) -> Result<Variables, Problem> {
     let wishes = Wishes::read(listing)?;
     let programs = Programs::find(context)?;
     let theirs = context.machines.iter().find_map(|machine| machine.python.as_deref());
@@ -113,11 +111,7 @@ fn install_for_build(context: &Context<'_>, listing: &Listing) -> Result<Variabl
 }
 
 /// Installs the project's packages and those of `add` into `tree`. Returns warnings.
-pub(crate) fn install(
-    context: &Context<'_>,
-    sources: &Sources,
-    tree: &Path,
-) -> Result<Vec<String>, CliError> {
+pub(crate) fn install(context: &Context<'_>, sources: &Sources, tree: &Path) -> Result<Vec<String>, Problem> {
     let listing = Listing::find(context.project)?;
     let targets = Target::of_machines(context.machines, &Wishes::read(&listing)?)?;
     let folder = tree.join(PYTHON_PACKAGES);
@@ -154,6 +148,6 @@ fn scratch() -> Result<TempDir, Problem> {
     made.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))
 }
 
-fn refusal(why: impl Into<String>, todo: impl Into<String>) -> CliError {
-    CliError::new(Code::BadInput, UNBUILT, why, todo)
+fn refusal(why: impl std::fmt::Display, todo: impl Into<String>) -> Problem {
+    Problem::bad_input(UNBUILT, why, todo)
 }

@@ -5,7 +5,6 @@ use std::fs;
 use std::path::Path;
 
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 use toml::Value;
 
 use super::installer::Installer;
@@ -24,7 +23,7 @@ pub(super) fn install(
     installer: &Installer<'_>,
     site: &Path,
     project: &Path,
-) -> Result<Option<String>, CliError> {
+) -> Result<Option<String>, Problem> {
     if !is_package(listing) {
         return Ok(None);
     }
@@ -75,7 +74,7 @@ fn usual_root(listing: &Listing) -> &'static str {
 }
 
 /// Makes an editable installation, and keeps in `folder` those parts that do not name this computer's paths.
-fn build(listing: &Listing, installer: &Installer<'_>, folder: &Path) -> Result<(), CliError> {
+fn build(listing: &Listing, installer: &Installer<'_>, folder: &Path) -> Result<(), Problem> {
     let editable = folder.join("editable");
     let packages = vec![format!("-e {}", file_url(&listing.project))];
     installer.install(&Requirements { packages, is_complete: true, ..Requirements::default() }, &editable)?;

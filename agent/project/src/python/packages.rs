@@ -4,7 +4,6 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
 use serde::{Deserialize, Serialize};
 
 use super::installer::Installer;
@@ -35,7 +34,7 @@ struct Remainder {
 
 impl Packages<'_> {
     /// Fills `site`, from where the project's files are at `project`. Returns warnings.
-    pub(super) fn install(&self, site: &Path, project: &Path) -> Result<Vec<String>, CliError> {
+    pub(super) fn install(&self, site: &Path, project: &Path) -> Result<Vec<String>, Problem> {
         layout::make_folder(site)?;
         let mut warnings = Vec::new();
         if self.listing.kind.is_lock() {
@@ -47,7 +46,7 @@ impl Packages<'_> {
         Ok(warnings)
     }
 
-    fn install_locked(&self, site: &Path) -> Result<Vec<String>, CliError> {
+    fn install_locked(&self, site: &Path) -> Result<Vec<String>, Problem> {
         let spare = scratch()?;
         let folder = self.filled_folder(&self.key(), spare.path(), |folder| {
             let list = exports::requirements(self.listing, self.installer)?;
@@ -79,8 +78,8 @@ impl Packages<'_> {
         &self,
         key: &Key,
         spare: &Path,
-        fill: impl FnOnce(&Path) -> Result<(), CliError>,
-    ) -> Result<PathBuf, CliError> {
+        fill: impl FnOnce(&Path) -> Result<(), Problem>,
+    ) -> Result<PathBuf, Problem> {
         if !self.added().has_local_paths() {
             return cache::folder("python", key, fill);
         }
@@ -88,7 +87,7 @@ impl Packages<'_> {
         Ok(spare.to_owned())
     }
 
-    fn install_listed(&self, site: &Path) -> Result<(), CliError> {
+    fn install_listed(&self, site: &Path) -> Result<(), Problem> {
         let list = exports::requirements(self.listing, self.installer)?;
         if !list.is_pinned() || self.added().has_local_paths() {
             return self.install_with_add(list, site);
@@ -102,7 +101,7 @@ impl Packages<'_> {
     }
 
     /// Resolves `add` together with a list, so that versions which the list leaves open suit both.
-    fn install_with_add(&self, mut list: Requirements, site: &Path) -> Result<(), CliError> {
+    fn install_with_add(&self, mut list: Requirements, site: &Path) -> Result<(), Problem> {
         let scratch = scratch()?;
         if list.has_hashes() {
             list.packages.extend(self.local_lines(&list.local, scratch.path())?);
@@ -116,12 +115,12 @@ impl Packages<'_> {
     }
 
     /// Installs `add` after a list, whose versions it cannot change.
-    fn install_then_add(&self, list: &Requirements, site: &Path) -> Result<(), CliError> {
+    fn install_then_add(&self, list: &Requirements, site: &Path) -> Result<(), Problem> {
         let name = self.listing.kind.file_name();
         layout::make_folder(site)?;
         self.installer
             .install(list, site)
-            .map_err(|error| CliError { why: format!("{name}: {}", error.why), ..error })?;
+            .map_err(|error| Problem { why: format!("{name}: {}", error.why), ..error })?;
         let scratch = scratch()?;
         let mut added = Requirements {
             constraints: layout::pins(site),
@@ -132,7 +131,7 @@ impl Packages<'_> {
         let todo = format!(
             "correct `add` in [build], which must fit the versions of {name}, or lock those packages too"
         );
-        self.installer.install(&added, site).map_err(|error| CliError { todo, ..error })
+        self.installer.install(&added, site).map_err(|error| Problem { todo, ..error })
     }
 
     fn added(&self) -> Requirements {
@@ -141,7 +140,7 @@ impl Packages<'_> {
 
     /// Returns a requirement for each local package. It is built in a copy below `scratch`, since what earlier builds
     /// have left in its folder would bring deleted modules back.
-    fn local_lines(&self, local: &[LocalPackage], scratch: &Path) -> Result<Vec<String>, CliError> {
+    fn local_lines(&self, local: &[LocalPackage], scratch: &Path) -> Result<Vec<String>, Problem> {
         let mut lines = Vec::new();
         for (index, LocalPackage { folder, suffix }) in local.iter().enumerate() {
             let Some(copy_folder) = self.copy_folder else {

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::installer::{Installer, LABEL, write_list};
 use super::programs::{self, Programs};
@@ -25,7 +25,7 @@ pub(super) fn command(programs: &Programs<'_>, verb: &str) -> Command {
     pip
 }
 
-pub(super) fn install(installer: &Installer<'_>, list: &Requirements, site: &Path) -> Result<(), CliError> {
+pub(super) fn install(installer: &Installer<'_>, list: &Requirements, site: &Path) -> Result<(), Problem> {
     let Installer { programs, target, .. } = *installer;
     if list.pylock.is_some() {
         programs.uv_for("pylock.toml")?;
@@ -55,7 +55,7 @@ pub(super) fn install(installer: &Installer<'_>, list: &Requirements, site: &Pat
 }
 
 /// Returns a line for each package that the machine needs.
-fn applicable(installer: &Installer<'_>, list: &Requirements, processor: &str) -> Result<String, CliError> {
+fn applicable(installer: &Installer<'_>, list: &Requirements, processor: &str) -> Result<String, Problem> {
     let Installer { programs, target, .. } = *installer;
     let scratch = scratch()?;
     let mut all = list.packages.join("\n");
@@ -79,7 +79,7 @@ fn applicable(installer: &Installer<'_>, list: &Requirements, processor: &str) -
 }
 
 /// Installs ready-made wheels if there are any, and else builds them.
-fn run(installer: &Installer<'_>, list: &Requirements, site: &Path) -> Result<(), CliError> {
+fn run(installer: &Installer<'_>, list: &Requirements, site: &Path) -> Result<(), Problem> {
     let Installer { programs, target, .. } = *installer;
     let hint = installer.hint();
     let scratch = scratch()?;

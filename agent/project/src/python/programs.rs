@@ -4,8 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use groundswell_terminal::failure::CliError;
-use groundswell_terminal::prompt::print_note;
+use groundswell_release::problem::Problem;
 use serde::Deserialize;
 
 use super::indexes::Indexes;
@@ -59,7 +58,7 @@ pub(super) struct Programs<'a> {
 }
 
 impl<'a> Programs<'a> {
-    pub(super) fn find(context: &Context<'a>) -> Result<Self, CliError> {
+    pub(super) fn find(context: &Context<'a>) -> Result<Self, Problem> {
         let mut programs = Self::without_uv(context.project, context.tools)?;
         programs.uv = programs.find_uv();
         if let Some(shipped) = context.runtime.and_then(Runtime::local_program)
@@ -70,7 +69,7 @@ impl<'a> Programs<'a> {
         Ok(programs)
     }
 
-    pub(super) fn without_uv(project: &'a Path, tools: &'a Tools) -> Result<Self, CliError> {
+    pub(super) fn without_uv(project: &'a Path, tools: &'a Tools) -> Result<Self, Problem> {
         // pyenv's python3 fails in a project whose .python-version it lacks.
         let python =
             Interpreter::at("python3", project).or_else(|| Interpreter::at("python3", Path::new("/")));
@@ -99,14 +98,16 @@ impl<'a> Programs<'a> {
             pip.args(["--retries=1", "--only-binary=:all:", "--no-compile", UV_PACKAGE, "--target"])
                 .arg(folder);
             self.tools.run("fetching uv", &mut pip, "install uv")?;
-            print_note("fetched uv with pip into swell's cache, to install Python packages with");
+            self.tools
+                .observer
+                .alert("fetched uv with pip into swell's cache, to install Python packages with");
             Ok(())
         });
         Some(fetched.ok()?.join("bin/uv"))
     }
 
     /// Prepares a run of uv in the project. `purpose` says what needs it, should it be missing.
-    pub(super) fn uv_for(&self, purpose: &str) -> Result<Command, CliError> {
+    pub(super) fn uv_for(&self, purpose: &str) -> Result<Command, Problem> {
         let Some(path) = &self.uv else {
             let why = format!("{purpose} needs uv, which is not installed, and which pip could not fetch");
             return Err(refusal(
@@ -143,7 +144,7 @@ impl<'a> Programs<'a> {
         &self,
         theirs: Option<&str>,
         wishes: &Wishes,
-    ) -> Result<Interpreter, CliError> {
+    ) -> Result<Interpreter, Problem> {
         if wishes.allow(self.python.version) {
             return Ok(self.python.clone());
         }
@@ -160,7 +161,7 @@ impl<'a> Programs<'a> {
     }
 
     /// Returns the folder into which a manager was fetched, or `None` if the user's own will do.
-    pub(super) fn provide(&self, manager: &Manager, lock: &str) -> Result<Option<PathBuf>, CliError> {
+    pub(super) fn provide(&self, manager: &Manager, lock: &str) -> Result<Option<PathBuf>, Problem> {
         let Manager { name, probe, packages } = *manager;
         if ask(command(name, self.project).args(probe)).is_some() {
             return Ok(None);
@@ -182,7 +183,9 @@ impl<'a> Programs<'a> {
                 target: &Target::this_computer(&self.python),
             };
             installer.install(&Requirements::parse(&packages.join("\n"), folder)?, folder)?;
-            print_note(&format!("fetched {name} from pip's index into swell's cache, to read {lock} with"));
+            self.tools
+                .observer
+                .alert(&format!("fetched {name} from pip's index into swell's cache, to read {lock} with"));
             Ok(())
         });
         fetched.map(Some).map_err(|error| {
@@ -202,7 +205,7 @@ impl<'a> Programs<'a> {
 }
 
 /// Returns what `pip config list` prints. A pip.conf that cannot be read may name a private index, so it is an error.
-fn list_pip_settings(python: &Interpreter, tools: &Tools) -> Result<String, CliError> {
+fn list_pip_settings(python: &Interpreter, tools: &Tools) -> Result<String, Problem> {
     let outside = Path::new("/");
     if ask(command(&python.path, outside).args(["-c", "import pip"])).is_some() {
         let mut pip = command(&python.path, outside);

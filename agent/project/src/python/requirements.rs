@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -40,7 +40,7 @@ pub(super) struct LocalPackage {
 
 impl Requirements {
     /// Reads the text of a list whose paths begin at `base`.
-    pub(super) fn parse(text: &str, base: &Path) -> Result<Self, CliError> {
+    pub(super) fn parse(text: &str, base: &Path) -> Result<Self, Problem> {
         let mut list = Self::default();
         list.add_text(text, base, base, 0)?;
         Ok(list)
@@ -83,7 +83,7 @@ impl Requirements {
     }
 
     /// `folder` is that of the list itself, where the lists that it includes are looked for.
-    fn add_text(&mut self, text: &str, base: &Path, folder: &Path, depth: usize) -> Result<(), CliError> {
+    fn add_text(&mut self, text: &str, base: &Path, folder: &Path, depth: usize) -> Result<(), Problem> {
         for line in logical_lines(text) {
             if !line.starts_with('-') {
                 self.add_package(&line, base);
@@ -96,7 +96,7 @@ impl Requirements {
         Ok(())
     }
 
-    fn add_option(&mut self, option: &str, base: &Path, folder: &Path, depth: usize) -> Result<(), CliError> {
+    fn add_option(&mut self, option: &str, base: &Path, folder: &Path, depth: usize) -> Result<(), Problem> {
         let name_end =
             if option.starts_with("--") { option.find([' ', '=']).unwrap_or(option.len()) } else { 2 };
         let name = option.get(..name_end).unwrap_or_default().trim_start_matches('-');
@@ -131,7 +131,7 @@ impl Requirements {
         Ok(())
     }
 
-    fn include(&mut self, file: &Path, base: &Path, depth: usize) -> Result<(), CliError> {
+    fn include(&mut self, file: &Path, base: &Path, depth: usize) -> Result<(), Problem> {
         if depth == INCLUDES_DEPTH_MAX {
             return Err(refusal(format!("{} includes itself", file.display()), "correct it"));
         }

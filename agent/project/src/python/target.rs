@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use groundswell_api::calls::Platform;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use super::programs::Interpreter;
 use super::versions::{Version, Wishes, numbers};
@@ -32,7 +32,7 @@ impl Target {
     pub(super) fn of_machines(
         platforms: &[Platform],
         wishes: &Wishes,
-    ) -> Result<BTreeMap<String, Self>, CliError> {
+    ) -> Result<BTreeMap<String, Self>, Problem> {
         let mut oldest_first: Vec<&Platform> = platforms.iter().collect();
         oldest_first.sort_by_key(|platform| platform.glibc);
         let mut kinds = BTreeMap::new();

@@ -3,8 +3,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use groundswell_api::calls::Platform;
-use groundswell_terminal::failure::CliError;
-use groundswell_terminal::screen::Screen;
+use groundswell_release::observer::Unobserved;
+use groundswell_release::problem::Problem;
 use tempfile::TempDir;
 
 use super::installer::Installer;
@@ -98,8 +98,8 @@ impl Project {
     }
 
     /// Installs into `site` for Python 3.13 on `processor`, or without uv for this computer. Returns the versions.
-    fn install(&self, processor: Option<&str>, add: &[&str]) -> Result<String, CliError> {
-        let tools = Tools::new(Screen { json: true, colour: false });
+    fn install(&self, processor: Option<&str>, add: &[&str]) -> Result<String, Problem> {
+        let tools = Tools::new(std::sync::Arc::new(Unobserved));
         let listing = Listing::find(&self.folder)?;
         let mut programs = Programs::without_uv(&self.folder, &tools)?;
         programs.pip_settings = Requirements::parse(OFFLINE, &self.folder)?.indexes;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 use toml::Value;
 
 use super::listing::{Kind, Listing, PYPROJECT, entries, lookup, read, read_table};
@@ -34,7 +34,7 @@ pub(super) struct Wishes {
 }
 
 impl Wishes {
-    pub(super) fn read(listing: &Listing) -> Result<Self, CliError> {
+    pub(super) fn read(listing: &Listing) -> Result<Self, Problem> {
         let mut wishes = Self::default();
         for path in ["project.requires-python", "tool.poetry.dependencies.python"] {
             wishes.require(PYPROJECT, listing.setting(path).and_then(Value::as_str))?;
@@ -60,7 +60,7 @@ impl Wishes {
         Ok(wishes)
     }
 
-    fn read_pipfile(&mut self, project: &Path) -> Result<(), CliError> {
+    fn read_pipfile(&mut self, project: &Path) -> Result<(), Problem> {
         let pipfile = read_table(&project.join("Pipfile"))?;
         let version = lookup(&pipfile, "requires.python_version")
             .or_else(|| lookup(&pipfile, "requires.python_full_version"));
@@ -68,7 +68,7 @@ impl Wishes {
         Ok(())
     }
 
-    fn require(&mut self, file: &'static str, range: Option<&str>) -> Result<(), CliError> {
+    fn require(&mut self, file: &'static str, range: Option<&str>) -> Result<(), Problem> {
         let Some(range) = range else { return Ok(()) };
         if is_in_range(Version::default(), range).is_none() {
             return Err(refusal(
@@ -111,14 +111,9 @@ impl Wishes {
     }
 
     /// Refuses a machine's version that the project excludes, and returns warnings if it only prefers another.
-    pub(super) fn compare(&self, version: Version, holder: &str) -> Result<Vec<String>, CliError> {
+    pub(super) fn compare(&self, version: Version, holder: &str) -> Result<Vec<String>, Problem> {
         if let Some(wish) = self.required.iter().find(|wish| !wish.allows(version)) {
-            return Err(CliError::new(
-                Code::Refused,
-                UNBUILT,
-                wish.mismatch(version, holder),
-                wish.ways_out(),
-            ));
+            return Err(Problem::refused(UNBUILT, wish.mismatch(version, holder), wish.ways_out()));
         }
         let unmet = self.preferred.iter().filter(|wish| !wish.allows(version));
         Ok(unmet.map(|wish| format!("{}: {}", wish.mismatch(version, holder), wish.ways_out())).collect())

@@ -34,7 +34,7 @@ use std::path::Path;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::contents::file_with_state_variable;
 use groundswell_release::definition::Definition;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_release::problem::Problem;
 
 pub(crate) use self::model::amended;
 use self::procfile::Procfile;
@@ -174,7 +174,7 @@ struct Candidate {
     /// The word for `--use`, such as `node` or `go:cmd/server`.
     choice: String,
     evidence: Evidence,
-    outcome: Result<Recognised, CliError>,
+    outcome: Result<Recognised, Problem>,
 }
 
 impl Candidate {
@@ -188,12 +188,12 @@ impl Candidate {
     }
 }
 
-fn refusal(why: impl Into<String>, todo: impl Into<String>) -> CliError {
-    CliError::new(Code::BadInput, UNDESCRIBED, why, todo)
+fn refusal(why: impl std::fmt::Display, todo: impl Into<String>) -> Problem {
+    Problem::bad_input(UNDESCRIBED, why, todo)
 }
 
 /// Returns what the project in `folder` needs, or `None` if its owner must say. `choice` names one of its candidates.
-pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognised>, CliError> {
+pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognised>, Problem> {
     if choice == Some(TEMPLATE) {
         return Ok(None);
     }
@@ -247,10 +247,10 @@ pub(crate) fn companions_of(folder: &Path, definition: &Definition) -> Vec<Compa
     companions
 }
 
-fn unknown_choice(word: &str, mut choices: Vec<String>) -> CliError {
+fn unknown_choice(word: &str, mut choices: Vec<String>) -> Problem {
     choices.push(TEMPLATE.to_owned());
     let todo = format!("give --use one of these: {}", choices.join(", "));
-    CliError::new(Code::Usage, UNDESCRIBED, format!("it has no candidate `{word}`"), todo)
+    Problem::usage(UNDESCRIBED, format!("it has no candidate `{word}`"), todo)
 }
 
 /// Returns the candidates, the likeliest first.

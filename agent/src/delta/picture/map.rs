@@ -1,7 +1,7 @@
 //! Draws where the new file's bytes come from: a grid of equal ranges, in reading order.
 
-use groundswell_cli::picture::canvas::{Bounds, Canvas, ratio};
 use groundswell_delta::inspect::{Map, MapPart, Origin};
+use groundswell_operations::picture::canvas::{Bounds, Canvas, ratio};
 use groundswell_units::formatting::bytes;
 
 use super::style::{class_of, label_of};

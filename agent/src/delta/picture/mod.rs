@@ -6,9 +6,9 @@ mod map;
 mod streams;
 mod style;
 
-use groundswell_cli::picture::canvas::Canvas;
-use groundswell_cli::picture::{INNER, MARGIN, WIDTH};
 use groundswell_delta::inspect::Inspection;
+use groundswell_operations::picture::canvas::Canvas;
+use groundswell_operations::picture::{INNER, MARGIN, WIDTH};
 use groundswell_units::formatting::bytes;
 pub(super) use style::{class_of, label_of};
 

@@ -1,7 +1,7 @@
 //! Draws the sizes of a delta's streams as a stacked bar with a legend.
 
-use groundswell_cli::picture::canvas::{Bounds, Canvas, bar_width};
 use groundswell_delta::inspect::Inspection;
+use groundswell_operations::picture::canvas::{Bounds, Canvas, bar_width};
 use groundswell_units::formatting::{bytes, count};
 
 use super::style::{STREAM_COLOURS, stream_class};

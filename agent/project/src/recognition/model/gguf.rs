@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use crate::recognition::refusal;
 use crate::recognition::sources::folder_of;
@@ -26,7 +26,7 @@ pub(in crate::recognition) struct Weights {
 }
 
 impl Weights {
-    pub(super) fn check_complete(&self, project: &Path) -> Result<(), CliError> {
+    pub(super) fn check_complete(&self, project: &Path) -> Result<(), Problem> {
         for part in &self.parts {
             if !read_head(&project.join(part)).starts_with(MAGIC) {
                 let why = format!("{part} is missing or is not a GGUF file");

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path};
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 use serde_json::Value;
 
 use super::package::{Package, setting};
@@ -71,7 +71,7 @@ fn setting_or(config: &str, key: &str, default: &str) -> String {
     setting(config, key).unwrap_or_else(|| default.to_owned())
 }
 
-pub(super) fn detect(package: &Package<'_>) -> Result<Option<Framework>, CliError> {
+pub(super) fn detect(package: &Package<'_>) -> Result<Option<Framework>, Problem> {
     // Libraries and the tops of workspaces depend on frameworks too, but do not build with them.
     let build = package.build_text();
     let builds_with = |tool: &str| {
@@ -129,7 +129,7 @@ fn nuxt(package: &Package<'_>) -> Framework {
     server.built_by("nuxt build")
 }
 
-fn svelte_kit(package: &Package<'_>) -> Result<Framework, CliError> {
+fn svelte_kit(package: &Package<'_>) -> Result<Framework, Problem> {
     let config = [package.config("svelte"), package.config("vite")].join("\n");
     // Unused adapters often stay in package.json, so that counts only if the configuration names none.
     let adapters = if config.contains("adapter-") { config.clone() } else { package.manifest.to_string() };
@@ -152,7 +152,7 @@ fn svelte_kit(package: &Package<'_>) -> Result<Framework, CliError> {
     ))
 }
 
-fn astro(package: &Package<'_>) -> Result<Framework, CliError> {
+fn astro(package: &Package<'_>) -> Result<Framework, Problem> {
     let config = package.config("astro");
     let output = setting_or(&config, "outDir", "dist");
     let todo = "run `npx astro add node`, and give that adapter the mode `standalone`";

@@ -7,7 +7,7 @@ mod scripts;
 
 use std::path::Path;
 
-use groundswell_terminal::failure::CliError;
+use groundswell_release::problem::Problem;
 
 use self::frameworks::Framework;
 use self::package::{Package, setting};
@@ -93,7 +93,7 @@ pub(super) fn candidate(folder: &Path, procfile: &Procfile) -> Option<Candidate>
     Some(examine(folder, procfile).unwrap_or_else(|error| refuse(Evidence::Program, error)))
 }
 
-fn refuse(evidence: Evidence, error: CliError) -> Candidate {
+fn refuse(evidence: Evidence, error: Problem) -> Candidate {
     Candidate { choice: "node".to_owned(), evidence, outcome: Err(error) }
 }
 
@@ -107,7 +107,7 @@ pub(super) fn assets_note(folder: &Path) -> Option<String> {
     ))
 }
 
-fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, CliError> {
+fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, Problem> {
     let package = Package::read(folder)
         .map_err(|error| refusal(format!("package.json is not valid: {error}"), "correct it"))?;
     let framework = frameworks::detect(&package)?;
@@ -349,7 +349,7 @@ fn site(
     package: &Package<'_>,
     framework: Option<&Framework>,
     mut found: Recognised,
-) -> Result<Candidate, CliError> {
+) -> Result<Candidate, Problem> {
     let may_be_site = framework.is_some() || (has_page(package) && !uses_server_package(package));
     if !may_be_site || found.build.steps.is_empty() {
         let error = refusal(

@@ -1,0 +1,202 @@
+//! Edits the census for `admit`, `replace` and `restore`: lists the machines that wait at an agent, and signs changes.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use groundswell_api::calls::request;
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::network::Waiting;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::census::exchange;
+use groundswell_release::fleet::{FleetDirectory, FleetLock};
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::joining::{BadToken, Request};
+use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::formatting::count;
+
+use super::{departures, handover};
+use crate::context::{Context, other_fleet};
+use crate::daemon::Daemon;
+use crate::members::Machine;
+
+/// A locked fleet directory with its newest documents, and the agent that gets each change.
+pub(super) struct Editor {
+    pub(super) daemon: Daemon,
+    /// The agent's status as it was at the start.
+    pub(super) status: AgentStatus,
+    pub(super) bundle: FleetBundle,
+    /// The directory's record of machines' names, and of the tokens that they have used.
+    pub(super) admitted: Admitted,
+    /// Whether lost machines may know later censuses and releases.
+    pub(super) may_be_behind: bool,
+    directory: FleetDirectory,
+    /// The directory's lock. Only a change fails if that could not be had.
+    lock: Result<FleetLock, Problem>,
+}
+
+/// A machine that asks to be admitted.
+#[derive(Clone)]
+pub(super) struct Applicant {
+    pub(super) request: Request,
+    pub(super) from: Option<IpAddr>,
+    /// Why its token does not admit it.
+    pub(super) problem: Option<BadToken>,
+}
+
+impl Applicant {
+    pub(super) fn named(&self) -> Machine {
+        Machine { node: self.request.machine.node, name: Some(self.request.machine.name.clone()) }
+    }
+}
+
+impl Editor {
+    pub(super) fn connect(context: &Context) -> Result<Self, Problem> {
+        let editor = Self::open(context.directory.clone(), context.daemon()?)?;
+        // Each change hands over what was signed without an agent too.
+        departures::check(&editor.daemon, &editor.bundle, context)?;
+        Ok(editor)
+    }
+
+    pub(super) fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
+        let lock = directory.lock();
+        let mut bundle = directory.read_bundle()?;
+        let status = daemon.status()?;
+        if status.node.fleet != bundle.fleet() {
+            return Err(other_fleet());
+        }
+        if let Some(join) = &status.membership.join
+            && (join.guest || join.heard_by_member || join.refused.is_some())
+        {
+            return Err(Problem::refused(
+                "cannot use this agent",
+                "it is not a member, so the members would not listen to it",
+                "name a member with --agent",
+            ));
+        }
+        if status.node.policy > 0 {
+            bundle = handover::newest(&daemon, bundle)?;
+        }
+        Ok(Self {
+            admitted: Admitted::read(&directory)?,
+            daemon,
+            status,
+            bundle,
+            directory,
+            may_be_behind: false,
+            lock,
+        })
+    }
+
+    /// Ends the editing, which frees the directory's lock.
+    pub(super) fn into_daemon(self) -> Daemon {
+        self.daemon
+    }
+
+    pub(super) fn members(&self) -> Vec<Enrolment> {
+        self.bundle.census().map(|census| census.enrolments()).unwrap_or_default()
+    }
+
+    pub(super) fn is_member(&self, node: &NodeId) -> bool {
+        self.bundle.census().is_some_and(|census| census.member(node).is_some())
+    }
+
+    /// Returns the id of the agent that this command talks to.
+    pub(super) fn agent(&self) -> NodeId {
+        self.status.node.node
+    }
+
+    pub(super) fn is_agent_a_member(&self) -> bool {
+        self.is_member(&self.agent())
+    }
+
+    /// Returns whether the agent had a policy at the start. One that waits to be admitted has none.
+    pub(super) fn agent_has_documents(&self) -> bool {
+        self.status.node.policy > 0
+    }
+
+    pub(super) fn named(&self, node: NodeId) -> Machine {
+        Machine::of(node, &self.admitted)
+    }
+
+    /// Returns the machines that wait, sorted by name.
+    pub(super) fn applicants(&self) -> Result<Vec<Applicant>, Problem> {
+        let waiting: Vec<Waiting> = self
+            .daemon
+            .ask(self.agent(), &request::AllJoinRequests)
+            .map_err(|error| error.to_problem("cannot list the waiting machines"))?;
+        let mut applicants: Vec<Applicant> =
+            waiting.iter().filter_map(|waiting| self.verify(waiting)).collect();
+
+        // Some member may still list a machine with the token that it had before.
+        applicants.sort_by_key(|applicant| (applicant.request.machine.node, applicant.problem.is_some()));
+        applicants.dedup_by_key(|applicant| applicant.request.machine.node);
+        applicants
+            .sort_by(|applicant, other| applicant.request.machine.name.cmp(&other.request.machine.name));
+        Ok(applicants)
+    }
+
+    /// Verifies a request, since the agent is not trusted. Returns `None` if it is invalid, a guest's or a member's.
+    fn verify(&self, waiting: &Waiting) -> Option<Applicant> {
+        let request = Request::open(&waiting.request)?;
+        if request.invitation.guest || self.is_member(&request.machine.node) {
+            return None;
+        }
+        let checked = request
+            .check(self.bundle.fleet(), self.bundle.newest_policy(), unix_seconds())
+            .and_then(|()| self.admitted.check(&request));
+        Some(Applicant { request, from: waiting.from, problem: checked.err() })
+    }
+
+    /// Counts the machine against its token. Nothing is written before [`Self::change`].
+    pub(super) fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
+        if let Some(why) = applicant.problem.or(self.admitted.check(&applicant.request).err()) {
+            let todo = match why {
+                BadToken::UsedUp => format!(
+                    "nobody was admitted; its token is good for {} in all: admit fewer by name, or let the rest join with a new one from `swell fleet token`",
+                    count(applicant.request.invitation.machines, "machine")
+                ),
+                _ => "nobody was admitted; let it join with a new token from `swell fleet token`".to_owned(),
+            };
+            return Err(Problem::refused(
+                format!("cannot admit {}", applicant.named()),
+                why.to_string(),
+                todo,
+            ));
+        }
+        self.admitted.add(&applicant.request);
+        Ok(())
+    }
+
+    /// Signs the next census, writes it and hands it over. `coming` has the entries that are new or changed.
+    pub(super) fn change(
+        &mut self,
+        coming: &[Enrolment],
+        leaving: &BTreeSet<NodeId>,
+        keys: &[AnySigner],
+    ) -> Result<(), Problem> {
+        if let Err(problem) = &self.lock {
+            return Err(problem.clone().into());
+        }
+
+        let mut members = self.members();
+        members.retain(|member| !leaving.contains(&member.node));
+        members.extend_from_slice(coming);
+        for member in &mut members {
+            self.admitted.fill_in_name(member);
+        }
+
+        let may_be_behind = std::mem::take(&mut self.may_be_behind);
+        exchange(&mut self.bundle, &members, leaving, may_be_behind, keys)?;
+        self.bundle.write(&self.directory.bundle_path())?;
+        self.admitted.write(&self.directory)?;
+        self.hand_over()
+    }
+
+    pub(super) fn hand_over(&self) -> Result<(), Problem> {
+        handover::submit(&self.daemon, &self.bundle)
+    }
+}

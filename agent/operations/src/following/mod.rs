@@ -1,0 +1,175 @@
+//! Follows a rollout, or the parts of a bundle, and says how it went.
+
+mod progress;
+mod report;
+mod verdict;
+
+use std::time::{Duration, Instant};
+
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::plan_file::Fleet;
+use groundswell_release::plan_file::estimate::{Estimate, estimate};
+use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
+use groundswell_units::clock::unix_seconds;
+
+pub use self::progress::Naming;
+use self::progress::Progress;
+pub use self::report::{Followed, MACHINES_SHOWN};
+pub use self::verdict::{Outcome, has_only_failed, is_failing};
+use self::verdict::{Verdict, has_ended, has_version_before, judge};
+use crate::catalog::{application_of, tracked_rollout};
+use crate::context::Context;
+use crate::daemon::Daemon;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long the agent may be away, or not know the rollout, as after a restart.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+/// An upgrade also reboots the machine whose agent is asked.
+const REBOOT_ABSENCE_MAX: Duration = Duration::from_secs(900);
+/// A hold must last this long to count, since an approval or a vote may be on its way.
+const HOLD_MIN: Duration = Duration::from_secs(3);
+/// The fleet stops a release once the version before has proved healthy where it failed.
+const STOP_WITHIN: Duration = Duration::from_secs(45);
+
+/// How long a rollout is followed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Until {
+    /// It is followed until it ends, or waits for people or for its time.
+    Wait,
+    /// It is followed through such waits too.
+    End,
+}
+
+/// Estimates the steps and times of a release that is published now.
+pub fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate> {
+    let machines = Fleet::with_replicas(
+        fleet.census()?,
+        (&manifest.select, manifest.placement.as_deref()),
+        &manifest.left_out,
+        None,
+    );
+    // Nothing says how long machines take to install and to reboot.
+    if manifest.is_upgrade() {
+        return None;
+    }
+    estimate(&manifest.plan, &machines, unix_seconds())
+}
+
+/// What a rollout's manifest adds to its status.
+#[derive(Default)]
+struct Outline {
+    estimate: Option<Estimate>,
+    is_further_process: bool,
+}
+
+fn outline(daemon: &Daemon, rollout: RolloutId) -> Option<Outline> {
+    let fleet = daemon.bundle().ok()?;
+    let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
+    let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet))?;
+    Some(Outline {
+        estimate: estimate_for(&release.manifest, &fleet),
+        is_further_process: application_of(&release.manifest).is_some(),
+    })
+}
+
+/// Polls the agent and shows the progress, until there is an outcome. `rollouts` go live in this order.
+pub fn follow(
+    mut daemon: Daemon,
+    rollouts: &[RolloutId],
+    until: Until,
+    naming: Naming,
+    context: &Context,
+) -> Result<Followed, Problem> {
+    let outlines: Vec<_> = rollouts.iter().map(|id| outline(&daemon, *id).unwrap_or_default()).collect();
+    let main = outlines.iter().rposition(|part| !part.is_further_process);
+    let further =
+        rollouts.iter().zip(&outlines).filter(|(_, part)| main.is_some() && part.is_further_process);
+    let further = further.map(|(id, _)| *id).collect();
+    let mut progress =
+        Progress::new(outlines.into_iter().map(|part| part.estimate), further, naming, context.screen);
+    let mut debounce = Debounce { until, since: None };
+    let mut names = None;
+    let mut seen_at = Instant::now();
+    let mut absence_max = ABSENCE_MAX;
+    loop {
+        let answer = daemon.status_with_votes(|rollout| rollouts.contains(&rollout.rollout));
+        if let Ok(AgentStatus { node, .. }) = &answer {
+            let parts: Option<Vec<_>> = rollouts.iter().map(|id| tracked_rollout(node, *id)).collect();
+            if let Some(parts) = parts {
+                seen_at = Instant::now();
+                if parts.iter().any(|part| part.component.is_os()) {
+                    absence_max = REBOOT_ABSENCE_MAX;
+                }
+                let names = names.get_or_insert_with(|| context.wording(node).names);
+                progress.show(&parts, node, names);
+
+                if let Some(mut verdict) = debounce.observe(judge(&parts, node), node) {
+                    // A success is the application's, whichever of its processes has ended last.
+                    if verdict.outcome == Outcome::Done
+                        && let Some(main) = main
+                    {
+                        verdict.part = parts[main];
+                    }
+                    let mut followed = Followed::of(verdict, node, progress.seconds(), context);
+                    drop(progress);
+                    followed.add_last_lines(&daemon, context);
+                    return Ok(followed);
+                }
+            } else if let Some(record) = ended_record(&daemon, rollouts) {
+                return Ok(Followed::of_record(&record, node));
+            }
+        } else if let Some(reconnected) = reconnect(context) {
+            daemon = reconnected;
+        }
+
+        if seen_at.elapsed() >= absence_max {
+            let why = match answer {
+                Ok(_) => "the agent no longer knows it".to_owned(),
+                Err(error) => error.why,
+            };
+            let todo = "it continues without this command: follow it with `swell rollout wait`, at any member's agent";
+            return Err(Problem::unreachable("the rollout's outcome is not known", why, todo));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Looks in the agent's history for the end of one of these rollouts.
+fn ended_record(daemon: &Daemon, rollouts: &[RolloutId]) -> Option<RolloutRecord> {
+    let records = daemon.request(async |client| client.rollouts().await).ok()?;
+    records.into_iter().find(|record| rollouts.contains(&record.rollout) && record.ending.is_some())
+}
+
+fn reconnect(context: &Context) -> Option<Daemon> {
+    let log_in = context.reconnector();
+    Daemon::new(log_in()?).ok()
+}
+
+/// Holds back a verdict that may still change, until it has lasted.
+struct Debounce {
+    until: Until,
+    /// Since when there has been a verdict at every poll.
+    since: Option<Instant>,
+}
+
+impl Debounce {
+    /// Takes the verdict of one poll, and returns it if the command should end with it.
+    fn observe<'a>(&mut self, verdict: Option<Verdict<'a>>, status: &Status) -> Option<Verdict<'a>> {
+        let relevant =
+            verdict.filter(|verdict| verdict.outcome != Outcome::Waiting || self.until == Until::Wait);
+        let Some(verdict) = relevant else {
+            self.since = None;
+            return None;
+        };
+        let since = self.since.get_or_insert_with(Instant::now);
+        let fleet_may_stop = verdict.outcome == Outcome::Failed && has_version_before(verdict.part, status);
+        let delay = if fleet_may_stop { STOP_WITHIN } else { HOLD_MIN };
+        if has_ended(verdict.part) || since.elapsed() >= delay { Some(verdict) } else { None }
+    }
+}

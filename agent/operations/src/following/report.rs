@@ -1,0 +1,376 @@
+//! What a command says of a rollout that it has followed, in words, as JSON and by its exit code.
+
+use std::fmt::Write;
+use std::process::ExitCode;
+
+use groundswell_api::calls::permit::Order;
+use groundswell_api::output::OUTPUT_ELSEWHERE;
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_explain::describe::describe_hold;
+use groundswell_explain::gates::Gates;
+use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
+use groundswell_explain::{environments, stops};
+use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
+use groundswell_protocol::measure::Missing;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::VoteStatus;
+use groundswell_protocol::placement::REPLICA_HAS_MOVED;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::scope::Subject;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_units::formatting::{count, literal, span};
+use serde::Serialize;
+
+use super::verdict::{Outcome, Verdict, awaits_retry, has_failed, has_version_before, passed};
+use crate::context::Context;
+use crate::daemon::Daemon;
+use crate::members::Machine;
+use crate::orders;
+
+pub const MACHINES_SHOWN: usize = 5;
+
+/// What the note of a vote says. Votes are signed by agents of any released version, and have no field for either case,
+/// so their text is decoded here and nowhere else.
+enum VoteNote {
+    ReplicaHasMoved,
+    /// The note points to the program's output. `cause` is the rest of it.
+    OutputElsewhere {
+        cause: String,
+    },
+    Other,
+}
+
+impl VoteNote {
+    fn decode(note: &str) -> Self {
+        if note == REPLICA_HAS_MOVED {
+            Self::ReplicaHasMoved
+        } else if note.contains(OUTPUT_ELSEWHERE) {
+            Self::OutputElsewhere { cause: note.replace(OUTPUT_ELSEWHERE, "") }
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// A machine that does not run the release.
+#[derive(Serialize)]
+pub struct Exception {
+    pub machine: Machine,
+    has_failed: bool,
+    pub why: String,
+    /// This takes the place of `why` once the program's output is shown too.
+    #[serde(skip)]
+    why_beside_output: Option<String>,
+}
+
+impl Exception {
+    /// A machine that has nothing to do, or does not allow upgrades, is no exception.
+    fn of_upgrade(vote: &VoteStatus, outcome: Outcome, names: &Admitted) -> Option<Self> {
+        match vote.state {
+            Some(VoteState::Skip(SkipReason::NoComponent)) => None,
+            Some(VoteState::Trying) if outcome == Outcome::Stopped => Some(Self {
+                machine: Machine::of(vote.node, names),
+                has_failed: false,
+                why: "it has begun, and has not reported back".to_owned(),
+                why_beside_output: None,
+            }),
+            _ => Self::of(vote, outcome, names),
+        }
+    }
+
+    fn of(vote: &VoteStatus, outcome: Outcome, names: &Admitted) -> Option<Self> {
+        let note = VoteNote::decode(&vote.note);
+        let mut why_beside_output = None;
+        let why = match vote.state {
+            Some(VoteState::Skip(SkipReason::NoComponent)) if !matches!(note, VoteNote::ReplicaHasMoved) => {
+                "its agent.toml neither lists it nor has [allow]"
+            }
+            Some(VoteState::Skip(_) | VoteState::Failed(_)) => {
+                if let VoteNote::OutputElsewhere { cause } = note {
+                    why_beside_output = Some(cause);
+                }
+                &vote.note
+            }
+            Some(VoteState::Healthy) => return None,
+            _ if outcome == Outcome::Done => "it is off or slow, and takes the release later",
+            _ => return None,
+        };
+        Some(Self {
+            machine: Machine::of(vote.node, names),
+            has_failed: has_failed(vote),
+            why: why.to_owned(),
+            why_beside_output,
+        })
+    }
+}
+
+fn is_stuck(vote: &VoteStatus) -> bool {
+    has_failed(vote) || vote.state == Some(VoteState::Skip(SkipReason::NoSpace))
+}
+
+/// How a rollout has gone, up to the moment when the command stopped following it.
+#[derive(Serialize)]
+pub struct Followed {
+    pub outcome: Outcome,
+    pub why: Option<String>,
+    rollout: RolloutId,
+    component: ComponentName,
+    version: String,
+    /// This follows its name, and is empty in a fleet with one environment.
+    #[serde(skip)]
+    environments: String,
+    machines: u32,
+    passed: u32,
+    seconds: u64,
+    pub exceptions: Vec<Exception>,
+    /// What the first machine that failed had printed.
+    last_lines: Vec<String>,
+    /// Why the last lines could not be read.
+    #[serde(skip)]
+    unread: Option<String>,
+    unwatched: Option<String>,
+    #[serde(skip)]
+    has_probes: bool,
+    /// An earlier release is known to be done on its machines.
+    #[serde(skip)]
+    has_version_before: bool,
+    /// It will not go live, or no further.
+    pub is_final: bool,
+    /// The version before has failed too, and the release is tried again when that one is well.
+    #[serde(skip)]
+    is_in_doubt: bool,
+    /// It is an upgrade that a machine has failed at, or cannot install.
+    #[serde(skip)]
+    leaves_machine_out: bool,
+}
+
+impl Followed {
+    pub(super) fn of(verdict: Verdict<'_>, status: &Status, seconds: u64, context: &Context) -> Self {
+        let Verdict { outcome, part } = verdict;
+        let wording = context.wording(status);
+        let exception = if part.component.is_os() { Exception::of_upgrade } else { Exception::of };
+        let mut exceptions: Vec<_> =
+            part.votes.iter().filter_map(|vote| exception(vote, outcome, &wording.names)).collect();
+        exceptions.sort_by_key(|exception| !exception.has_failed);
+
+        let why = if outcome == Outcome::Waiting {
+            let gates = Gates { status, rollout: part, wording: &wording };
+            match gates.reason() {
+                Some(reason) => Some(reason.with_advice()),
+                None => Some(describe_hold(part.hold).to_owned()),
+            }
+        } else {
+            stops::reason(part).map(str::to_owned)
+        };
+        Self {
+            outcome,
+            why,
+            rollout: part.rollout,
+            component: part.component.clone(),
+            version: part.version.clone(),
+            environments: environments::suffix(&part.select.rings, status),
+            machines: part.members,
+            passed: passed(part),
+            seconds,
+            exceptions,
+            last_lines: Vec::new(),
+            unread: None,
+            unwatched: if outcome == Outcome::Done { unwatched_in(part) } else { None },
+            has_probes: !lacks_everywhere(part, Missing::NoProbe),
+            has_version_before: has_version_before(part, status),
+            is_final: !matches!(outcome, Outcome::Failed | Outcome::Waiting),
+            is_in_doubt: has_version_before(part, status) && part.votes.iter().any(awaits_retry),
+            leaves_machine_out: part.component.is_os() && part.votes.iter().any(is_stuck),
+        }
+    }
+
+    /// Reports on a rollout that the agent no longer tracks.
+    pub fn of_record(record: &RolloutRecord, status: &Status) -> Self {
+        Self {
+            outcome: match record.ending {
+                Some(Ending::Done) => Outcome::Done,
+                Some(Ending::Stopped) => Outcome::Stopped,
+                _ => Outcome::Superseded,
+            },
+            why: stops::recorded_reason(record).map(str::to_owned),
+            rollout: record.rollout,
+            component: record.component.clone(),
+            version: record.version.clone(),
+            environments: environments::suffix(&record.select.rings, status),
+            machines: record.members,
+            passed: record.counts.get("healthy").copied().unwrap_or(0),
+            seconds: 0,
+            exceptions: Vec::new(),
+            last_lines: Vec::new(),
+            unread: None,
+            unwatched: None,
+            has_probes: false,
+            has_version_before: false,
+            is_final: true,
+            is_in_doubt: false,
+            leaves_machine_out: false,
+        }
+    }
+
+    /// Adds what the first machine that failed had printed.
+    pub(super) fn add_last_lines(&mut self, daemon: &Daemon, context: &Context) {
+        if self.component.is_os() {
+            return;
+        }
+        let Some(failed) = self.exceptions.iter().find(|exception| exception.has_failed) else { return };
+        match self.fetch_last_lines(&failed.machine, daemon, context) {
+            Ok(lines) => self.last_lines = lines,
+            Err(error) => self.unread = Some(format!("its output cannot be shown: {}", error.why)),
+        }
+        if self.last_lines.is_empty() {
+            return;
+        }
+        for exception in &mut self.exceptions {
+            if let Some(why) = exception.why_beside_output.take() {
+                exception.why = why;
+            }
+        }
+    }
+
+    fn fetch_last_lines(
+        &self,
+        machine: &Machine,
+        daemon: &Daemon,
+        context: &Context,
+    ) -> Result<Vec<String>, Problem> {
+        let environment = daemon.bundle()?.environment_of(&machine.node);
+        let key =
+            orders::reader_key(Subject::new(environment.as_slice(), Some(&self.component)), daemon, context)?;
+        let order = Order::LastLines { component: self.component.clone() };
+        let command = orders::Command { machine, order, reason: "", signers: vec![&key], what: "" };
+        command.give(daemon, &format!("reading the output on {machine}"), context.screen)
+    }
+
+    /// Stops a release that has failed, so that it does not go live later when nobody expects that.
+    pub fn stop_if_failed(&mut self, abort: impl FnOnce(RolloutId) -> Result<(), Problem>) {
+        if self.outcome != Outcome::Failed || self.is_in_doubt {
+            return;
+        }
+        match abort(self.rollout) {
+            Ok(()) => self.is_final = true,
+            Err(error) => self.why = Some(format!("it could not be stopped: {}", error.why)),
+        }
+    }
+
+    /// Leaves out that rules had no data, for a release that serves no requests.
+    pub fn without_rules(self) -> Self {
+        Self { unwatched: None, ..self }
+    }
+
+    /// Prints the outcome after `text`, or `report` as JSON, and returns the exit code.
+    pub fn print(
+        &self,
+        text: String,
+        report: &impl Serialize,
+        context: &Context,
+    ) -> Result<ExitCode, Problem> {
+        context.screen.show(&CommandOutput::new(text + &self.describe(context), report))?;
+        Ok(self.failure().map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
+    }
+
+    pub fn failure(&self) -> Option<ProblemKind> {
+        match self.outcome {
+            Outcome::Done if !self.leaves_machine_out => None,
+            _ if self.is_final => Some(ProblemKind::Failed),
+            _ => Some(ProblemKind::Waiting),
+        }
+    }
+
+    pub fn describe(&self, context: &Context) -> String {
+        let screen = context.screen;
+        let mut text = self.headline(screen) + &self.describe_exceptions(screen);
+        if let Some(unwatched) = &self.unwatched {
+            let instead = if self.has_probes { "; so the probes have decided" } else { "" };
+            let _ = writeln!(text, "{} {unwatched}{instead}", screen.warn("not watched:"));
+        }
+
+        let id = self.rollout.0.short();
+        match self.outcome {
+            Outcome::Done | Outcome::Superseded => text,
+            Outcome::Waiting => text + &context.next(&format!("rollout wait {id}")),
+            Outcome::Stopped | Outcome::Failed => text + &context.next(&format!("rollout explain {id}")),
+        }
+    }
+
+    fn headline(&self, screen: Screen) -> String {
+        let id = self.rollout.0.short();
+        let name = screen.strong(&format!("{} {}{}", self.component, self.version, self.environments));
+        let why = literal(self.why.as_deref().unwrap_or_default());
+        let machines = format!("{} of {}", self.passed, count(self.machines, "machine"));
+        let time =
+            if self.seconds > 0 { format!(" after {}", span(self.seconds * 1000)) } else { String::new() };
+        match self.outcome {
+            Outcome::Done => format!("{} {name} on {machines}{time}\n", screen.good("done   ")),
+            Outcome::Stopped => {
+                let kept = if self.has_version_before { "; machines keep the previous version" } else { "" };
+                format!("{} {name}{time}: {why}{kept}\n", screen.bad("stopped"))
+            }
+            Outcome::Superseded => {
+                format!("{} {name}: a later release has superseded it\n", screen.warn("ended  "))
+            }
+            Outcome::Failed if self.component.is_os() => {
+                let state = if self.is_final {
+                    "is stopped".to_owned()
+                } else {
+                    format!("waits until `swell rollout abort {id}`")
+                };
+                format!("{} {name} cannot go on, and {state}\n", screen.bad("failed "))
+            }
+            Outcome::Failed if self.is_final => {
+                format!("{} {name} runs on no machine, and is stopped\n", screen.bad("failed "))
+            }
+            Outcome::Failed => format!(
+                "{} {name} runs on no machine, but may still be tried again and go live; `swell rollout abort {id}` prevents that{}\n",
+                screen.bad("failed "),
+                if why.is_empty() { String::new() } else { format!(" ({why})") }
+            ),
+            Outcome::Waiting => format!("{} {name} on {machines}: {why}\n", screen.warn("waits  ")),
+        }
+    }
+
+    fn describe_exceptions(&self, screen: Screen) -> String {
+        let mut text = String::new();
+        for (index, exception) in self.exceptions.iter().take(MACHINES_SHOWN).enumerate() {
+            let state = if exception.has_failed { "failed on" } else { "not on" };
+            let _ = writeln!(text, "        {state} {}: {}", exception.machine, literal(&exception.why));
+            if index == 0 {
+                for line in self.last_lines.iter().chain(&self.unread) {
+                    let line = literal(&console::strip_ansi_codes(line));
+                    let _ = writeln!(text, "        {} {line}", screen.faint("|"));
+                }
+            }
+        }
+        if self.exceptions.len() > MACHINES_SHOWN {
+            let _ = writeln!(text, "        and {} more", self.exceptions.len() - MACHINES_SHOWN);
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::health::sample::fleet;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn the_outcome_names_the_environment_if_there_are_several() {
+        let mut status = fleet().node;
+        let mut rollout = sample::rollout("web", 1);
+        rollout.select = groundswell_application::environment("live");
+        let record = RolloutRecord::of(&rollout);
+        let headline = |status: &Status| Followed::of_record(&record, status).headline(Screen::new(true));
+        assert!(!headline(&status).contains("(live)"));
+        status.members[4].enrolment.ring = "staging".to_owned();
+        assert!(headline(&status).contains("web 1.1.0 (live)"));
+    }
+}

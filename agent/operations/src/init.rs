@@ -1,0 +1,436 @@
+//! `swell init`: writes a project's first definition, and later updates the files that it has written.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, value_parser};
+use groundswell_project::companion::Companion;
+use groundswell_project::compose;
+use groundswell_project::postgres::{self, Postgres, Programs};
+use groundswell_project::recognition::{Clients, Recognised, heading, recognise};
+use groundswell_project::renewal::{Renewal, Rewrite};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Definition, FRONT_PORTS, Host, read_text, template};
+use groundswell_release::disk::{write_atomic, write_new};
+use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::screen::CommandOutput;
+use groundswell_units::formatting::shell_word;
+
+use crate::context::{Context, path_word};
+
+const FIRST_PORT: u16 = 8080;
+const NO_DATABASE: &str = "cannot describe the database";
+
+/// Writes a project's component.toml: how to build and run it
+#[derive(Args, Debug)]
+#[command(
+    after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node (Next.js, Nuxt, SvelteKit, Nest,
+Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Modelfile.
+If several match, it picks one and lists the others. A Compose file needs no component.toml.
+
+It can also write a PostgreSQL for an application: `--use postgres` runs Debian's package, and
+`--use postgres:image` the official image.
+
+Run it again to update the scripts that it has written. It never replaces one that you have edited.
+
+EXAMPLES:
+  swell init
+  swell init --host shop.example
+  swell init ./shop --name web --port 80
+  swell init --use node                # although there is a Dockerfile
+  swell init db --use postgres --for shop"
+)]
+pub struct InitArgs {
+    /// The project's directory
+    #[arg(default_value = ".")]
+    folder: PathBuf,
+    /// The component's name [default: the directory's name]
+    #[arg(long, value_parser = ComponentName::new)]
+    name: Option<ComponentName>,
+    /// Serve it over HTTPS at this host name, such as shop.example or shop.example/api; can be repeated
+    #[arg(long = "host", value_name = "NAME", value_delimiter = ',')]
+    hosts: Vec<Host>,
+    /// The port that clients connect to [default: none with --host, a database's usual one, else the first from 8080
+    /// that no neighbouring project uses]
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// The project type, such as dockerfile, node, python or go:cmd/server; `template` writes a generic file
+    #[arg(long = "use", value_name = "CANDIDATE")]
+    choice: Option<String>,
+    /// With --use postgres: the application that may connect to it
+    #[arg(long = "for", value_name = "APPLICATION", value_parser = ComponentName::new, conflicts_with = "hosts")]
+    client: Option<ComponentName>,
+}
+
+impl InitArgs {
+    fn describes_project(&self) -> bool {
+        self.name.is_some() || self.port.is_some() || self.choice.is_some() || !self.hosts.is_empty()
+    }
+}
+
+/// A definition that is yet to be written.
+struct Draft {
+    /// The kind of project that was found, in words.
+    what: String,
+    text: String,
+    notes: Vec<String>,
+    choices: Vec<String>,
+    companions: Vec<Companion>,
+    /// A command of `swell` that must follow the first deployment.
+    sequel: Option<String>,
+}
+
+/// A project that has its definition already.
+struct Project {
+    text: String,
+    definition: Definition,
+}
+
+impl Project {
+    fn read(folder: &Path) -> Option<Self> {
+        let text = read_text(&folder.join(DEFINITION_FILE)).ok()?;
+        let definition = Definition::parse_in(&text, folder).ok()?;
+        Some(Self { text, definition })
+    }
+
+    fn database(&self) -> Option<Postgres> {
+        Postgres::of(&self.definition, &self.text)
+    }
+}
+
+pub fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, Problem> {
+    let database = wanted_database(args)?;
+    if database.is_some() && !args.folder.exists() {
+        std::fs::create_dir_all(&args.folder).map_err(|error| Problem::writing(&args.folder, &error))?;
+    }
+    let folder = args.folder.canonicalize().map_err(|error| Problem::reading(&args.folder, &error))?;
+    if folder.is_file() {
+        let what = format!("cannot describe {}", args.folder.display());
+        return Err(Problem::usage(what, "it is a file", "name the directory that it is in"));
+    }
+    let place =
+        if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
+    let next = context.next(&format!("deploy{place}"));
+
+    // Options ask for a new definition. They may also be the first command, repeated to get the current scripts.
+    if let Some(renewal) = Renewal::of(&folder)
+        && (!args.describes_project() || !renewal.is_empty())
+    {
+        return renew(&renewal, args, &next, context);
+    }
+
+    let wants_definition = args.name.is_some()
+        || args.port.is_some()
+        || args.choice.is_some()
+        || folder.join(DEFINITION_FILE).exists();
+    if !wants_definition && let Some(file) = compose::file_in(&folder) {
+        return Ok(report_compose_file(&file, &args.hosts, &next));
+    }
+
+    let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
+        Problem::usage(
+            "cannot name the component",
+            "the directory's name is not a valid component name",
+            "add --name",
+        )
+    })?;
+    let Draft { what, text, notes, choices, companions, sequel } = match database {
+        Some((programs, client)) => {
+            let port = args.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
+            let variable = free_variable_beside(&folder, &name, client);
+            draft_database(
+                &Postgres { programs, name: name.clone(), client: client.clone(), port, variable },
+                &args.folder,
+            )?
+        }
+        None => draft(&folder, &name, args)?,
+    };
+    let file = write_definition(&args.folder, &text)?;
+
+    let mut lines = format!("found   {what}\nwrote   {}\n", file.trim_prefix(".").display());
+    lines += &write_companions(&args.folder, companions)?;
+    lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
+    lines += &next;
+    lines.extend(sequel.map(|command| context.next(&command)));
+    let report = serde_json::json!({
+        "file": file.to_string_lossy(),
+        "name": name,
+        "found": what,
+        "text": text,
+        "notes": notes,
+        "candidates": choices,
+    });
+    Ok(CommandOutput::new(lines, &report))
+}
+
+/// Writes those that are missing, and returns a line for each.
+fn write_companions(folder: &Path, companions: Vec<Companion>) -> Result<String, Problem> {
+    let mut lines = String::new();
+    for companion in companions {
+        let path = folder.join(&companion.path);
+        // One from an earlier run may have been edited.
+        if path.symlink_metadata().is_err() {
+            write_new(&path, companion.stamped().as_bytes(), 0o644)?;
+            lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
+        }
+    }
+    Ok(lines)
+}
+
+/// Updates the files of an existing project, but for those that have been edited.
+fn renew(
+    renewal: &Renewal,
+    args: &InitArgs,
+    deploy: &str,
+    context: &Context,
+) -> Result<CommandOutput, Problem> {
+    let folder = &args.folder;
+    let had_tls = std::fs::read(folder.join(postgres::SCRIPT))
+        .is_ok_and(|script| !postgres::is_script_without_tls(&script));
+
+    let mut lines = String::new();
+    for Rewrite { path, text } in &renewal.missing {
+        let path = folder.join(path);
+        write_new(&path, text.as_bytes(), 0o644)?;
+        lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
+    }
+    for Rewrite { path, text } in &renewal.outdated {
+        let path = folder.join(path);
+        replace(&path, text)?;
+        lines += &format!("updated {}\n", path.trim_prefix(".").display());
+    }
+
+    let mut notes: Vec<String> = renewal.edited.iter().map(|path| describe_edited(folder, path)).collect();
+    if args.describes_project() {
+        notes.push(format!("the options had no effect, since {DEFINITION_FILE} exists"));
+    }
+    lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
+
+    let project = Project::read(folder);
+    let database = project.as_ref().and_then(Project::database);
+    if renewal.is_empty() {
+        lines += "The files that `swell init` has written are up to date.\n";
+    } else if renewal.edited.is_empty() {
+        lines += deploy;
+        // The server must offer TLS before a URL requires it.
+        if !had_tls && let Some(database) = &database {
+            lines += &context.next(&set_url(database, folder));
+        }
+    }
+
+    let written: Vec<&str> =
+        renewal.missing.iter().chain(&renewal.outdated).map(|file| file.path.as_str()).collect();
+    let report = serde_json::json!({
+        "file": folder.join(DEFINITION_FILE).to_string_lossy(),
+        "name": project.and_then(|project| project.definition.name),
+        "found": database.as_ref().map(describe_database),
+        "updated": written,
+        "edited": renewal.edited,
+        "notes": notes,
+    });
+    let failure = if renewal.edited.is_empty() { None } else { Some(ProblemKind::Refused) };
+    Ok(CommandOutput::new(lines, &report).with_failure(failure))
+}
+
+/// Keeps the file's permissions, and any link that leads to it.
+fn replace(path: &Path, text: &str) -> Result<(), Problem> {
+    let file = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
+    let metadata = file.metadata().map_err(|error| Problem::reading(path, &error))?;
+    write_atomic(&file, text.as_bytes(), metadata.permissions().mode() & 0o777)
+}
+
+/// Says which of a project's files lack later fixes, and how they get them.
+pub fn outdated_files(folder: &Path) -> Vec<String> {
+    let Some(renewal) = Renewal::of(folder) else { return Vec::new() };
+    let mut warnings: Vec<String> = renewal.edited.iter().map(|path| describe_edited(folder, path)).collect();
+    if !renewal.outdated.is_empty() {
+        let paths: Vec<&str> = renewal.outdated.iter().map(|file| file.path.as_str()).collect();
+        warnings.push(format!(
+            "`{}` has fixes for {}: run it, and deploy again",
+            command_for(folder),
+            paths.join(" and ")
+        ));
+    }
+    warnings
+}
+
+fn describe_edited(folder: &Path, path: &str) -> String {
+    format!(
+        "{} is outdated, and is not replaced since it has been edited: rename it, run `{}`, and repeat your edits in the new one",
+        folder.join(path).trim_prefix(".").display(),
+        command_for(folder)
+    )
+}
+
+fn command_for(folder: &Path) -> String {
+    if folder == Path::new(".") {
+        "swell init".to_owned()
+    } else {
+        format!("swell init {}", path_word(folder))
+    }
+}
+
+fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput {
+    let found = file.file_name().unwrap_or_default().to_string_lossy();
+    let mut lines = format!(
+        "found   {found}, which needs no component.toml; with --name or --use, one is written for this directory's \
+         own program\n"
+    );
+    let mut notes = Vec::new();
+    if !hosts.is_empty() {
+        let names: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        let note =
+            format!("give the service that takes the clients `x-swell: {{ host: [{}] }}`", names.join(", "));
+        lines += &format!("note: {note}\n");
+        notes.push(note);
+    }
+    let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": notes });
+    CommandOutput::new(lines + next, &report)
+}
+
+/// Returns the database that the arguments ask for, and its client.
+fn wanted_database(args: &InitArgs) -> Result<Option<(Programs, &ComponentName)>, Problem> {
+    match (args.choice.as_deref().and_then(Programs::named), &args.client) {
+        (Some(programs), Some(client)) => Ok(Some((programs, client))),
+        (None, None) => Ok(None),
+        _ => {
+            let why = "it needs both --for and --use, with `postgres` or `postgres:image`";
+            Err(Problem::usage(NO_DATABASE, why, "write `swell init db --use postgres --for APPLICATION`"))
+        }
+    }
+}
+
+fn draft_database(database: &Postgres, folder: &Path) -> Result<Draft, Problem> {
+    let Postgres { programs, name, client, variable, .. } = database;
+    if name == client {
+        let todo = format!("give it its own directory and name, such as {client}-db");
+        return Err(Problem::usage(NO_DATABASE, "it has the name of its application", todo));
+    }
+    let mut notes = vec![programs.requirement().to_owned()];
+    if variable != postgres::VARIABLE {
+        notes.push(format!("{client} has a database already, so it finds this one in {variable}"));
+    }
+    Ok(Draft {
+        what: describe_database(database),
+        text: database.definition(),
+        notes,
+        choices: Vec::new(),
+        companions: database.companions(),
+        // An application that runs already restarts with the URL, so the database must be there by then.
+        sequel: Some(set_url(database, folder)),
+    })
+}
+
+fn describe_database(database: &Postgres) -> String {
+    format!("PostgreSQL, for {} on port {}", database.client, database.port)
+}
+
+/// Returns the command that gives a database and its client a new URL.
+fn set_url(database: &Postgres, folder: &Path) -> String {
+    let Postgres { name, client, variable, .. } = database;
+    let new_url = format!("sh {} new-url", path_word(folder.join(postgres::SCRIPT)));
+    format!("env set {name},{client} {variable} --from-command {}", shell_word(&new_url))
+}
+
+/// Drafts the definition of a recognised project, or else a template to fill in.
+fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, Problem> {
+    if let Some(found) = recognise(folder, args.choice.as_deref())? {
+        let mut port = args.port.or(found.fixed_port);
+        let mut what = found.what.clone();
+        if !args.hosts.is_empty() {
+            check_takes_host(&found, port)?;
+            let urls: Vec<String> = args.hosts.iter().map(Host::url).collect();
+            what += &format!(", for clients at {}", urls.join(", "));
+        } else if !found.has_no_port {
+            port = port.or(found.backend_port);
+            let number = port.get_or_insert_with(|| free_port_beside(folder, FIRST_PORT));
+            what += &format!(", for clients on port {number}");
+        }
+        return Ok(Draft {
+            what,
+            text: found.definition(name, Clients { hosts: &args.hosts, port }),
+            companions: found.companions(name),
+            notes: found.notes,
+            choices: found.choices,
+            sequel: None,
+        });
+    }
+
+    if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+        let what = format!("cannot describe {}", folder.display());
+        let todo = "name the directory of your project";
+        return Err(Problem::bad_input(what, "it is empty", todo));
+    }
+    // The heading names a user already.
+    let template = template_for(folder)?.replacen("\n# user = ", "\n# or: user = ", 1);
+    let note = "edit it to say what to run, and how; its comments show the keys".to_owned();
+    Ok(Draft {
+        what: "no known project type".to_owned(),
+        text: heading(name) + &Clients { hosts: &args.hosts, port: None }.host_keys() + &template,
+        notes: vec![note],
+        choices: Vec::new(),
+        companions: Vec::new(),
+        sequel: None,
+    })
+}
+
+fn check_takes_host(found: &Recognised, port: Option<u16>) -> Result<(), Problem> {
+    let what = "cannot give it a host";
+    if found.has_no_port {
+        return Err(Problem::usage(what, "it takes no clients", "leave --host out"));
+    }
+    if port.is_some_and(|port| FRONT_PORTS.contains(&port)) {
+        let todo = "leave --port out, and let the program listen on $PORT";
+        return Err(Problem::usage(what, "the front needs ports 80 and 443", todo));
+    }
+    Ok(())
+}
+
+/// Returns the lowest port from `first` on that no project beside `folder` uses.
+fn free_port_beside(folder: &Path, first: u16) -> u16 {
+    let mut taken = Vec::new();
+    for project in projects_beside(folder) {
+        taken.extend(project.definition.ports.iter().map(|port| port.address.port()));
+    }
+    (first..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(first)
+}
+
+/// Returns the usual variable for the URL of the database `name`, unless another one beside `folder` gives that to `client`.
+fn free_variable_beside(folder: &Path, name: &ComponentName, client: &ComponentName) -> String {
+    for other in projects_beside(folder).iter().filter_map(Project::database) {
+        if other.name != *name && other.client == *client && other.variable == postgres::VARIABLE {
+            return postgres::own_variable(name);
+        }
+    }
+    postgres::VARIABLE.to_owned()
+}
+
+fn projects_beside(folder: &Path) -> Vec<Project> {
+    let Some(Ok(neighbours)) = folder.parent().map(Path::read_dir) else { return Vec::new() };
+    neighbours.filter_map(|neighbour| Project::read(&neighbour.ok()?.path())).collect()
+}
+
+/// Makes a component's name of a folder's, like `my-shop` of `My Shop`.
+fn name_of(folder: &Path) -> Option<ComponentName> {
+    let name = folder.file_name()?.to_string_lossy().to_lowercase();
+    let words: Vec<&str> =
+        name.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    ComponentName::new(&words.join("-")).ok()
+}
+
+/// Returns a definition to fill in, for files that are built already.
+fn template_for(tree: &Path) -> Result<String, Problem> {
+    template::for_tree(tree).map_err(|error| Problem::reading(tree, &error))
+}
+
+/// Writes a new `component.toml` into `folder`, and returns its path.
+fn write_definition(folder: &Path, text: &str) -> Result<PathBuf, Problem> {
+    let file = folder.join(DEFINITION_FILE);
+    if file.symlink_metadata().is_ok() {
+        let what = format!("cannot write {}", file.display());
+        return Err(Problem::refused(what, "it exists", "edit it, or remove it first"));
+    }
+    write_new(&file, text.as_bytes(), 0o644)?;
+    Ok(file)
+}

@@ -1,0 +1,219 @@
+//! `swell fleet rebalance`: moves replicas to machines that suit them clearly better, one after the other.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use groundswell_api::calls::permit::Order;
+use groundswell_explain::Wording;
+use groundswell_explain::replicas::name;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::placement::fit::{Choice, Merit, Offer};
+use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::directive::GroupId;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::problem::Problem;
+use groundswell_terminal::screen::CommandOutput;
+use groundswell_units::formatting::count;
+use serde::Serialize;
+
+use super::{groups_of, has_replica_on, informed_status, offers_of, wait_while};
+use crate::context::Context;
+use crate::daemon::Daemon;
+use crate::members::may_answer;
+use crate::orders;
+
+const WHAT: &str = "the fleet was not rebalanced";
+/// How much higher a machine's score must be for a move. It is more than uptime and files at hand make up together,
+/// and one replica's weight.
+const GAIN_MIN: i64 = 190;
+/// How many machines without replicas are asked in a large fleet, unless there are more holders than this.
+const OTHERS_ASKED: usize = 256;
+
+/// Moves replicas to machines that suit them better, for example after adding machines
+#[derive(Args, Debug)]
+#[command(after_help = "One replica moves at a time, and stops only once its replacement is ready.
+Exclusive replicas and those with state stay. Needs the operator's key.
+
+EXAMPLES:
+  swell fleet rebalance --dry-run
+  swell fleet rebalance web")]
+pub struct RebalanceArgs {
+    /// Only these components
+    #[arg(value_parser = ComponentName::new)]
+    components: Vec<ComponentName>,
+    /// Only show what would move
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Move {
+    component: ComponentName,
+    group: GroupId,
+    from: NodeId,
+    /// Where it went or, after a dry run, where it would probably go.
+    to: Option<NodeId>,
+}
+
+pub fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutput, Problem> {
+    let daemon = context.daemon()?;
+    let status = informed_status(&daemon, &Select::default(), WHAT, context)?;
+    let bundle = daemon.bundle()?;
+    let groups = movable_groups(&args.components, &status)?;
+    let (settled, busy): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_settled());
+
+    let offers = offers_of(&daemon, &machines_to_ask(&status, &settled));
+    let mut moves = match bundle.census() {
+        Some(census) => plan(census, &settled, offers),
+        None => Vec::new(),
+    };
+
+    let wording = context.wording(&status);
+    for step in &mut moves {
+        if !args.dry_run {
+            step.to = carry_out(step, &daemon, context)?;
+        }
+        if !context.screen.json {
+            context.screen.show(&CommandOutput::new(describe_move(step, args, &wording), &()))?;
+        }
+    }
+    Ok(CommandOutput::new(summary(&moves, &busy, args), &moves))
+}
+
+/// Returns the groups that may move, of these components or else of all. Fails for a component without replicas.
+fn movable_groups<'a>(
+    components: &[ComponentName],
+    status: &'a Status,
+) -> Result<Vec<&'a GroupStatus>, Problem> {
+    for component in components {
+        groups_of(component, status, WHAT)?;
+    }
+    let groups = status.placement.groups.iter().filter(|group| {
+        let is_meant = components.is_empty() || components.contains(&group.component);
+        let is_movable = group.fixed.is_none() && !group.rules.is_exclusive && group.is_done;
+        is_meant && is_movable
+    });
+    Ok(groups.collect())
+}
+
+fn describe_move(step: &Move, args: &RebalanceArgs, wording: &Wording) -> String {
+    let verb = if args.dry_run { "would move" } else { "moved" };
+    let to = step.to.map_or_else(|| "another machine".to_owned(), |to| wording.machine(&to));
+    format!("{verb} {} from {} to {to}\n", step.component, wording.machine(&step.from))
+}
+
+fn summary(moves: &[Move], busy: &[&GroupStatus], args: &RebalanceArgs) -> String {
+    let mut text = String::new();
+    for group in busy {
+        text += &format!("{} stays as it is, since not all its replicas are ready\n", name(group));
+    }
+    if moves.is_empty() {
+        text += "no replica has a clearly better machine\n";
+    } else {
+        let remark = if args.dry_run { ", none made in this dry run" } else { "" };
+        text += &format!("{}{remark}\n", count(moves.len() as u64, "move"));
+    }
+    text
+}
+
+fn machines_to_ask(status: &Status, groups: &[&GroupStatus]) -> Vec<NodeId> {
+    let holders: BTreeSet<NodeId> =
+        groups.iter().flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
+    let heard =
+        status.members.iter().filter(|member| may_answer(member, status)).map(|member| member.enrolment.node);
+    let others = heard.filter(|node| !holders.contains(node)).take(OTHERS_ASKED.max(holders.len()));
+    holders.iter().copied().chain(others).collect()
+}
+
+/// Compares two machines. Preferred labels and then an emptier zone always decide, and the score only by a margin.
+fn is_clearly_better(new: Merit, old: Merit) -> bool {
+    let (_, new_labels, new_zone, new_score) = new;
+    let (_, old_labels, old_zone, old_score) = old;
+    match new_labels.cmp(&old_labels).then(new_zone.cmp(&old_zone)) {
+        Ordering::Greater => true,
+        Ordering::Equal => new_score - old_score >= GAIN_MIN,
+        Ordering::Less => false,
+    }
+}
+
+/// Plans the moves of all groups. No replica moves twice.
+fn plan(census: &Census, groups: &[&GroupStatus], mut offers: BTreeMap<NodeId, Offer>) -> Vec<Move> {
+    // These would keep replicas from machines that have just joined.
+    for offer in offers.values_mut() {
+        offer.uptime_s = 0;
+        offer.staged.clear();
+    }
+
+    let mut moves = Vec::new();
+    for group in groups {
+        moves.extend(plan_group(census, group, &mut offers));
+    }
+    moves
+}
+
+/// Plans the moves of one group, and updates `offers` as if they were made.
+fn plan_group(census: &Census, group: &GroupStatus, offers: &mut BTreeMap<NodeId, Offer>) -> Vec<Move> {
+    let GroupStatus { component, rules, .. } = group;
+    let choice = Choice { group: group.id, component, replicas: rules, census, doubted: &BTreeSet::new() };
+    let mut holders: BTreeSet<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
+    let mut fullest_first = Vec::from_iter(holders.clone());
+    fullest_first.sort_by_key(|node| Reverse(offers.get(node).map(|offer| offer.replicas)));
+
+    let mut moves = Vec::new();
+    for from in fullest_first {
+        // Its own machine is rated like the others: as if the replica had yet to be placed.
+        let Some(mut vacated) = offers.get(&from).cloned() else { continue };
+        vacated.remove(component, &rules.needs);
+        let zones = choice.zones(holders.iter().filter(|node| **node != from));
+        let Ok(old_merit) = choice.merit(&from, &vacated, &zones) else { continue };
+
+        let candidates = offers.iter().filter(|(node, _)| is_in_audience(group, node, census));
+        let rated =
+            candidates.filter_map(|(node, offer)| Some((choice.merit(node, offer, &zones).ok()?, *node)));
+        let Some((new_merit, to)) = rated.max() else { continue };
+        if !is_clearly_better(new_merit, old_merit) {
+            continue;
+        }
+
+        offers.insert(from, vacated);
+        offers.entry(to).and_modify(|offer| offer.add(component, rules));
+        holders.remove(&from);
+        holders.insert(to);
+        moves.push(Move { component: component.clone(), group: group.id, from, to: Some(to) });
+    }
+    moves
+}
+
+fn is_in_audience(group: &GroupStatus, node: &NodeId, census: &Census) -> bool {
+    let Some(member) = census.member(node) else { return false };
+    let has_later_release = group.yields_to.iter().any(|later| later.includes(census, member));
+    group.audience.includes(census, member) && !has_later_release
+}
+
+/// Asks the machine to give up its replica, and waits for that. Returns the machine that the fleet's planner has chosen.
+fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<NodeId>, Problem> {
+    let before = daemon.status()?.node;
+    let machine = orders::find_member(&step.from.to_string(), &before, context)?;
+    let what = format!("{} was not moved from {machine}", step.component);
+    let order = Order::Vacate { component: step.component.clone() };
+    let label = format!("moving {} from {machine}", step.component);
+    let keys = context.keys(RoleName::Operator)?;
+    let command = orders::Command::of_operators(daemon, &machine, order, "", &what, &keys)?;
+    command.give::<()>(daemon, &label, context.screen)?;
+
+    let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);
+    let after = wait_while(daemon, &Select::default(), &label, &what, context, is_pending)?;
+
+    let old_holders = holders_in(&before, step.group);
+    Ok(holders_in(&after, step.group).into_iter().find(|node| !old_holders.contains(node)))
+}
+
+fn holders_in(status: &Status, id: GroupId) -> BTreeSet<NodeId> {
+    let groups = status.placement.groups.iter().filter(|group| group.id == id);
+    groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect()
+}

@@ -1,0 +1,83 @@
+//! What a rollback does to an application's further processes: it leaves those that the target version had.
+
+use std::path::Path;
+
+use groundswell_application::plan::ProcessChanges;
+use groundswell_application::plan::removal::Removal;
+use groundswell_explain::health::effects::Effects;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_units::formatting::truncated_list;
+
+use super::component::Component;
+use super::step::Step;
+use crate::catalog::Agent;
+use crate::catalog::predecessors::{Encrypted, Predecessors};
+use crate::daemon::Daemon;
+use crate::deploy::removal::prepare;
+use crate::release::build::build_release;
+use crate::release::build_args::BuildArgs;
+
+const NAMES_SHOWN: usize = 12;
+
+pub(super) struct Processes<'a> {
+    /// The processes of the target version.
+    pub(super) steps: Vec<Step<'a>>,
+    /// Those of them that were dropped since.
+    pub(super) returning: Vec<ComponentName>,
+    /// These were added since.
+    pub(super) ending: Vec<ComponentName>,
+}
+
+impl<'a> Processes<'a> {
+    pub(super) fn among(steps: &[Step<'a>], changes: ProcessChanges) -> Self {
+        let mut steps = steps.to_vec();
+        steps.retain(|step| changes.wanted().any(|name| *name == step.component.name));
+        Self { steps, returning: changes.added, ending: changes.ending }
+    }
+
+    pub(super) fn add_effects(&self, effects: &mut Effects) {
+        let names: Vec<_> = self.steps.iter().map(|step| &step.component.name).collect();
+        if !names.is_empty() {
+            effects
+                .lines
+                .push(format!("its other processes follow: {}", truncated_list(&names, NAMES_SHOWN)));
+        }
+        for step in &self.steps {
+            step.add_downtime_of_process(effects);
+        }
+        if !self.ending.is_empty() {
+            let names = truncated_list(&self.ending, NAMES_SHOWN);
+            effects.push_downtime(format!("it removes {names}, which that version does not have"));
+        }
+    }
+}
+
+/// Writes the unsigned removal of a process into `scratch`.
+pub(super) fn draft_ending(
+    process: &ComponentName,
+    main: &Step<'_>,
+    daemon: &Daemon,
+    scratch: &Path,
+) -> Result<ReleaseDirectory, Problem> {
+    let Component { args, fleet, node, .. } = main.component;
+    let mut context = fleet.context.clone();
+    if !fleet.has_local_bundle {
+        // A fleet directory that happens to be here is not this fleet's.
+        context.directory = FleetDirectory::at(scratch);
+    }
+    let before = Predecessors::at(Agent { daemon, node }, process, &main.audience, &fleet.bundle);
+    let removal = Removal::of_process(process, &main.component.name, &main.audience);
+    let build = BuildArgs {
+        // The parts of a bundle share their lane, and this is that of a rollback.
+        lane: Some(Lane::High),
+        out: Some(scratch.join(format!("{process}.release"))),
+        encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
+        secrets_key: args.secrets_key.clone(),
+        ..BuildArgs::new(process.clone(), String::new(), scratch.join(format!("{process}.tree")))
+    };
+    Ok(build_release(&prepare(&removal, build)?, Some(daemon), &context)?.output.release)
+}

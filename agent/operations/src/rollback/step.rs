@@ -1,0 +1,353 @@
+//! One component's way back: whether it is possible, its unsigned release, and what its signers must know.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_api::reports::Downtime;
+use groundswell_application::migration;
+use groundswell_application::plan::rollback;
+use groundswell_explain::health::effects::{Effects, of_switch};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::placement::Placement;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences;
+use groundswell_release::definition::Definition;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_release::review::{Review, review};
+use groundswell_release::rollback::{PastRelease, Rollback, installed};
+use groundswell_terminal::prompt::print_note;
+use groundswell_units::clock;
+use groundswell_units::clock::unix_seconds;
+
+use super::component::Component;
+use super::{Fleet, RollbackArgs, UNSIGNED};
+use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
+use crate::daemon::Daemon;
+use crate::datasets::Traces;
+use crate::publishing::obstacles;
+use crate::replicas;
+use crate::replicas::homes::{Home, holders, is_drained, leader_of, only};
+use crate::replicas::location::Search;
+use crate::replicas::members::{FleetAccess, Wanted};
+
+const EXPIRES_DAYS: u32 = 30;
+
+/// A component, and the release that it goes back to.
+#[derive(Clone)]
+pub(super) struct Step<'a> {
+    pub(super) component: Component<'a>,
+    pub(super) target: PastRelease,
+    /// These machines go back.
+    pub(super) audience: Select,
+}
+
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.component.name, self.target.manifest.version)
+    }
+}
+
+impl<'a> Step<'a> {
+    pub(super) fn new(
+        planned: rollback::Step,
+        args: &'a RollbackArgs,
+        fleet: &'a Fleet,
+    ) -> Result<Self, Problem> {
+        let name = planned.component().clone();
+        let history = rollback::History::of(&name, &fleet.model, &fleet.archive)?;
+        let component = Component { name, args, fleet, node: &fleet.status.node, history };
+        Ok(Self { component, target: planned.target, audience: planned.audience })
+    }
+
+    /// Returns the release that the fleet runs or is on its way to, if that is the target already.
+    pub(super) fn already_there(&self) -> Option<&PastRelease> {
+        self.component.history.already_at(&self.target, &self.audience)
+    }
+
+    /// Returns a running release that brings back earlier state when it is left in this step.
+    pub(super) fn restoring(&self) -> Option<&PastRelease> {
+        let running = self.component.running(&self.audience);
+        running
+            .into_iter()
+            .find(|release| release.restores_state() && !release.is_same_as(&self.target.manifest))
+    }
+
+    /// Refuses a target that may be forged, whose files seem to be gone, or that seems too old to run.
+    pub(super) fn check_target(&self) -> Result<(), Problem> {
+        let Self { component, target, .. } = self;
+        let what = format!("cannot roll back to {self}");
+        if target.withdrawn && !component.args.trust_removed_keys {
+            let why = "keys that signed it were removed since, and no policy lists it as completed";
+            let todo =
+                format!("if you know that rollout {} is genuine, use --trust-removed-keys", target.rollout);
+            return Err(Problem::refused(what, why, todo));
+        }
+        if !component.seems_available(target) && !component.args.force {
+            let why = "no machine seems to have its files: neither this one, nor those that were asked";
+            let todo =
+                "use --force if another machine keeps more versions; otherwise build and publish it again";
+            return Err(Problem::not_found(what, why, todo));
+        }
+        if target.is_installed_agent() && self.is_installed_agent_too_old() && !component.args.force {
+            let oldest = AgentVersion::PREVIOUS;
+            let why = format!(
+                "agent {oldest} came as a release, so the installed program is probably too old to read its data"
+            );
+            let todo = format!(
+                "release the agent that you want, {oldest} or later; or install such a package on every machine, and \
+                 add --force"
+            );
+            return Err(Problem::refused(what, why, todo));
+        }
+        Ok(())
+    }
+
+    /// Whether the previous agent runs from a release. A current agent asks the installed program for its version before
+    /// it hands over, and the previous one does not.
+    fn is_installed_agent_too_old(&self) -> bool {
+        let Component { name, node, .. } = &self.component;
+        if !node.too_old_for(AgentVersion::OWN).contains(&node.node) {
+            return false;
+        }
+        let own = node.components.iter().find(|status| status.component == *name);
+        let active = own.and_then(|status| status.installed.active.as_ref());
+        active.is_some_and(|slot| slot.tree != installed::tree())
+    }
+
+    /// Writes the unsigned release into `out`. The whole rollback has `step_count` steps.
+    pub(super) fn draft(&self, step_count: usize, out: &Path) -> Result<ReleaseDirectory, Problem> {
+        let Component { name, args, fleet, node, history } = &self.component;
+        let mut known_orders = orders_to_exceed(node, name, &self.audience);
+        known_orders.extend(fleet.context.directory.exported(name)?);
+        let mut rollback = Rollback {
+            placement: None,
+            reason: &args.reason,
+            bundle: &fleet.bundle,
+            past: history.past,
+            target: &self.target,
+            audience: &self.audience,
+            leaving: &self.component.running(&self.audience),
+            known_orders: &known_orders,
+            for_bundle: step_count > 1,
+            waves: args.waves,
+            expires: clock::in_days(EXPIRES_DAYS),
+        };
+
+        let left_out = node.too_old_for(rollback.needs_agent());
+        rollback.placement = self.place_replicas(&left_out)?;
+        Ok(rollback.write(&left_out, out)?)
+    }
+
+    fn place_replicas(&self, left_out: &[NodeId]) -> Result<Option<Placement>, Problem> {
+        let fleet = self.component.fleet;
+        let definition = definition_of(&self.target.manifest);
+        let daemon = fleet.context.daemon()?;
+        let mut warnings = Vec::new();
+        let wanted = Wanted {
+            component: &self.component.name,
+            audience: &self.audience,
+            definition: definition.as_ref(),
+            census: fleet.bundle.census().map(Arc::as_ref),
+            left_out,
+            home: self.home(definition.as_ref(), &daemon, &mut warnings)?,
+        };
+        let access = FleetAccess { daemon: Some(&daemon), status: None };
+        let placement = replicas::members::choose(&wanted, access, &mut warnings, &fleet.context)?;
+        warnings.dedup();
+        for warning in warnings {
+            print_note(&format!("warning: {warning}"));
+        }
+        Ok(placement)
+    }
+
+    /// A removal ends a binding, so the way back from one must find the machine again.
+    fn home(
+        &self,
+        definition: Option<&Definition>,
+        daemon: &Daemon,
+        warnings: &mut Vec<String>,
+    ) -> Result<Home, Problem> {
+        let Component { name, node, .. } = &self.component;
+        let audience = &self.audience;
+        let Some(definition) = definition else { return Ok(Home::AsBefore) };
+        let was_bound = self.target.manifest.placement.is_some() && !definition.has_replicas();
+        let present = self.component.history.present(audience);
+        let is_removed = !present.is_empty() && present.iter().all(|release| is_removal(&release.manifest));
+        if !was_bound || !is_removed || !holders(node, name, audience).is_empty() {
+            return Ok(Home::AsBefore);
+        }
+
+        // A process without state of its own stays with the data that it uses.
+        let agent = Agent { daemon, node };
+        let owner = leader_of(definition).filter(|_| definition.state.is_none()).unwrap_or(name);
+        let mut found = Vec::new();
+        let machines = Search { agent, component: owner, audience, replicas: None }.run(&mut found)?;
+        if owner == name {
+            warnings.extend(found);
+        }
+        if machines.is_empty()
+            && let Some(machine) = only(audiences::members(node, audience).map(|member| member.node))
+        {
+            return Ok(if is_drained(node, machine) { Home::AsBefore } else { Home::Machine(machine) });
+        }
+
+        let machine = only(machines).or_else(|| Traces::in_audience(agent, owner, audience).only_machine());
+        let Some(machine) = machine else {
+            let why = format!("{name} ran on one machine, and it is not certain which has its state");
+            return Err(Problem::refused(
+                UNSIGNED,
+                why,
+                "deploy it again, to a label that only that machine has",
+            )
+            .into());
+        };
+        if is_drained(node, machine) {
+            let why = format!("{name} belongs with the data on a machine that is drained");
+            let todo = format!("run `swell fleet drain {} --lift`, and try again", machine.short());
+            return Err(Problem::refused(UNSIGNED, why, todo).into());
+        }
+        Ok(Home::Machine(machine))
+    }
+
+    /// Reviews this step's release, with the warnings that only a rollback has.
+    pub(super) fn review(&self, release: &ReleaseDirectory) -> Result<Review, Problem> {
+        let Component { fleet, node, .. } = &self.component;
+        let mut review = review(release, &fleet.bundle, unix_seconds())?;
+        let cautions = self.cautions(&review);
+        review.warnings.extend(obstacles::warnings(node, release.manifest(), &fleet.context.names()));
+        review.warnings.extend(cautions.into_iter().map(str::to_owned));
+
+        for rollout in self.component.under_way(&self.audience) {
+            review.warnings.push(format!(
+                "it supersedes {}, whose rollout is under way; trials that have begun still finish, unless you run \
+                 `swell rollout abort {}`",
+                rollout.version,
+                rollout.rollout.0.short()
+            ));
+        }
+        if let Some(leaving) = self.restoring() {
+            review.warnings.push(format!(
+                "{} restores state: each machine snapshots its current data and replaces it with what {} left; \
+                 where that snapshot is gone, the rollback fails",
+                leaving.manifest.version, self.target.manifest.version
+            ));
+        }
+        Ok(review)
+    }
+
+    fn cautions(&self, review: &Review) -> Vec<&'static str> {
+        let Self { component, target, audience } = self;
+        let mut cautions = Vec::new();
+        if !component.fleet.has_local_bundle {
+            cautions.push("the agent's policy was taken as the newest: name your fleet directory with --dir");
+        }
+        if component.history.past.rejected > 0 {
+            cautions.push("the agent also offered releases that are not validly signed: check its machine");
+        }
+        if !target.completed {
+            cautions.push("it is not known to have completed, so it follows its own plan");
+        }
+        let wants_single_wave = target.completed && !component.args.waves && !target.manifest.reboots();
+        if wants_single_wave && review.targets.len() > 1 {
+            cautions.push("the policy's limits do not allow a single wave");
+        }
+        let selects_others = component
+            .history
+            .present(audience)
+            .iter()
+            .any(|release| !release.manifest.select.is_same_as(audience));
+        if selects_others && component.args.audience.select().is_everybody() {
+            cautions.push("it selects other machines than the current release does");
+        }
+        if !component.seems_available(target) {
+            cautions.push("no machine seems to have its files: if none does, nothing switches");
+        }
+        cautions
+    }
+
+    /// Adds how fast it goes, and what clients notice.
+    pub(super) fn add_effects(&self, review: &Review, effects: &mut Effects) {
+        let name = &self.component.name;
+        let version = &self.target.manifest.version;
+        let machines = audiences::describe(&audiences::as_named(self.component.node, &self.audience));
+        let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
+        effects.lines.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
+        if self.target.is_installed_agent() {
+            let line =
+                "each machine runs its installed program again, unless that cannot read the agent's data";
+            effects.lines.push(line.to_owned());
+            return;
+        }
+        add_downtime(&self.target.manifest, effects);
+        effects.lines.extend(self.describe_migration());
+    }
+
+    /// Says where the data from before the present release's migration is, if that has one.
+    fn describe_migration(&self) -> Option<String> {
+        let model = &self.component.fleet.model;
+        let present = model.present(&self.component.name, &self.audience);
+        let release = present.into_iter().find(|release| release.manifest.migrates)?;
+
+        let mut saved = BTreeSet::new();
+        if release.definition.state.is_some() && self.restoring().is_none() {
+            saved.insert(release.component());
+        }
+        for environment in model.environments(&self.audience) {
+            let databases = migration::reached(model, release, environment);
+            saved.extend(databases.into_iter().map(|(database, _)| database.component()));
+        }
+        let lists: Vec<String> = saved.iter().map(|name| format!("`swell snapshot list {name}`")).collect();
+        if !lists.is_empty() {
+            return Some(format!(
+                "no migration is undone; for the data from before it, see {}",
+                lists.join(", ")
+            ));
+        }
+        if self.restoring().is_some() {
+            return Some("its state is restored as it was before the migration".to_owned());
+        }
+        Some("no migration is undone".to_owned())
+    }
+
+    /// Adds what the clients of a further process notice, if it has any.
+    pub(super) fn add_downtime_of_process(&self, effects: &mut Effects) {
+        let definition = definition_of(&self.target.manifest).unwrap_or_default();
+        if !definition.ports.is_empty()
+            && let Some(downtime) = Downtime::of(&definition)
+            && downtime != Downtime::None
+        {
+            effects.push_downtime(format!("downtime of {}: {}", self.component.name, of_switch(downtime)));
+        }
+    }
+}
+
+fn add_downtime(manifest: &Manifest, effects: &mut Effects) {
+    if manifest.reboots() {
+        effects.push_downtime("downtime: each machine reboots".to_owned());
+        return;
+    }
+    let Some(definition) = definition_of(manifest) else {
+        effects.lines.push("whether there is downtime depends on each machine's agent.toml".to_owned());
+        return;
+    };
+    match Downtime::of(&definition) {
+        Some(Downtime::None) if definition.overlaps_only_if_it_fits() => {
+            effects
+                .lines
+                .push(format!("where two versions do not fit, {}", of_switch(Downtime::ConnectionsWait)));
+        }
+        Some(Downtime::None) => effects.lines.push(format!("on each machine, {}", of_switch(Downtime::None))),
+        Some(downtime) => {
+            effects.push_downtime(format!("downtime: on each machine, {}", of_switch(downtime)));
+        }
+        None if !definition.processes.is_empty() => {}
+        None => {
+            let line = "the services that read its files reload or restart, as their definitions say";
+            effects.lines.push(line.to_owned());
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Builds a folder of settings, and takes it along the path in [`crate::publishing`], in one step.
+
+mod base;
+mod edit;
+mod report;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_application::AudienceChoice;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::{self, describe};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::problem::Problem;
+use groundswell_release::restores::next_sequence;
+use groundswell_release::rollback::PastRelease;
+
+pub use self::base::{Published, check_base};
+use self::base::{manifest_of, newest_release};
+pub(super) use self::edit::{Edit, EditedFile, SaveArgs, exceptions};
+use self::report::{PublishReport, print_exceptions};
+use super::folder::Settings;
+use crate::catalog::predecessors::{Encrypted, Predecessors};
+use crate::catalog::{Agent, file_stem, model, newest_documents, orders_to_exceed, title_of};
+use crate::options::{AudienceArgs, parse_note};
+use crate::publishing::{Publisher, Signatures, procedure};
+use crate::release::build::build_release;
+use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::risks::Risk;
+use crate::secrets_key::SecretsKey;
+
+const UNPUBLISHED: &str = "the settings were not published";
+
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Publishing")]
+pub(super) struct PublishArgs {
+    /// Set by `config publish` alone: elsewhere these options name an overlay.
+    #[arg(skip)]
+    pub(super) audience: Select,
+    #[arg(skip)]
+    pub(super) everywhere: bool,
+    /// Wait for the rollout to finish, and exit with 1 if it is stopped, or with 8 if it may still go live
+    #[arg(long)]
+    wait: bool,
+    /// The rollout plan [default: short waves, within the policy's limits]
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// The release's priority: critical, high, normal or low [default: the plan's]
+    #[arg(long, value_parser = parse_lane)]
+    lane: Option<Lane>,
+    /// A short description of the release [default: what the command changed]
+    #[arg(long, value_name = "TEXT", value_parser = parse_note)]
+    note: Option<String>,
+    /// The release's version label [default: its sequence number]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    release_version: Option<String>,
+    /// Publish even if the fleet has a release that this directory is not based on
+    #[arg(long)]
+    replace: bool,
+    /// Continue even if something looks unintended, such as a rule that matches nobody
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    pub(super) secrets_key: SecretsKey,
+}
+
+impl PublishArgs {
+    /// Builds, signs and publishes the folder. `edit` is the change that the same command has just made to it.
+    pub(super) fn publish(&self, settings: &Settings, edit: Option<&Edit>) -> Result<PublishReport, Problem> {
+        let context = &settings.context;
+        let component = settings.component()?;
+        let mut daemon = context.daemon()?;
+        let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
+        let status = daemon.status()?;
+
+        let agent = Agent { daemon: &daemon, node: &status.node };
+        let planner = BuildPlanner { args: self, settings, component: &component, fleet: &fleet, agent };
+        let mut args = planner.build_args(edit)?;
+        let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        args.out = Some(scratch.path().join("release"));
+        let built = build_release(&args, Some(&daemon), context)?;
+        let release = built.output.release;
+        let note = Published { everywhere: args.everywhere, ..Published::of(&release, args.encrypt) };
+        let mut report = PublishReport::new(note.clone(), release.manifest(), built.warnings);
+
+        let publisher =
+            Publisher { procedure: &procedure::SETTINGS, context, fleet: &fleet, force: self.force };
+        let mut publication = publisher.check(release.into(), &daemon, &status, UNPUBLISHED)?;
+        let signatures = publication.sign(&publisher.keys()?)?;
+        match signatures {
+            Signatures::Enough => {
+                publication.publish(&mut daemon)?;
+            }
+            Signatures::Lacking(_) => {
+                let path = PathBuf::from(format!("{}.release", file_stem(&component, &note.version)));
+                publication.set().copy_to(&path)?;
+                report.unsigned = Some(path);
+            }
+        }
+        report.warnings.extend(publication.warnings().concat());
+        if let Err(Problem { what, why, .. }) = note.write(&settings.published_path()) {
+            report.warnings.push(format!("the next publication will need --replace: {what}: {why}"));
+        }
+
+        if self.wait && report.unsigned.is_none() {
+            let followed = publisher.follow(daemon, &[note.rollout]);
+            if let Ok(followed) = &followed {
+                print_exceptions(followed, context.screen);
+            }
+            report.record_end(followed);
+        }
+        report.warnings.dedup();
+        Ok(report)
+    }
+}
+
+/// Works out from the folder and the fleet what `swell release build` would have to be told.
+struct BuildPlanner<'a> {
+    args: &'a PublishArgs,
+    settings: &'a Settings,
+    component: &'a ComponentName,
+    fleet: &'a FleetBundle,
+    agent: Agent<'a>,
+}
+
+impl BuildPlanner<'_> {
+    fn build_args(&self, edit: Option<&Edit>) -> Result<BuildArgs, Problem> {
+        let args = self.args;
+        let last = self.last_publication()?;
+        let audience = self.choose_audience(last.as_ref())?;
+        if let Some(edit) = edit {
+            edit.check_reaches(&audience)?;
+        }
+        if !args.force {
+            self.refuse_during_bundle(&audience)?;
+        }
+        if !args.replace {
+            check_base(last.as_ref(), self.agent, self.component, &audience, "--replace")?;
+        }
+
+        let stays_everywhere = last.as_ref().is_some_and(|last| last.everywhere && last.select == audience);
+        let sequence = self.choose_sequence(&audience, last.as_ref())?;
+        let version = args.release_version.clone().unwrap_or_else(|| sequence.unwrap_or(0).to_string());
+        Ok(BuildArgs {
+            plan: args.plan.clone(),
+            sequence,
+            note: args.note.clone().or_else(|| edit.map(Edit::note)).unwrap_or_default(),
+            lane: args.lane,
+            force: args.force,
+            everywhere: args.everywhere || stays_everywhere,
+            secrets_key: args.secrets_key.clone(),
+            encrypt: self.was_encrypted(&audience, last.as_ref())?,
+            audience: AudienceArgs::of(audience),
+            ..BuildArgs::new(self.component.clone(), version, self.settings.path.clone())
+        })
+    }
+
+    /// A reader keeps its settings until its own part of their bundle arrives. Later settings would pass their trial
+    /// without anybody having read them.
+    fn refuse_during_bundle(&self, audience: &Select) -> Result<(), Problem> {
+        let node = self.agent.node;
+        let is_due = |rollout: &RolloutStatus| {
+            let present = audiences::present(node, &rollout.component, audience);
+            rollout.ending.is_none() && present.iter().any(|other| other.rollout == rollout.rollout)
+        };
+        let is_partner = |rollout: &RolloutStatus| {
+            let has_settings = rollout.gates.bundle.iter().any(|part| part.component == *self.component);
+            has_settings && rollout.component != *self.component
+        };
+        let Some(partner) = node.rollouts.iter().find(|rollout| is_partner(rollout) && is_due(rollout))
+        else {
+            return Ok(());
+        };
+        let id = partner.rollout.0.short();
+        let why = format!(
+            "{} {} is being rolled out together with {}, so the running version would not try them",
+            partner.component, partner.version, self.component
+        );
+        let todo = format!(
+            "wait for it with `swell rollout wait {id}`, or stop it with `swell rollout abort {id}`; with --force, \
+             only the new version tries them"
+        );
+        Err(Problem::refused(UNPUBLISHED, why, todo))
+    }
+
+    /// Reads the folder's note, if it has one for this component.
+    fn last_publication(&self) -> Result<Option<Published>, Problem> {
+        match Published::read(&self.settings.published_path()) {
+            Ok(note) => Ok(note.filter(|note| note.component == *self.component)),
+            Err(_) if self.args.replace => Ok(None),
+            Err(problem) => Err(problem),
+        }
+    }
+
+    /// Returns the audience that was named, or else that of the release which the folder's machines have.
+    fn choose_audience(&self, last: Option<&Published>) -> Result<Select, Problem> {
+        if self.args.everywhere {
+            return Ok(self.args.audience.clone());
+        }
+        if !self.args.audience.is_everybody() {
+            return self.in_present_environments(&self.args.audience);
+        }
+        let noted = last.map(|last| last.audience_now(self.agent)).unwrap_or_default();
+        let present = audiences::present(self.agent.node, self.component, &noted);
+        let newest = match present[..] {
+            [] => newest_release(self.agent.node, self.component, &noted).map(|(_, rollout)| rollout),
+            [only] => Some(only.rollout),
+            _ => return Err(self.several_audiences(&present, &noted)),
+        };
+        if newest.is_none() {
+            return self.in_present_environments(&noted);
+        }
+        let Some(manifest) = newest.and_then(|rollout| manifest_of(self.agent, rollout)) else {
+            return Ok(noted);
+        };
+        Ok(manifest.select.intersection(&noted).unwrap_or(noted))
+    }
+
+    fn in_present_environments(&self, labels: &Select) -> Result<Select, Problem> {
+        let fleet = model::read(self.agent)?;
+        let selected = fleet.audience_for(self.component, &AudienceChoice::Labels(labels.clone()));
+        let audience = selected.and_then(|selected| fleet.on_same_machines(self.component, selected));
+        let todo = "choose with --ring, --zone, --class or --label, or add --everywhere";
+        audience.map_err(|error| Problem::usage(UNPUBLISHED, error.to_string(), todo))
+    }
+
+    fn several_audiences(&self, present: &[&RolloutStatus], noted: &Select) -> Problem {
+        let releases: Vec<String> = present
+            .iter()
+            .map(|rollout| format!("{} for {}", rollout.version, describe(&rollout.select)))
+            .collect();
+        let why = format!("{} has releases for several audiences: {}", self.component, releases.join("; "));
+        let environments = Select { rings: noted.rings.clone(), ..Select::default() };
+        let todo = format!(
+            "give this directory one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--everywhere{} \
+             --replace` for {}), and repeat any other command after that",
+            audiences::options(&environments),
+            describe(&environments)
+        );
+        Problem::refused(UNPUBLISHED, why, todo)
+    }
+
+    fn choose_sequence(&self, audience: &Select, last: Option<&Published>) -> Result<Option<u64>, Problem> {
+        let mut orders = orders_to_exceed(self.agent.node, self.component, audience);
+        orders.extend(self.settings.context.directory.exported(self.component)?);
+        if !self.args.replace
+            && let Some(last) = last
+        {
+            orders.push(last.order);
+        }
+        let highest = orders.iter().map(|order| order.sequence).max().unwrap_or(0);
+        Ok(next_sequence(highest, self.fleet))
+    }
+
+    /// Whether a release that the new one replaces is encrypted, whichever machines have it.
+    fn was_encrypted(&self, audience: &Select, last: Option<&Published>) -> Result<bool, Problem> {
+        let before = Predecessors::at(self.agent, self.component, audience, self.fleet);
+        let by_note = |release: &PastRelease| match last {
+            Some(last) if last.rollout == release.rollout => last.encrypted,
+            _ => None,
+        };
+        match before.encrypted(by_note) {
+            Encrypted::Yes(_) => Ok(true),
+            Encrypted::No => Ok(false),
+            Encrypted::Unknown(_) if self.settings.context.accepts(Risk::Unencrypted) => Ok(false),
+            Encrypted::Unknown(release) => {
+                let title = title_of(&release.manifest);
+                let why = format!("no machine that answers can tell whether {title} is encrypted");
+                let todo = format!(
+                    "wait for one that has it, or use `swell release build --encrypt`; {} publishes them in clear",
+                    Risk::Unencrypted
+                );
+                Err(Problem::refused(UNPUBLISHED, why, todo))
+            }
+        }
+    }
+}

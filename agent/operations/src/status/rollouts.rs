@@ -1,0 +1,146 @@
+//! The live rollouts in `swell status`: those that need an operator first, and a summary of the rest.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use groundswell_api::rollouts::next_unapproved;
+use groundswell_explain::Wording;
+use groundswell_explain::describe::gates::{current_ring, describe_wait, marks};
+use groundswell_explain::describe::{describe_waiting, nonzero_counts, release_name};
+use groundswell_explain::devices::machines_reached;
+use groundswell_explain::gates::Gates;
+use groundswell_explain::model::rollouts::{ThenBy, by_urgency};
+use groundswell_explain::{conflicts, stops};
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_release::audiences;
+use groundswell_terminal::screen::Screen;
+use groundswell_units::formatting::bar;
+
+use super::layout::{more_line, paragraph, split_shown};
+
+const BAR_WIDTH: u32 = 20;
+
+pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
+    let mut text = live_lines(status, wording, most, screen);
+    text += &local_waits(status, most, screen);
+    text += &warnings(status, screen);
+    paragraph(&text)
+}
+
+fn live_lines(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
+    let mut live = by_urgency(status, ThenBy::Lane);
+    live.retain(|rollout| rollout.ending.is_none());
+    let (shown, hidden) = split_shown(&live, most);
+
+    let mut text = String::new();
+    for rollout in shown {
+        let _ = writeln!(text, "{}{}", rollout_line(rollout, screen), outlook(status, rollout, wording));
+    }
+    if !hidden.is_empty() {
+        let line =
+            format!("and {} more ({}): --all shows them", hidden.len(), by_hold(hidden.iter().copied()));
+        let _ = writeln!(text, "{}", screen.faint(&line));
+    }
+    text
+}
+
+/// Lists the rollouts that are done, and still kept from this machine.
+fn local_waits(status: &Status, most: usize, screen: Screen) -> String {
+    let mut lines = Vec::new();
+    for rollout in &status.rollouts {
+        if rollout.ending.is_some()
+            && let Some(wait) = &rollout.gates.my_wait
+        {
+            let name = release_name(rollout);
+            lines.push(format!("behind  {name} is done in the fleet; here: {}\n", describe_wait(wait)));
+        }
+    }
+    let (shown, hidden) = split_shown(&lines, most);
+    shown.concat() + &more_line("behind  ", hidden, screen)
+}
+
+fn warnings(status: &Status, screen: Screen) -> String {
+    let mut text = String::new();
+    for rollout in conflicts::unresolved(status) {
+        let name = release_name(rollout);
+        let line = format!("{name} is stopped, since another release has its sequence: release again");
+        let _ = writeln!(text, "alarm   {}", screen.bad(&line));
+    }
+    for (component, slot) in audiences::kept_from_other_labels(status) {
+        let line = format!(
+            "{component} {} was released for other labels than this machine has now; it stays until a later release is for it",
+            slot.version
+        );
+        let _ = writeln!(text, "keeps   {}", screen.warn(&line));
+    }
+    text
+}
+
+/// Returns the words that follow a rollout's hold: when it ends, or the ring that it is about.
+pub fn outlook(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    if let Some(ring) = next_unapproved(rollout)
+        && rollout.hold == Hold::Approval
+    {
+        return format!(" of environment {}", ring.plan.name);
+    }
+    let ends_at = Gates { status, rollout, wording }.reason().and_then(|reason| reason.ends_at);
+    ends_at.map(|at| format!(" until {}", wording.time(at))).unwrap_or_default()
+}
+
+/// Counts rollouts by their hold, the commonest first: `60 × waits for its window; 3 × paused by an operator`.
+pub fn by_hold<'a>(rollouts: impl Iterator<Item = &'a RolloutStatus>) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for rollout in rollouts {
+        *counts.entry(describe_waiting(rollout)).or_default() += 1;
+    }
+    let mut counts = Vec::from_iter(counts);
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts.iter().map(|(hold, count)| format!("{count} × {hold}")).collect::<Vec<_>>().join("; ")
+}
+
+/// Returns a rollout's marks, as in ` (critical, part 1 of 2)`, or nothing.
+pub fn marks_suffix(rollout: &RolloutStatus) -> String {
+    let marks = marks(rollout);
+    if marks.is_empty() { String::new() } else { format!(" ({})", marks.join(", ")) }
+}
+
+/// Names the ring that a rollout is in or was stopped in, as in ` (staging)`, or returns nothing.
+pub fn ring_suffix(rollout: &RolloutStatus) -> String {
+    if rollout.open == 0 || rollout.open > rollout.members {
+        return String::new();
+    }
+    current_ring(rollout).map(|ring| format!(" ({})", ring.plan.name)).unwrap_or_default()
+}
+
+/// Sums a rollout up in one line, with a progress bar.
+pub fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
+    let open = machines_reached(rollout);
+    let name = release_name(rollout);
+    let state = match rollout.ending {
+        Some(Ending::Done) => screen.good("done"),
+        Some(Ending::Stopped) => {
+            screen.bad(&format!("stopped: {}", stops::reason(rollout).unwrap_or("no reason is known")))
+        }
+        Some(Ending::Superseded) => screen.faint("superseded"),
+        None => describe_waiting(rollout).to_owned(),
+    };
+    let others = nonzero_counts(&[
+        (rollout.tally.doubt, "doubtful"),
+        (rollout.tally.blocked, "unable to install"),
+        (rollout.tally.pinned, "pinned"),
+    ]);
+    format!(
+        "{}  {}{}  {} {open}/{} open{}, {} good, {} bad{others}  {state}",
+        rollout.rollout.0.short(),
+        screen.strong(&name),
+        marks_suffix(rollout),
+        bar(open, rollout.members, BAR_WIDTH),
+        rollout.members,
+        ring_suffix(rollout),
+        rollout.tally.good,
+        rollout.tally.bad,
+    )
+}
