@@ -1,5 +1,6 @@
 //! The operator's commands: their arguments, questions and output. The crate `operations` does the work.
 
+mod fleet;
 mod operate;
 pub mod options;
 
@@ -15,7 +16,7 @@ pub enum Verb {
     Init(groundswell_operations::init::InitArgs),
     Deploy(Box<groundswell_operations::deploy::DeployArgs>),
     #[command(subcommand)]
-    Fleet(groundswell_operations::fleet::FleetVerb),
+    Fleet(fleet::FleetVerb),
     Identity(groundswell_operations::identity::IdentityArgs),
     #[command(subcommand)]
     Release(groundswell_operations::release::ReleaseVerb),
@@ -67,7 +68,7 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
     let answer = match verb {
         Verb::Init(args) => groundswell_operations::init::run(&args, context)?,
         Verb::Deploy(args) => return groundswell_operations::deploy::run(&args, context),
-        Verb::Fleet(verb) => return groundswell_operations::fleet::run(verb, context),
+        Verb::Fleet(verb) => return fleet::run(verb, context, screen),
         Verb::Config(verb) => groundswell_operations::settings::config::run(verb, context)?,
         Verb::Secret(verb) => groundswell_operations::settings::secret::run(verb, context)?,
         Verb::Flag(verb) => groundswell_operations::settings::flag::run(verb, context)?,

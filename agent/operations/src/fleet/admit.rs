@@ -68,7 +68,7 @@ struct ApplicantReport<'a> {
     problem: Option<String>,
 }
 
-pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let screen = context.screen;
     let mut editor = Editor::connect(context)?;
     let waiting = {

@@ -27,7 +27,7 @@ pub struct AgentArgs {
     forget: bool,
 }
 
-pub(super) fn run(args: &AgentArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &AgentArgs, context: &Context) -> Result<CommandOutput, Problem> {
     // This fails if there is no fleet directory.
     context.directory.read_bundle()?;
     if args.forget {

@@ -24,7 +24,7 @@ use crate::members::may_answer;
 use crate::risks::Risk;
 
 /// Fails if the bundle would retire a machine that has current data, unless the operator gives that up.
-pub(super) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<(), Problem> {
+pub fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<(), Problem> {
     if context.accepts(Risk::LostData) {
         return Ok(());
     }
@@ -174,7 +174,7 @@ fn current_data(
 }
 
 /// Returns the components of which a machine has state that is to be copied, as far as their releases say.
-pub(super) fn expected_state(machine: &Enrolment, fleet: &Fleet, status: &Status) -> BTreeSet<ComponentName> {
+pub fn expected_state(machine: &Enrolment, fleet: &Fleet, status: &Status) -> BTreeSet<ComponentName> {
     let bound = bound_to(status, &machine.node);
     let mut components = BTreeSet::new();
     for component in fleet.components() {

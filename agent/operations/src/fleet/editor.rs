@@ -24,15 +24,15 @@ use crate::daemon::Daemon;
 use crate::members::Machine;
 
 /// A locked fleet directory with its newest documents, and the agent that gets each change.
-pub(super) struct Editor {
-    pub(super) daemon: Daemon,
+pub struct Editor {
+    pub daemon: Daemon,
     /// The agent's status as it was at the start.
-    pub(super) status: AgentStatus,
-    pub(super) bundle: FleetBundle,
+    pub status: AgentStatus,
+    pub bundle: FleetBundle,
     /// The directory's record of machines' names, and of the tokens that they have used.
-    pub(super) admitted: Admitted,
+    pub admitted: Admitted,
     /// Whether lost machines may know later censuses and releases.
-    pub(super) may_be_behind: bool,
+    pub may_be_behind: bool,
     directory: FleetDirectory,
     /// The directory's lock. Only a change fails if that could not be had.
     lock: Result<FleetLock, Problem>,
@@ -40,28 +40,28 @@ pub(super) struct Editor {
 
 /// A machine that asks to be admitted.
 #[derive(Clone)]
-pub(super) struct Applicant {
-    pub(super) request: Request,
-    pub(super) from: Option<IpAddr>,
+pub struct Applicant {
+    pub request: Request,
+    pub from: Option<IpAddr>,
     /// Why its token does not admit it.
-    pub(super) problem: Option<BadToken>,
+    pub problem: Option<BadToken>,
 }
 
 impl Applicant {
-    pub(super) fn named(&self) -> Machine {
+    pub fn named(&self) -> Machine {
         Machine { node: self.request.machine.node, name: Some(self.request.machine.name.clone()) }
     }
 }
 
 impl Editor {
-    pub(super) fn connect(context: &Context) -> Result<Self, Problem> {
+    pub fn connect(context: &Context) -> Result<Self, Problem> {
         let editor = Self::open(context.directory.clone(), context.daemon()?)?;
         // Each change hands over what was signed without an agent too.
         departures::check(&editor.daemon, &editor.bundle, context)?;
         Ok(editor)
     }
 
-    pub(super) fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
+    pub fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
         let lock = directory.lock();
         let mut bundle = directory.read_bundle()?;
         let status = daemon.status()?;
@@ -92,38 +92,38 @@ impl Editor {
     }
 
     /// Ends the editing, which frees the directory's lock.
-    pub(super) fn into_daemon(self) -> Daemon {
+    pub fn into_daemon(self) -> Daemon {
         self.daemon
     }
 
-    pub(super) fn members(&self) -> Vec<Enrolment> {
+    pub fn members(&self) -> Vec<Enrolment> {
         self.bundle.census().map(|census| census.enrolments()).unwrap_or_default()
     }
 
-    pub(super) fn is_member(&self, node: &NodeId) -> bool {
+    pub fn is_member(&self, node: &NodeId) -> bool {
         self.bundle.census().is_some_and(|census| census.member(node).is_some())
     }
 
     /// Returns the id of the agent that this command talks to.
-    pub(super) fn agent(&self) -> NodeId {
+    pub fn agent(&self) -> NodeId {
         self.status.node.node
     }
 
-    pub(super) fn is_agent_a_member(&self) -> bool {
+    pub fn is_agent_a_member(&self) -> bool {
         self.is_member(&self.agent())
     }
 
     /// Returns whether the agent had a policy at the start. One that waits to be admitted has none.
-    pub(super) fn agent_has_documents(&self) -> bool {
+    pub fn agent_has_documents(&self) -> bool {
         self.status.node.policy > 0
     }
 
-    pub(super) fn named(&self, node: NodeId) -> Machine {
+    pub fn named(&self, node: NodeId) -> Machine {
         Machine::of(node, &self.admitted)
     }
 
     /// Returns the machines that wait, sorted by name.
-    pub(super) fn applicants(&self) -> Result<Vec<Applicant>, Problem> {
+    pub fn applicants(&self) -> Result<Vec<Applicant>, Problem> {
         let waiting: Vec<Waiting> = self
             .daemon
             .ask(self.agent(), &request::AllJoinRequests)
@@ -152,7 +152,7 @@ impl Editor {
     }
 
     /// Counts the machine against its token. Nothing is written before [`Self::change`].
-    pub(super) fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
+    pub fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
         if let Some(why) = applicant.problem.or(self.admitted.check(&applicant.request).err()) {
             let todo = match why {
                 BadToken::UsedUp => format!(
@@ -172,7 +172,7 @@ impl Editor {
     }
 
     /// Signs the next census, writes it and hands it over. `coming` has the entries that are new or changed.
-    pub(super) fn change(
+    pub fn change(
         &mut self,
         coming: &[Enrolment],
         leaving: &BTreeSet<NodeId>,
@@ -196,7 +196,7 @@ impl Editor {
         self.hand_over()
     }
 
-    pub(super) fn hand_over(&self) -> Result<(), Problem> {
+    pub fn hand_over(&self) -> Result<(), Problem> {
         handover::submit(&self.daemon, &self.bundle)
     }
 }

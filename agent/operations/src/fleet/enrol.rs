@@ -60,7 +60,7 @@ pub struct EnrolArgs {
     relabel: RelabelArgs,
 }
 
-pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let directory = &context.directory;
     let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;

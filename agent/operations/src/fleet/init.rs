@@ -81,7 +81,7 @@ struct InitReport {
     token: Option<Token>,
 }
 
-pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let context = &context.without_parents();
     let directory = &context.directory;
     if context.has_named_keys() {

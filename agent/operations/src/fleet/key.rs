@@ -37,7 +37,7 @@ struct KeyReport {
     key: PublicKey,
 }
 
-pub(super) fn run(args: &KeyArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &KeyArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let key = match &args.file {
         Some(file) if args.new => {
             let mut storage = NewKeyArgs::default().storage(context)?;

@@ -22,93 +22,30 @@
 //! | `notes` | warns of what a change entails |
 //! | `arguments`, `questions` | read options about roles, and ask for those that are missing |
 
-mod admit;
-mod agent;
+pub mod admit;
+pub mod agent;
 mod arguments;
 mod census_change;
-mod departures;
-mod editor;
+pub mod departures;
+pub mod editor;
 mod ended_rollouts;
-mod enrol;
-mod environments;
+pub mod enrol;
+pub mod environments;
 mod handover;
 mod holder;
-mod init;
-mod key;
+pub mod init;
+pub mod key;
 mod min_agent;
 mod namesakes;
 mod notes;
 mod own_voters;
-mod passphrase;
+pub mod passphrase;
 mod questions;
-mod recovery;
+pub mod recovery;
 mod renewal;
-mod retire;
-mod rotate;
+pub mod retire;
+pub mod rotate;
 mod second_state;
-mod show;
-mod sync;
-mod token;
-
-use std::process::ExitCode;
-
-use clap::Subcommand;
-use groundswell_release::problem::Problem;
-
-use self::recovery::{backup, replace, restore};
-use crate::context::Context;
-use crate::deploy::upgrade;
-use crate::replicas::{drain, rebalance};
-
-/// Creates a fleet, and manages its machines, keys and backups
-#[derive(Subcommand, Debug)]
-pub enum FleetVerb {
-    Init(init::InitArgs),
-    Token(token::TokenArgs),
-    Admit(admit::AdmitArgs),
-    Agent(agent::AgentArgs),
-    Enrol(enrol::EnrolArgs),
-    Retire(retire::RetireArgs),
-    Confine(environments::confine::ConfineArgs),
-    Drain(drain::DrainArgs),
-    Rebalance(rebalance::RebalanceArgs),
-    Upgrade(upgrade::UpgradeArgs),
-    Reboot(upgrade::RebootArgs),
-    Replace(replace::ReplaceArgs),
-    Backup(backup::BackupArgs),
-    Restore(restore::RestoreArgs),
-    #[cfg(target_os = "linux")]
-    Drill(recovery::drill::DrillArgs),
-    Rotate(rotate::RotateArgs),
-    Show(show::ShowArgs),
-    Sync(sync::SyncArgs),
-    Key(key::KeyArgs),
-    Passphrase(passphrase::LockArgs),
-}
-
-pub fn run(verb: FleetVerb, context: &Context) -> Result<ExitCode, Problem> {
-    let output = match verb {
-        FleetVerb::Upgrade(args) => return upgrade::upgrade(&args, context),
-        FleetVerb::Reboot(args) => return upgrade::reboot(&args, context),
-        FleetVerb::Init(args) => init::run(&args, context),
-        FleetVerb::Token(args) => token::run(&args, context),
-        FleetVerb::Admit(args) => admit::run(&args, context),
-        FleetVerb::Replace(args) => replace::run(&args, context),
-        FleetVerb::Backup(args) => backup::run(&args, context),
-        FleetVerb::Restore(args) => restore::run(&args, context),
-        #[cfg(target_os = "linux")]
-        FleetVerb::Drill(args) => recovery::drill::run(&args, context),
-        FleetVerb::Agent(args) => agent::run(&args, context),
-        FleetVerb::Enrol(args) => enrol::run(&args, context),
-        FleetVerb::Retire(args) => retire::run(&args, context),
-        FleetVerb::Confine(args) => environments::confine::run(&args, context),
-        FleetVerb::Drain(args) => drain::run(&args, context),
-        FleetVerb::Rebalance(args) => rebalance::run(&args, context),
-        FleetVerb::Rotate(args) => rotate::run(&args, context),
-        FleetVerb::Show(_) => show::run(context),
-        FleetVerb::Sync(args) => sync::run(&args, context),
-        FleetVerb::Key(args) => key::run(&args, context),
-        FleetVerb::Passphrase(args) => passphrase::run(&args, context),
-    };
-    context.screen.print(&output?)
-}
+pub mod show;
+pub mod sync;
+pub mod token;

@@ -41,7 +41,7 @@ struct PassphraseReport {
     locked: bool,
 }
 
-pub(super) fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
     if !args.remove
         && let Some(path) = args.files.iter().find(is_identity)

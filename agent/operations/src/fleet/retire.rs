@@ -33,7 +33,7 @@ pub struct RetireArgs {
     least_agent: MinAgentArgs,
 }
 
-pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let directory = &context.directory;
     let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;

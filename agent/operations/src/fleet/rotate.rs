@@ -124,7 +124,7 @@ struct RotateReport {
 }
 
 /// Signs the next policy, writes it to the fleet directory, and hands it to an agent if one answers.
-pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let directory = &context.directory;
     let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;

@@ -61,7 +61,7 @@ struct RoleReport {
     here: Vec<PublicKey>,
 }
 
-pub(super) fn run(context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(context: &Context) -> Result<CommandOutput, Problem> {
     let directory = &context.directory;
     let bundle = directory.read_bundle()?;
     let here = match keys::read_all(&directory.keys_path()) {

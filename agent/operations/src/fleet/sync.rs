@@ -45,7 +45,7 @@ struct SyncReport {
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let context = &if args.trust_agent { context.without_parents() } else { context.clone() };
     let directory = &context.directory;
     let daemon = context.daemon_for_new_directory()?;

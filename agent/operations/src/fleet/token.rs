@@ -119,7 +119,7 @@ impl Terms {
     }
 }
 
-pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let directory = &context.directory;
     let bundle = directory.read_bundle()?;
     let keys = context.keys(RoleName::Enrol)?;

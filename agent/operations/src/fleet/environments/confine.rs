@@ -39,7 +39,7 @@ pub struct ConfineArgs {
     secrets_key: SecretsKey,
 }
 
-pub(in crate::fleet) fn run(args: &ConfineArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &ConfineArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let daemon = context.daemon()?;
     let survey = Survey::of(&daemon, daemon.settled_status()?.node)?;
     let components = survey.model.to_confine(&args.applications);

@@ -3,7 +3,7 @@
 //! An environment is renamed in three steps, after each of which everything runs: its releases are signed for both names,
 //! its machines get the new label, and the releases are confined to the new name.
 
-pub(super) mod confine;
+pub mod confine;
 mod inheritance;
 mod reissue;
 mod relabel;

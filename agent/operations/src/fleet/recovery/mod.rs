@@ -13,15 +13,15 @@
 //! | `outcome`, `serving` | watch the machines afterwards; decide whether every application serves |
 //! | `scratch` | runs the agents of a drill |
 
-pub(super) mod backup;
-pub(super) mod drill;
+pub mod backup;
+pub mod drill;
 mod heirs;
 mod orders;
 mod outcome;
 mod plan;
-pub(super) mod replace;
+pub mod replace;
 mod reseal;
-pub(super) mod restore;
+pub mod restore;
 mod scratch;
 mod serving;
 mod successors;

@@ -1,0 +1,65 @@
+//! `swell fleet`: manages membership, keys and the signing policy.
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use groundswell_operations::context::Context;
+use groundswell_operations::fleet::environments::confine;
+use groundswell_operations::fleet::{
+    admit, agent, enrol, init, key, passphrase, retire, rotate, show, sync, token,
+};
+use groundswell_release::problem::Problem;
+use groundswell_terminal::screen::Screen;
+
+/// Creates a fleet, and manages its machines, keys and backups
+#[derive(Subcommand, Debug)]
+pub enum FleetVerb {
+    Init(init::InitArgs),
+    Token(token::TokenArgs),
+    Admit(admit::AdmitArgs),
+    Agent(agent::AgentArgs),
+    Enrol(enrol::EnrolArgs),
+    Retire(retire::RetireArgs),
+    Confine(confine::ConfineArgs),
+    Drain(groundswell_operations::replicas::drain::DrainArgs),
+    Rebalance(groundswell_operations::replicas::rebalance::RebalanceArgs),
+    Upgrade(groundswell_operations::deploy::upgrade::UpgradeArgs),
+    Reboot(groundswell_operations::deploy::upgrade::RebootArgs),
+    Replace(groundswell_operations::fleet::recovery::replace::ReplaceArgs),
+    Backup(groundswell_operations::fleet::recovery::backup::BackupArgs),
+    Restore(groundswell_operations::fleet::recovery::restore::RestoreArgs),
+    #[cfg(target_os = "linux")]
+    Drill(groundswell_operations::fleet::recovery::drill::DrillArgs),
+    Rotate(rotate::RotateArgs),
+    Show(show::ShowArgs),
+    Sync(sync::SyncArgs),
+    Key(key::KeyArgs),
+    Passphrase(passphrase::LockArgs),
+}
+
+pub(crate) fn run(verb: FleetVerb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
+    let output = match verb {
+        FleetVerb::Upgrade(args) => return groundswell_operations::deploy::upgrade::upgrade(&args, context),
+        FleetVerb::Reboot(args) => return groundswell_operations::deploy::upgrade::reboot(&args, context),
+        FleetVerb::Init(args) => init::run(&args, context),
+        FleetVerb::Token(args) => token::run(&args, context),
+        FleetVerb::Admit(args) => admit::run(&args, context),
+        FleetVerb::Replace(args) => groundswell_operations::fleet::recovery::replace::run(&args, context),
+        FleetVerb::Backup(args) => groundswell_operations::fleet::recovery::backup::run(&args, context),
+        FleetVerb::Restore(args) => groundswell_operations::fleet::recovery::restore::run(&args, context),
+        #[cfg(target_os = "linux")]
+        FleetVerb::Drill(args) => groundswell_operations::fleet::recovery::drill::run(&args, context),
+        FleetVerb::Agent(args) => agent::run(&args, context),
+        FleetVerb::Enrol(args) => enrol::run(&args, context),
+        FleetVerb::Retire(args) => retire::run(&args, context),
+        FleetVerb::Confine(args) => confine::run(&args, context),
+        FleetVerb::Drain(args) => groundswell_operations::replicas::drain::run(&args, context),
+        FleetVerb::Rebalance(args) => groundswell_operations::replicas::rebalance::run(&args, context),
+        FleetVerb::Rotate(args) => rotate::run(&args, context),
+        FleetVerb::Show(_) => show::run(context),
+        FleetVerb::Sync(args) => sync::run(&args, context),
+        FleetVerb::Key(args) => key::run(&args, context),
+        FleetVerb::Passphrase(args) => passphrase::run(&args, context),
+    };
+    screen.print(&output?)
+}
