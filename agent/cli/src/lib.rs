@@ -1,5 +1,6 @@
 //! The operator's commands: their arguments, questions and output. The crate `operations` does the work.
 
+mod component;
 mod fleet;
 mod operate;
 pub mod options;
@@ -23,7 +24,7 @@ pub enum Verb {
     Status(groundswell_operations::status::StatusArgs),
     Doctor(groundswell_operations::doctor::DoctorArgs),
     #[command(subcommand)]
-    Component(groundswell_operations::component::ComponentVerb),
+    Component(component::ComponentVerb),
     #[command(subcommand)]
     Config(groundswell_operations::settings::config::ConfigVerb),
     #[command(subcommand)]
@@ -100,7 +101,7 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
                 &groundswell_operations::context::local_socket(context),
             );
         }
-        Verb::Component(verb) => return groundswell_operations::component::run(verb, context),
+        Verb::Component(verb) => return component::run(verb, context, screen),
         Verb::Web(args) => return groundswell_operations::web::run(&args, context),
         Verb::History(args) => return groundswell_operations::history::run(&args, context),
         Verb::Console(args) => return groundswell_operations::console::run(&args, context),

@@ -20,12 +20,11 @@ use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::nearest::nearest;
+use groundswell_release::observer::Observer;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers_for;
-use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
-use groundswell_terminal::screen::Screen;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -195,9 +194,9 @@ impl<'a> Command<'a> {
     }
 
     /// Returns a request that carries the order once. `A` is the type of its answers.
-    pub fn sign<A>(&self, daemon: &Daemon, screen: Screen) -> Result<Obey<A>, Problem> {
+    pub fn sign<A>(&self, daemon: &Daemon, observer: &dyn Observer) -> Result<Obey<A>, Problem> {
         let Self { machine, what, .. } = self;
-        let asking = spinner(&format!("waiting for {machine}"), screen);
+        let asking = observer.spinner(&format!("waiting for {machine}"));
         let challenge = daemon.ask(machine.node, &Challenge);
         let challenge =
             challenge.map_err(|error| call_error_with_name(what, &error, &machine.to_string()))?;
@@ -215,14 +214,14 @@ impl<'a> Command<'a> {
 
     /// Signs the order, and shows `label` until its answer has come. If the machine's agent restarts meanwhile, an order
     /// that may be carried out twice is given again (L15).
-    pub fn give<A>(&self, daemon: &Daemon, label: &str, screen: Screen) -> Result<A, Problem>
+    pub fn give<A>(&self, daemon: &Daemon, label: &str, observer: &dyn Observer) -> Result<A, Problem>
     where
         Obey<A>: Request<Answer = A>,
     {
         let mut repetitions_left = if self.order.is_repeatable() { REPETITIONS_MAX } else { 0 };
         loop {
-            let request = self.sign::<A>(daemon, screen)?;
-            let _spinner = spinner(label, screen);
+            let request = self.sign::<A>(daemon, observer)?;
+            let _spinner = observer.spinner(label);
             match daemon.ask(self.machine.node, &request) {
                 Ok(answer) => return Ok(answer),
                 Err(error) if error.is_interruption() && repetitions_left > 0 => repetitions_left -= 1,

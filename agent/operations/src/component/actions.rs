@@ -37,27 +37,22 @@ use crate::replicas::scale::check_has_replicas;
 pub struct Target {
     /// The component, or an application with all its processes; NAME-main is its main process alone
     #[arg(value_parser = ComponentName::new)]
-    pub(super) component: ComponentName,
+    pub component: ComponentName,
     /// Other members by name or id, separated by commas; or `all` for every member that has the component. This needs
     /// the operator's key
     #[arg(long, value_name = "MACHINE", value_delimiter = ',')]
-    pub(super) machine: Vec<String>,
+    pub machine: Vec<String>,
     #[command(flatten)]
-    pub(super) audience: AudienceArgs,
+    pub audience: AudienceArgs,
     #[command(flatten)]
-    pub(super) reason: ReasonArgs,
+    pub reason: ReasonArgs,
     /// Do not ask for confirmation before causing downtime on another machine
     #[arg(long)]
-    pub(super) yes: bool,
+    pub yes: bool,
 }
 
 impl Target {
-    pub(super) fn new(
-        component: ComponentName,
-        machine: Option<String>,
-        reason: ReasonArgs,
-        yes: bool,
-    ) -> Self {
+    pub fn new(component: ComponentName, machine: Option<String>, reason: ReasonArgs, yes: bool) -> Self {
         Self { component, machine: Vec::from_iter(machine), audience: AudienceArgs::default(), reason, yes }
     }
 }
@@ -98,7 +93,7 @@ fn is_stopped(report: &MachineReport, component: &ComponentName) -> bool {
 }
 
 /// Fails if the component has no rollout, and every one of the machines reports that it lacks it.
-pub(super) fn check_exists(
+pub fn check_exists(
     component: &ComponentName,
     machines: &[Machine],
     agent: &AgentStatus,
@@ -162,7 +157,7 @@ pub fn choose(
 }
 
 /// Performs the action on the machines of `--machine`, or else on this one. `label` names it, as in "starting".
-pub(super) fn act(
+pub fn act(
     target: &Target,
     action: &Action,
     label: &str,
@@ -377,7 +372,7 @@ impl ActionRequest<'_> {
         let order = Order::Act { component: component.clone(), action: action.clone() };
         let command =
             orders::Command::of_operators(daemon, machine, order, &target.reason.reason, &what, keys)?;
-        command.give(daemon, &format!("{label} on {machine}"), context.screen)
+        command.give(daemon, &format!("{label} on {machine}"), &*context.observer)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::members::{self, Machine};
 use crate::orders;
 use crate::replicas::homes::holders;
 
-pub(super) fn run(target: &Target, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(target: &Target, context: &Context) -> Result<CommandOutput, Problem> {
     let daemon = context.daemon()?;
     let agent = daemon.fleet_status(&*context.observer)?;
     let component = &single_process(&target.component, &agent.node);
@@ -44,7 +44,7 @@ pub(super) fn run(target: &Target, context: &Context) -> Result<CommandOutput, P
         let order = Order::Act { component: component.clone(), action };
         let command =
             orders::Command::of_operators(&daemon, &machine, order, &target.reason.reason, &what, &keys)?;
-        command.give(&daemon, &label, context.screen)?
+        command.give(&daemon, &label, &*context.observer)?
     };
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }

@@ -52,7 +52,7 @@ struct FileReport {
     definition: Option<Definition>,
 }
 
-pub(super) fn run(args: &CheckArgs, screen: Screen) -> Result<ExitCode, Problem> {
+pub fn run(args: &CheckArgs, screen: Screen) -> Result<ExitCode, Problem> {
     let config = args.config.as_deref().map(read_config).transpose()?;
     let mut reports = Vec::new();
     for (index, path) in args.paths.iter().enumerate() {

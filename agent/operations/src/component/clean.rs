@@ -51,7 +51,7 @@ pub struct CleanArgs {
     reason: ReasonArgs,
 }
 
-pub(super) fn run(args: CleanArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: CleanArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let CleanArgs { component, dry_run, versions, age, bytes, machine, reason } = args;
     let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
     let request = CleanRequest { component, dry_run, versions, age_ms, bytes };
@@ -81,7 +81,7 @@ fn clean_member(
     let what = format!("cannot clean {machine}");
     let command =
         orders::Command::of_operators(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
-    command.give(&daemon, "cleaning", context.screen)
+    command.give(&daemon, "cleaning", &*context.observer)
 }
 
 fn render(report: &CleanReport, screen: Screen) -> String {

@@ -33,7 +33,7 @@ pub struct DiffArgs {
     stat: bool,
 }
 
-pub(super) fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let DiffArgs { component, from, to, path, stat } = args;
     let request = DiffRequest { from, to, path: path.unwrap_or_default(), stat };
     let _spinner = spinner("comparing", context.screen);

@@ -23,7 +23,7 @@ pub struct HistoryArgs {
     component: ComponentName,
 }
 
-pub(super) fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let component = &args.component;
     let history = context.machine_daemon()?.request(async |client| client.history(component).await)?;
     let mut text = if history.versions.is_empty() {

@@ -50,7 +50,7 @@ pub struct TaskArgs {
     reason: ReasonArgs,
 }
 
-pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let daemon = context.daemon()?;
     let status = match args.machine {
         Some(_) => daemon.status()?.node,
@@ -64,7 +64,7 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, P
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
     let keys = context.keys(RoleName::Operator)?;
     let command = orders::Command::of_operators(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
-    let request = command.sign(&daemon, context.screen)?;
+    let request = command.sign(&daemon, &*context.observer)?;
     let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
     orders::announce(&effects, context);
 

@@ -302,7 +302,7 @@ impl Takeover {
             let order = Order::TakeOver { project: project.clone(), decision: decision.clone() };
             let command =
                 Command { machine: &machine, order, reason: "", signers: signers.clone(), what: UNDEPLOYED };
-            let request = command.sign::<()>(daemon, context.screen)?;
+            let request = command.sign::<()>(daemon, &*context.observer)?;
             daemon.ask(*node, &request).map_err(|error| Problem {
                 todo: format!("fix that on {machine}, and deploy again; the Compose project is unchanged"),
                 ..call_error_with_name(UNDEPLOYED, &error, &machine.to_string())

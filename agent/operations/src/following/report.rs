@@ -246,7 +246,7 @@ impl Followed {
             orders::reader_key(Subject::new(environment.as_slice(), Some(&self.component)), daemon, context)?;
         let order = Order::LastLines { component: self.component.clone() };
         let command = orders::Command { machine, order, reason: "", signers: vec![&key], what: "" };
-        command.give(daemon, &format!("reading the output on {machine}"), context.screen)
+        command.give(daemon, &format!("reading the output on {machine}"), &*context.observer)
     }
 
     /// Stops a release that has failed, so that it does not go live later when nobody expects that.

@@ -32,7 +32,6 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::progress::spinner;
 use groundswell_units::formatting::literal;
 
 use crate::context::Context;
@@ -57,22 +56,32 @@ pub struct GroupArgs {
 impl GroupArgs {
     /// Finds the one group that the options mean.
     pub fn find<'a>(&self, status: &'a Status, what: &str) -> Result<&'a GroupStatus, Problem> {
-        let groups = groups_of(&single_process(&self.component, status), status, what)?;
-        if let Some(group) = group_for(&self.audience.select(), &groups) {
-            return Ok(group);
-        }
-
-        let names: Vec<String> = groups.iter().map(|group| audiences::describe(&group.audience)).collect();
-        let why = format!("{} has replicas for {}", self.component, names.join(", and for "));
-        let choices: Vec<String> = groups
-            .iter()
-            .map(|group| match audiences::options(&group.audience).trim() {
-                "" => "no labels".to_owned(),
-                options => options.to_owned(),
-            })
-            .collect();
-        Err(Problem::usage(what, why, format!("choose one with {}", choices.join(", or with "))))
+        find_group(&self.component, &self.audience.select(), status, what)
     }
+}
+
+/// Finds the one group of a component that `audience` means.
+pub fn find_group<'a>(
+    component: &ComponentName,
+    audience: &Select,
+    status: &'a Status,
+    what: &str,
+) -> Result<&'a GroupStatus, Problem> {
+    let groups = groups_of(&single_process(component, status), status, what)?;
+    if let Some(group) = group_for(audience, &groups) {
+        return Ok(group);
+    }
+
+    let names: Vec<String> = groups.iter().map(|group| audiences::describe(&group.audience)).collect();
+    let why = format!("{component} has replicas for {}", names.join(", and for "));
+    let choices: Vec<String> = groups
+        .iter()
+        .map(|group| match audiences::options(&group.audience).trim() {
+            "" => "no labels".to_owned(),
+            options => options.to_owned(),
+        })
+        .collect();
+    Err(Problem::usage(what, why, format!("choose one with {}", choices.join(", or with "))))
 }
 
 /// Returns the groups of a component, and fails if it has none.
@@ -117,7 +126,7 @@ fn group_for<'a>(audience: &Select, groups: &[&'a GroupStatus]) -> Option<&'a Gr
     }
 }
 
-fn has_replica_on(group: &GroupStatus, node: NodeId) -> bool {
+pub fn has_replica_on(group: &GroupStatus, node: NodeId) -> bool {
     group.replicas.iter().any(|replica| replica.node == node)
 }
 
@@ -130,7 +139,7 @@ pub fn informed_status(
     context: &Context,
 ) -> Result<Status, Problem> {
     let began = Instant::now();
-    let _spinner = spinner("asking where the replicas are", context.screen);
+    let _spinner = context.observer.spinner("asking where the replicas are");
     loop {
         let status = daemon.status()?.node;
         let mut groups = status.placement.groups.iter().filter(|group| group.audience.overlaps(audience));
@@ -147,7 +156,7 @@ pub fn informed_status(
 }
 
 /// Asks machines what they can offer to a replica. Those that do not answer are left out.
-fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
+pub fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
     let mut offers = BTreeMap::new();
     for (node, answer) in daemon.ask_each(machines, &request::Offer) {
         if let Ok(Some(offer)) = answer {
@@ -158,7 +167,7 @@ fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
 }
 
 /// Finds a machine of the group that may not start it on the data that it has. Only that machine knows why.
-fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
+pub fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
     let is_held = |trouble: &Trouble| {
         trouble.obstacle == Some(Obstacle::DataHeld) && trouble.component.as_ref() == Some(&group.component)
     };
@@ -174,7 +183,7 @@ fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
 
 /// Shows a spinner with `label` while any group in `audience` is pending, and returns the status after that. Gives up on a
 /// problem that lasts; what was ordered stays in force then.
-fn wait_while(
+pub fn wait_while(
     daemon: &Daemon,
     audience: &Select,
     label: &str,
@@ -184,7 +193,7 @@ fn wait_while(
 ) -> Result<Status, Problem> {
     let began = Instant::now();
     let mut last_without_problem = Instant::now();
-    let _spinner = spinner(label, context.screen);
+    let _spinner = context.observer.spinner(label);
     loop {
         let status = daemon.status()?.node;
         let placement = &status.placement;

@@ -204,7 +204,7 @@ fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<N
     let label = format!("moving {} from {machine}", step.component);
     let keys = context.keys(RoleName::Operator)?;
     let command = orders::Command::of_operators(daemon, &machine, order, "", &what, &keys)?;
-    command.give::<()>(daemon, &label, context.screen)?;
+    command.give::<()>(daemon, &label, &*context.observer)?;
 
     let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);
     let after = wait_while(daemon, &Select::default(), &label, &what, context, is_pending)?;

@@ -365,6 +365,6 @@ impl Relocation<'_> {
         let Request { context, agent, what, .. } = self.request;
         let keys = context.keys(RoleName::Operator)?;
         let command = orders::Command::of_operators(agent.daemon, machine, order, "", what, &keys)?;
-        command.give(agent.daemon, label, context.screen)
+        command.give(agent.daemon, label, &*context.observer)
     }
 }
