@@ -49,6 +49,9 @@ enum Verb {
     Health(cli::health::Health),
     /// Predicts a plan's duration, exposure and traffic on a fleet.
     WhatIf(cli::whatif::WhatIf),
+    /// Serves `swell release plan --try`, which starts it.
+    #[command(hide = true)]
+    Rehearse,
     /// Prints the completions for a shell.
     Completions { shell: clap_complete::Shell },
     /// Writes a man page for every command into a directory.
@@ -68,6 +71,7 @@ fn main() -> ExitCode {
         Verb::Bench(fixture) => fixture.measure(),
         Verb::Health(health) => health.measure(),
         Verb::WhatIf(question) => question.answer(),
+        Verb::Rehearse => cli::rehearse::run(),
         Verb::Completions { shell } => Ok(cli::print_completions(shell, Cli::command())),
         Verb::Manual { dir } => cli::write_manual(&dir, Cli::command()),
     };

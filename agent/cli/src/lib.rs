@@ -4,6 +4,7 @@ mod component;
 mod fleet;
 mod operate;
 pub mod options;
+mod release;
 
 use std::process::ExitCode;
 
@@ -20,7 +21,7 @@ pub enum Verb {
     Fleet(fleet::FleetVerb),
     Identity(groundswell_operations::identity::IdentityArgs),
     #[command(subcommand)]
-    Release(groundswell_operations::release::ReleaseVerb),
+    Release(release::ReleaseVerb),
     Status(groundswell_operations::status::StatusArgs),
     Doctor(groundswell_operations::doctor::DoctorArgs),
     #[command(subcommand)]
@@ -78,11 +79,7 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Busy(args) => groundswell_operations::busy::run(&args, context)?,
         Verb::Reload(_) => groundswell_operations::reload::run(context)?,
         Verb::Maintenance(verb) => groundswell_operations::maintenance::run(verb, context)?,
-        Verb::Release(verb) => groundswell_operations::release::run(
-            verb,
-            groundswell_operations::deploy::variables::deployment::try_sending_ahead,
-            context,
-        )?,
+        Verb::Release(verb) => release::run(verb, context, screen)?,
         Verb::Status(args) => groundswell_operations::status::run(&args, context)?,
         Verb::Doctor(args) => groundswell_operations::doctor::run(&args, context)?,
         Verb::Rollout(verb) => return groundswell_operations::rollout::run(verb, context),

@@ -10,10 +10,12 @@ use groundswell_operations::agent_trust::AgentTrust;
 use groundswell_operations::context::{Choices, Context, PassphraseSource};
 use groundswell_operations::risks::Risk;
 use groundswell_operations::secrets_key::SecretsKey;
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_protocol::trust::names::is_note;
+use groundswell_protocol::trust::names::{is_label, is_note};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::labels::{LabelKey, parse_label};
+use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::Screen;
@@ -151,9 +153,10 @@ pub(crate) struct ReasonArgs {
     pub(crate) reason: String,
 }
 
-fn parse_selected(text: &str) -> Result<(LabelKey, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write a label like team=shop")?;
-    Ok((key.parse()?, parse_label(value)?))
+fn parse_selected(text: &str) -> Result<(LabelKey, String), BadValue> {
+    let (key, value) =
+        text.split_once('=').ok_or_else(|| BadValue("write a label like team=shop".to_owned()))?;
+    Ok((key.parse().map_err(BadValue)?, parse_label(value).map_err(BadValue)?))
 }
 
 impl AudienceArgs {
@@ -178,26 +181,55 @@ impl AudienceArgs {
     }
 }
 
-pub(crate) fn parse_note(text: &str) -> Result<String, String> {
-    if !is_note(text) {
-        return Err("a note is at most 256 bytes on one line".to_owned());
+/// Why the value of an argument is refused.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct BadValue(pub(crate) String);
+
+impl BadValue {
+    /// Lists the values that there are, and names the one that was probably meant.
+    pub(crate) fn among(plural: &str, names: &[&str], near: Option<&str>) -> Self {
+        let suggestion = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+        Self(format!("the {plural} are {}{suggestion}", names.join(", ")))
+    }
+}
+
+pub(crate) fn parse_version(text: &str) -> Result<String, &'static str> {
+    if !is_label(text) {
+        return Err("a version is 1 to 64 bytes without spaces and control characters");
     }
     Ok(text.to_owned())
 }
 
-pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
-    parse::duration(text).ok_or_else(|| "write a time with its unit, like 90s, 1h30m or 30d".to_owned())
+pub(crate) fn parse_lane(text: &str) -> Result<Lane, BadValue> {
+    if let Some(lane) = Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())) {
+        return Ok(lane);
+    }
+    let names = Lane::ALL.map(Lane::as_str);
+    let near = if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
+    Err(BadValue::among("lanes", &names, near))
 }
 
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    parse::size(text).ok_or_else(|| "write a size like 256MiB or 1.5GB".to_owned())
+pub(crate) fn parse_note(text: &str) -> Result<String, &'static str> {
+    if !is_note(text) {
+        return Err("a note is at most 256 bytes on one line");
+    }
+    Ok(text.to_owned())
+}
+
+pub(crate) fn parse_time(text: &str) -> Result<Duration, &'static str> {
+    parse::duration(text).ok_or("write a time with its unit, like 90s, 1h30m or 30d")
+}
+
+pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
+    parse::size(text).ok_or("write a size like 256MiB or 1.5GB")
 }
 
 /// Parses `--expires` for a document that lasts whole days, at most `MOST`. A number alone counts days.
-pub(crate) fn parse_days<const MOST: u32>(text: &str) -> Result<u32, String> {
+pub(crate) fn parse_days<const MOST: u32>(text: &str) -> Result<u32, BadValue> {
     match whole_days(text) {
         Some(days) if (1..=MOST).contains(&days) => Ok(days),
-        _ => Err(format!("write whole days, from 1d to {MOST}d")),
+        _ => Err(BadValue(format!("write whole days, from 1d to {MOST}d"))),
     }
 }
 
@@ -213,16 +245,16 @@ fn whole_days(text: &str) -> Option<u32> {
 }
 
 /// Parses a version argument. Rejects versions newer than this program, whose features it cannot know.
-pub(crate) fn parse_agent(text: &str) -> Result<AgentVersion, String> {
-    let version: AgentVersion = text.parse().map_err(|error| format!("{error}"))?;
+pub(crate) fn parse_agent(text: &str) -> Result<AgentVersion, BadValue> {
+    let version: AgentVersion = text.parse().map_err(|error| BadValue(format!("{error}")))?;
     if text.contains(['-', '+']) {
-        return Err(format!("pre-release and build suffixes are not supported: write {version}"));
+        return Err(BadValue(format!("pre-release and build suffixes are not supported: write {version}")));
     }
     if version > AgentVersion::OWN {
-        return Err(format!(
+        return Err(BadValue(format!(
             "this program is {}, and cannot tell what agent {version} understands: use that program",
             AgentVersion::OWN
-        ));
+        )));
     }
     Ok(version)
 }
@@ -243,7 +275,7 @@ mod tests {
     #[test]
     fn future_and_malformed_versions_are_rejected() {
         assert_eq!(parse_agent("v0.2"), Ok(AgentVersion::new(0, 2, 0)));
-        assert!(parse_agent("99.0.0").expect_err("later").contains("use that program"));
+        assert!(parse_agent("99.0.0").expect_err("later").0.contains("use that program"));
         assert!(parse_agent("two").is_err() && parse_agent("0.2.0-rc1").is_err());
     }
 }

@@ -93,6 +93,7 @@ pub mod copies;
 pub mod daemon;
 pub mod datasets;
 pub mod definition_lines;
+pub mod delivery;
 pub mod deploy;
 pub mod doctor;
 pub mod fleet;

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::is_note;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::labels::{LabelKey, parse_label};
+use groundswell_release::nearest::nearest;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::parse;
 
 const DAY_S: u64 = 86_400;
@@ -77,6 +80,30 @@ impl AudienceArgs {
         }
         select
     }
+}
+
+pub fn parse_version(text: &str) -> Result<String, &'static str> {
+    let is_label = groundswell_protocol::trust::names::is_label(text);
+    is_label
+        .then(|| text.to_owned())
+        .ok_or("a version is 1 to 64 bytes without spaces and control characters")
+}
+
+pub fn parse_lane(text: &str) -> Result<Lane, String> {
+    if let Some(lane) = Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())) {
+        return Ok(lane);
+    }
+    let names = Lane::ALL.map(Lane::as_str);
+    let near = if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
+    Err(format!("the lanes are {}{}", names.join(", "), suggestion(near)))
+}
+
+fn suggestion(near: Option<&str>) -> String {
+    near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default()
+}
+
+pub fn render_unwatched(lines: &[String], screen: Screen) -> String {
+    lines.iter().map(|line| format!("{} {line}\n", screen.warn("not watched:"))).collect()
 }
 
 pub fn parse_note(text: &str) -> Result<String, String> {

@@ -6,6 +6,7 @@ mod extras;
 pub(crate) mod health;
 pub(crate) mod list;
 mod recording;
+pub(crate) mod rehearse;
 pub(crate) mod replay;
 pub(crate) mod report;
 mod roster;

@@ -1,6 +1,8 @@
 //! What those who build and publish a release must know about the other releases of its component: which share its
 //! sequence, and which its machines run.
 
+use std::collections::BTreeSet;
+
 use groundswell_protocol::bounds::AUDIENCES_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
@@ -28,6 +30,22 @@ pub fn is_overtaken(node: &Status, id: RolloutId, manifest: &Manifest) -> bool {
     known_releases(node, &manifest.component).any(|(order, other)| {
         other == id || (order > manifest.order && may_share_machines(node, other, manifest))
     })
+}
+
+/// Whether a twin or a later release for some of the same machines has come since the fleet had only those of `before`.
+/// A release that the fleet has itself is past that question.
+pub fn is_overtaken_since(
+    node: &Status,
+    before: &BTreeSet<RolloutId>,
+    id: RolloutId,
+    manifest: &Manifest,
+) -> bool {
+    let releases: Vec<_> = known_releases(node, &manifest.component).collect();
+    if releases.iter().any(|(_, other)| *other == id) {
+        return false;
+    }
+    let mut arrived = releases.into_iter().filter(|(_, other)| !before.contains(other));
+    arrived.any(|(order, other)| order >= manifest.order && may_share_machines(node, other, manifest))
 }
 
 fn may_share_machines(node: &Status, other: RolloutId, manifest: &Manifest) -> bool {
@@ -128,6 +146,19 @@ mod tests {
         assert!(twin(&node, id, &manifest(2, Select::default())).is_some());
         assert!(!is_overtaken(&node, id, &manifest(1, ring("production"))));
         assert!(is_overtaken(&node, id, &manifest(1, Select::default())));
+    }
+
+    #[test]
+    fn only_a_rival_that_is_new_and_not_earlier_overtakes() {
+        let node = sample::status(vec![done(2, ring("staging"))]);
+        let rival = node.rollouts[0].rollout;
+        let id = sample::rollout("other", 1).rollout;
+        let since = |before: &[RolloutId], id, sequence, name| {
+            is_overtaken_since(&node, &before.iter().copied().collect(), id, &manifest(sequence, ring(name)))
+        };
+        assert!(since(&[], id, 1, "staging") && since(&[], id, 2, "staging"));
+        assert!(!since(&[], id, 3, "staging") && !since(&[], id, 2, "production"));
+        assert!(!since(&[rival], id, 1, "staging") && !since(&[], rival, 2, "staging"));
     }
 
     #[test]

@@ -239,16 +239,17 @@ impl<'a> Predecessors<'a> {
     }
 }
 
-/// Checks a built release for losses again, since its builder may have known nothing of the fleet.
+/// Checks a built release for losses again, since its builder may have known nothing of the fleet. Returns those that
+/// the builder has asked for.
 pub fn check_losses(
     release: &ReleaseDirectory,
     fleet: &FleetBundle,
     holders: Holders<'_>,
     what: &str,
-) -> Result<(), Problem> {
+) -> Result<BTreeSet<Loss>, Problem> {
     let manifest = release.manifest();
     if manifest.rolls_back || release.is_rollback() {
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
     let mut before = Predecessors::find(&manifest.component, &manifest.select, fleet, holders, &[]);
     before.in_force.retain(|other| other.manifest.order < manifest.order);
@@ -261,11 +262,11 @@ pub fn check_losses(
         allowed_losses: &losses::asked_for(release),
         to_end_service: END_SERVICE_OPTION,
     };
-    before.check(&successor, what)?;
+    let lost = before.check(&successor, what)?;
     if let Some(definition) = &manifest.definition {
         before.check_user(definition, what)?;
     }
-    Ok(())
+    Ok(lost)
 }
 
 /// Treats a release directory as a past release, whatever its signatures.

@@ -30,7 +30,7 @@ use super::values::write_file;
 use crate::catalog::predecessors::Predecessors;
 use crate::certificates::root::{RootFiles, id_of};
 use crate::certificates::secret::{CertificateSecret, missing};
-use crate::release::build_args::{BuildArgs, Purpose};
+use crate::release::build::{Draft, Purpose};
 use crate::settings::secret::about;
 
 impl Parts<'_> {
@@ -258,7 +258,7 @@ impl Parts<'_> {
         let tree = self.session.new_tree();
         write_file(&tree.join(DEFINITION_FILE), format!("{comments}kind = \"config\"\n").as_bytes())?;
         write_file(&tree.join(secrets::path_of(SECRET)), &stored.to_bytes())?;
-        let args = BuildArgs {
+        let args = Draft {
             purpose: Purpose::UnreadSettings,
             ..self.build_args(&wanted.component, version, &tree, before)
         };

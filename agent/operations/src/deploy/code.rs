@@ -28,9 +28,9 @@ use super::parts::{Part, Parts};
 use super::processes::Processes;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
-use crate::release::build::report::report_progress;
+use crate::release::build::Draft;
+use crate::release::build::report_progress;
 use crate::release::build::withheld;
-use crate::release::build_args::BuildArgs;
 use crate::risks::Risk;
 
 /// No delta is made if other components have brought all but this part of what is new.
@@ -46,7 +46,7 @@ const TAG_BYTES_MAX: usize = 48;
 /// Code that the fleet does not have yet, ready to be built.
 pub(super) struct ChangedCode<'a> {
     /// The version is still to be set in these.
-    pub(super) args: BuildArgs,
+    pub(super) args: Draft,
     /// Each of `args.trees` has its index here.
     indexes: Vec<Tree>,
     before: Predecessors<'a>,
@@ -109,7 +109,7 @@ impl<'a> Parts<'a> {
                 code.args.note.clone_from(&commit.subject);
             }
         }
-        code.args.release_version = match given_version {
+        code.args.version = match given_version {
             Some(version) => version.to_owned(),
             None => self.choose_version(component, commit, code.digest()),
         };

@@ -48,7 +48,7 @@ use self::publication::roll_out;
 use self::session::{ScratchLocation, Session, parse_fleet};
 use crate::context::Context;
 use crate::options::{AudienceArgs, parse_note};
-use crate::release::build_args::{parse_lane, parse_version};
+use crate::options::{parse_lane, parse_version};
 use crate::secrets_key::SecretsKey;
 use crate::settings::folder::FolderArgs;
 

@@ -33,7 +33,7 @@ use crate::catalog::{application_of, definition_of, title_of};
 use crate::definition_lines;
 use crate::following::{Followed, estimate_for};
 use crate::ingress::endpoints::Endpoint;
-use crate::release::render_unwatched;
+use crate::options::render_unwatched;
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]

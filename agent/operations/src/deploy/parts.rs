@@ -26,9 +26,7 @@ use super::{FleetArgs, UNDEPLOYED};
 use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::catalog::{is_removal, tracked_rollout};
 use crate::following::{has_only_failed, is_failing};
-use crate::options::AudienceArgs;
-use crate::release::build::build_release;
-use crate::release::build_args::{BuildArgs, Purpose};
+use crate::release::build::{Draft, Purpose};
 use crate::replicas::homes::Home;
 use crate::secrets_key::SecretsKey;
 
@@ -143,12 +141,12 @@ impl<'a> Parts<'a> {
         version: String,
         tree: &Path,
         before: &Predecessors<'_>,
-    ) -> BuildArgs {
-        BuildArgs {
+    ) -> Draft {
+        Draft {
             plan: self.args.plan.clone(),
             lane: self.args.lane,
             note: self.args.note.clone().unwrap_or_default(),
-            audience: AudienceArgs::of(self.audience.clone()),
+            audience: self.audience.clone(),
             out: Some(self.session.path(&format!("{component}.release"))),
             smallest_delta_seconds: Some(SMALLEST_DELTA_SECONDS),
             force: self.args.force,
@@ -156,19 +154,16 @@ impl<'a> Parts<'a> {
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
             secrets_key: self.secrets_key.clone(),
             purpose: Purpose::Deploy { is_first: self.runs_nowhere(component, before) },
-            ..BuildArgs::new(component.clone(), version, tree.to_owned())
+            ..Draft::new(component.clone(), version, tree.to_owned())
         }
     }
 
     /// Builds a release, and adds it as the last part.
-    pub(super) fn build(
-        &mut self,
-        args: &BuildArgs,
-        before: &Predecessors<'_>,
-    ) -> Result<&mut Part, Problem> {
+    pub(super) fn build(&mut self, args: &Draft, before: &Predecessors<'_>) -> Result<&mut Part, Problem> {
         self.refuse_second_rollout(&args.component)?;
         let session = self.session;
-        let built = build_release(args, Some(&session.daemon), &session.context)
+        let built = args
+            .build(Some(&session.daemon), &session.context)
             .map_err(|error| session.error_with_project_paths(error))?;
         self.warnings.extend(built.warnings.iter().map(|warning| session.with_project_paths(warning)));
         if built.output.release.manifest().bytes >= NOTABLE_BYTES {

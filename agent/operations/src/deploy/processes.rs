@@ -13,7 +13,7 @@ use groundswell_release::definition::Process;
 use groundswell_release::problem::Problem;
 
 use super::parts::Parts;
-use crate::release::build_args::BuildArgs;
+use crate::release::build::Draft;
 
 pub(super) type Processes = BTreeMap<ComponentName, Process>;
 
@@ -33,7 +33,7 @@ impl Parts<'_> {
     /// Adds the processes, after the main one that was built with `main`.
     pub(super) fn add_processes(
         &mut self,
-        main: &BuildArgs,
+        main: &Draft,
         listed: &Processes,
         changes: &ProcessChanges,
     ) -> Result<(), Problem> {
@@ -49,7 +49,7 @@ impl Parts<'_> {
 
     fn add_process(
         &mut self,
-        main: &BuildArgs,
+        main: &Draft,
         component: &ComponentName,
         process: &Process,
     ) -> Result<(), Problem> {
@@ -61,7 +61,7 @@ impl Parts<'_> {
         let before = session.predecessors(component, &self.audience);
         let home = self.choose_home(component, &process.definition)?;
         let built = self.built.iter().find(|part| part.release.manifest().component == main.component);
-        let args = BuildArgs {
+        let args = Draft {
             definition: Some(file),
             home,
             trees: main.trees.clone(),
@@ -69,7 +69,7 @@ impl Parts<'_> {
             same_files: built.map(|part| Box::new(part.release.clone())),
             encrypt: main.encrypt,
             note: main.note.clone(),
-            ..self.build_args(component, main.release_version.clone(), main.tree(), &before)
+            ..self.build_args(component, main.version.clone(), main.tree(), &before)
         };
         self.build(&args, &before)?;
         Ok(())

@@ -19,7 +19,9 @@ use super::{UNDEPLOYED, hosts, ingress};
 use crate::catalog::{definition_of, file_stem};
 use crate::context::path_word;
 use crate::following::Outcome;
-use crate::publishing::{Publication, PublishError, Publisher, Signatures, procedure};
+use crate::following::{Naming, Until};
+use crate::publishing::follow::follow;
+use crate::publishing::{self, Origin, Publication, PublishError, Signatures, Terms};
 use crate::settings::publish::Published;
 
 /// Checks, signs, publishes and follows the parts. `name` is that of the project.
@@ -27,8 +29,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, Proble
     let Parts { session, args, .. } = parts;
     let context = &session.context;
     let screen = context.screen;
-    let publisher =
-        Publisher { procedure: &procedure::DEPLOY, context, fleet: &session.fleet, force: args.force };
+    let terms = Terms { origin: Origin::New, force: args.force, what: UNDEPLOYED.to_owned() };
     let mut report = Report {
         state: State::Unchanged,
         releases: Vec::new(),
@@ -46,14 +47,14 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, Proble
             format!("nothing has changed: {name}{audience} has these files; --force releases them again\n");
         text += &ingress::describe(&report);
         text += &render_warnings(&report.warnings, screen);
-        return follow_and_report(parts, publisher, &parts.under_way, text, report);
+        return follow_and_report(parts, &parts.under_way, text, report);
     }
 
     parts.refuse_strangers()?;
     parts.missing_keys.refuse_replacing(session)?;
     let set = bundle_parts(parts)?;
     let status = session.daemon.live_status()?;
-    let mut publication = publisher.check(set, &session.daemon, &status, UNDEPLOYED)?;
+    let mut publication = Publication::check(set, terms, &session.fleet, &status, context)?;
     add_releases(&mut report, &publication, &parts.built);
 
     if args.dry_run {
@@ -72,19 +73,19 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, Proble
     }
 
     // A key that may not sign this must be refused before anything is sent.
-    let signatures = publication.sign(&publisher.keys()?)?;
+    let signatures = publication.sign(&publishing::keys(&session.fleet, context)?)?;
     parts.takeover.give_orders(session)?;
     let model = parts.missing_keys.generate(&parts.secrets_key, session)?;
     send_ahead(publication.set(), &model, &parts.secrets_key, session)?;
     if let Signatures::Lacking(signatures) = signatures {
         return save_for_signers(publication.set(), &signatures, report, screen);
     }
-    publication.publish(&mut context.daemon()?).map_err(with_retry_hint)?;
+    publication.publish(context).map_err(with_retry_hint)?;
     report.state = State::Published;
     note_published_settings(publication.set(), &report);
 
     let rollouts: Vec<RolloutId> = report.releases.iter().map(|release| release.rollout).collect();
-    let code = follow_and_report(parts, publisher, &rollouts, String::new(), report)?;
+    let code = follow_and_report(parts, &rollouts, String::new(), report)?;
     if code == ExitCode::SUCCESS {
         withdraw(publication.set(), &parts.secrets_key, session);
     }
@@ -101,14 +102,14 @@ fn bundle_parts(parts: &Parts<'_>) -> Result<ReleaseSet, Problem> {
 }
 
 /// Adds the releases in the bundle's order, and those warnings of their checks that the report does not have yet.
-fn add_releases<'a>(report: &mut Report<'a>, publication: &Publication<'_>, built: &'a [Part]) {
+fn add_releases<'a>(report: &mut Report<'a>, publication: &Publication, built: &'a [Part]) {
     for release in publication.set().releases() {
         let component = &release.manifest().component;
         if let Some(part) = built.iter().find(|part| part.release.manifest().component == *component) {
             report.releases.push(ReleaseReport::of(release, part));
         }
     }
-    report.warnings.extend(publication.warnings().concat());
+    report.warnings.extend(publication.warnings());
     let mut seen = BTreeSet::new();
     report.warnings.retain(|warning| seen.insert(warning.clone()));
 }
@@ -135,12 +136,11 @@ fn note_published_settings(set: &ReleaseSet, report: &Report<'_>) {
 /// Prints `text`, follows the rollouts unless an option says not to, and prints the report.
 fn follow_and_report(
     parts: &Parts<'_>,
-    publisher: Publisher<'_>,
     rollouts: &[RolloutId],
     mut text: String,
     report: Report<'_>,
 ) -> Result<ExitCode, Problem> {
-    let context = publisher.context;
+    let context = &parts.session.context;
     let screen = context.screen;
     if parts.args.dry_run || (parts.args.detach && rollouts.is_empty()) {
         return screen.print(&CommandOutput::new(text, &report));
@@ -159,7 +159,7 @@ fn follow_and_report(
         text += &screen.faint("rolling out; Ctrl-C leaves it running");
         screen.show(&CommandOutput::new(text + "\n", &()))?;
     }
-    let mut followed = publisher.follow(context.daemon()?, rollouts)?;
+    let mut followed = follow(rollouts, Until::Wait, Naming::InBundles, context)?;
     if !parts.built.iter().any(has_process) && parts.built.iter().any(serves_nothing) {
         followed = followed.without_rules();
     }

@@ -17,8 +17,7 @@ use super::parts::Parts;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session};
 use crate::context::Context;
-use crate::options::AudienceArgs;
-use crate::release::build_args::{BuildArgs, Purpose};
+use crate::release::build::{Draft, Purpose};
 use crate::risks::Risk;
 use crate::secrets_key::SecretsKey;
 
@@ -70,7 +69,7 @@ pub fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, Problem> {
 }
 
 /// Makes the tree of `args`, which has nothing but the definition, and returns the arguments to build it with.
-pub fn prepare(removal: &Removal, args: BuildArgs) -> Result<BuildArgs, Problem> {
+pub fn prepare(removal: &Removal, args: Draft) -> Result<Draft, Problem> {
     // The time makes it unique: machines tell versions apart by their files, and each removal must purge.
     let text = format!("# {}\n{}", unix_ms(), removal.definition());
     let tree = args.tree();
@@ -78,9 +77,9 @@ pub fn prepare(removal: &Removal, args: BuildArgs) -> Result<BuildArgs, Problem>
         .and_then(|()| fs::write(tree.join(DEFINITION_FILE), text))
         .map_err(|error| Problem::writing(tree, &error))?;
 
-    Ok(BuildArgs {
-        release_version: "removed".to_owned(),
-        audience: AudienceArgs::of(removal.audience.clone()),
+    Ok(Draft {
+        version: "removed".to_owned(),
+        audience: removal.audience.clone(),
         end_service: true,
         note: removal.note.clone(),
         purpose: Purpose::Deploy { is_first: false },

@@ -77,7 +77,7 @@ impl<'a> Parts<'a> {
             let todo = "set $TMPDIR to a case-sensitive file system";
             return Err(Problem::local(UNDEPLOYED, why, todo));
         }
-        code.args.release_version = manifest.version.clone();
+        code.args.version = manifest.version.clone();
         code.args.kind = Some(manifest.kind);
         code.args.no_definition = manifest.definition.is_none();
         code.args.note = self.args.note.clone().unwrap_or_else(|| manifest.note.clone());

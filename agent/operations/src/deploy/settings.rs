@@ -12,7 +12,7 @@ use super::parts::Parts;
 use super::{DeployArgs, UNDEPLOYED};
 use crate::catalog::rollouts_of;
 use crate::certificates::secret::holds_certificate;
-use crate::release::build_args::BuildArgs;
+use crate::release::build::Draft;
 use crate::risks::Risk;
 use crate::secret_readers::{Readership, is_directory};
 use crate::secrets_key::SecretsKey;
@@ -108,7 +108,7 @@ impl Parts<'_> {
             )?;
         }
 
-        let args = BuildArgs { secrets_key, ..self.build_args(&component, version, &settings.path, &before) };
+        let args = Draft { secrets_key, ..self.build_args(&component, version, &settings.path, &before) };
         let part = self.build(&args, &before)?;
         part.published_note = Some(settings.published_path());
         Ok(())

@@ -8,21 +8,33 @@ use groundswell_protocol::trust::builds::Builds;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
+use groundswell_release::release_set::ReleaseSet;
 use groundswell_units::formatting::literal;
 
-use super::Publisher;
-use crate::catalog::{Agent, definition_of};
+use super::checks::Checker;
+use crate::catalog::definition_of;
 use crate::daemon::Daemon;
 use crate::members::{describe_members, machines_to_ask};
 
+/// Returns warnings for each release. A refusal names every part of a bundle that no machine would take.
+pub(super) fn check(set: &ReleaseSet, checker: &Checker<'_>) -> Result<Vec<Vec<String>>, Problem> {
+    let mut warnings = Vec::new();
+    let mut refusals = Vec::new();
+    for manifest in set.manifests() {
+        match check_release(manifest, checker) {
+            Ok(found) => warnings.push(found),
+            Err(refusal) => refusals.push(refusal),
+        }
+    }
+    let Some(first) = refusals.first() else { return Ok(warnings) };
+    let reasons: Vec<&str> = refusals.iter().map(|refusal| refusal.why.as_str()).collect();
+    Err(Problem { why: reasons.join("\n  "), ..first.clone() })
+}
+
 /// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers, hosts,
 /// network policies and builds for certain platforms are asked about.
-pub(super) fn check(
-    manifest: &Manifest,
-    agent: Agent<'_>,
-    publisher: Publisher<'_>,
-    what: &str,
-) -> Result<Vec<String>, Problem> {
+fn check_release(manifest: &Manifest, checker: &Checker<'_>) -> Result<Vec<String>, Problem> {
+    let Checker { agent, what, .. } = *checker;
     let definition = definition_of(manifest).unwrap_or_default();
     let depends_on_machine = definition.image().is_some()
         || definition.has_host()
@@ -34,7 +46,7 @@ pub(super) fn check(
 
     let asked = machines_to_ask(agent.node, &manifest.select);
     let refusals = collect_refusals(manifest, &asked, agent.daemon);
-    let names = publisher.context.names();
+    let names = checker.context.names();
     let reasons: Vec<_> = refusals
         .iter()
         .map(|(why, machines)| format!("on {} {why}", describe_members(machines, &names)))
@@ -42,7 +54,7 @@ pub(super) fn check(
 
     let name = &manifest.component;
     let refusing: usize = refusals.values().map(Vec::len).sum();
-    if refusing > 0 && refusing == asked.len() && !publisher.force {
+    if refusing > 0 && refusing == asked.len() && !checker.force {
         let audience_size = audiences::members(agent.node, &manifest.select).count();
         let which = if refusing == audience_size { "no machine" } else { "no machine that was asked" };
         let why = format!("{which} would take {name}: {}", reasons.join("; "));

@@ -10,8 +10,9 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::limits;
 use groundswell_release::problem::Problem;
 
+use super::UNPUBLISHED;
+use super::checks::Checker;
 use super::component_checks::{check_component, check_written, is_named_by};
-use super::{Publisher, UNPUBLISHED, obstacles};
 use crate::catalog::audience::{check_bound, twin};
 use crate::catalog::definition_of;
 use crate::catalog::envelopes::{Seal, seals_of};
@@ -20,15 +21,14 @@ use crate::catalog::envelopes::{Seal, seals_of};
 pub(super) fn check(
     release: &ReleaseDirectory,
     status: &AgentStatus,
-    publisher: Publisher<'_>,
+    checker: &Checker<'_>,
 ) -> Result<Vec<String>, Problem> {
-    let Publisher { fleet, force, context, .. } = publisher;
+    let Checker { fleet, force, context, .. } = *checker;
     let names = context.names();
     let manifest = release.manifest();
     let node = &status.node;
 
     reject_old_agent(release, &status.version)?;
-    reject_duplicate_sequence(release, node)?;
     if !force {
         check_bound(node, manifest, UNPUBLISHED)?;
     }
@@ -41,7 +41,6 @@ pub(super) fn check(
     let mut warnings = Vec::new();
     warnings.extend(check_component(node, &manifest.component, UNPUBLISHED, is_name_meant)?);
     warnings.extend(check_written(status, &manifest.component));
-    warnings.extend(obstacles::warnings(node, manifest, &names));
     Ok(warnings)
 }
 
@@ -61,7 +60,7 @@ fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Probl
 }
 
 /// Refuses a twin: two releases with the same sequence and machines in common stop each other permanently.
-fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Result<(), Problem> {
+pub(super) fn reject_twin(release: &ReleaseDirectory, node: &Status) -> Result<(), Problem> {
     let manifest = release.manifest();
     let component = &manifest.component;
     let Some(rollout) = twin(node, release.rollout(), manifest) else { return Ok(()) };

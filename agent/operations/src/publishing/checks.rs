@@ -1,130 +1,178 @@
-//! Runs the checks that a command's procedure asks for, always in the same order.
+//! The checks that every release passes before it is signed, in their order. Each has a file beside this one.
 
 use groundswell_api::messages::AgentStatus;
-use groundswell_protocol::node::Status;
-use groundswell_release::contents;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::schedule_warnings;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
+use groundswell_release::release_set::ReleaseSet;
 
-use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, environments, failover, homes, hosts, ports, space, state};
-use crate::catalog::Agent;
-use crate::catalog::audience::is_overtaken;
+use super::{
+    Origin, Publication, Terms, acceptance, admission, environments, failover, homes, hosts, obstacles,
+    ports, space, state,
+};
 use crate::catalog::predecessors::check_losses;
-use crate::catalog::released_files::Holders;
 use crate::catalog::surroundings::{Surroundings, refuse_fatal};
-use crate::daemon::Daemon;
+use crate::catalog::{Agent, known_releases, newest_documents};
+use crate::context::Context;
 use crate::risks::Risk;
 
-impl Publication<'_> {
-    /// Fails if a check refuses a release, and otherwise adds to the warnings.
-    pub(super) fn run_checks(
-        &mut self,
-        checks: &Checks,
-        daemon: &Daemon,
+/// What the checks have let pass, but the operator must know.
+pub(super) struct Findings {
+    /// Each release has a list.
+    pub(super) warnings: Vec<Vec<String>>,
+    /// These would have been refusals without `--accept`.
+    pub(super) risks: Vec<String>,
+}
+
+/// What the checks work with.
+pub(super) struct Checker<'a> {
+    pub(super) agent: Agent<'a>,
+    pub(super) fleet: &'a FleetBundle,
+    pub(super) context: &'a Context,
+    pub(super) force: bool,
+    pub(super) what: &'a str,
+    origin: Origin,
+    risks: Vec<String>,
+}
+
+impl Publication {
+    /// Checks releases that were numbered by `status`, or by an earlier one.
+    pub fn check(
+        set: ReleaseSet,
+        terms: Terms,
+        fleet: &FleetBundle,
         status: &AgentStatus,
-    ) -> Result<(), Problem> {
-        let agent = Agent { daemon, node: &status.node };
-        if checks.overtaken {
-            self.refuse_overtaken(agent.node)?;
-        }
-        for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
-            let mut found = schedule_warnings(release.manifest());
-            // A command may run its checks a second time, after signing.
-            found.retain(|warning| !warnings.contains(warning));
-            warnings.extend(found);
-        }
-        if checks.admission {
-            for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
-                warnings.extend(admission::check(release, status, self.publisher)?);
-                state::check_migration(release, self.what)?;
-                if !self.publisher.context.accepts(Risk::LostData) {
-                    homes::check(release, agent, self.what)?;
-                    state::check_folders(release.manifest(), agent, self.publisher.fleet, self.what)?;
-                }
-            }
-        }
-        if checks.contents_and_losses {
-            for manifest in self.set.manifests() {
-                state::check_built_release(manifest, agent, self.what)?;
-            }
-        }
-        if checks.failover {
-            for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
-                warnings.extend(failover::check(release, agent, self.publisher, self.what)?);
-            }
-        }
-        if checks.boundaries
-            && let Some(last) = self.warnings.last_mut()
-        {
-            ports::check(&self.set, agent, self.publisher, self.what)?;
-            last.extend(hosts::check(&self.set, agent, self.publisher, self.what)?);
-            for manifest in self.set.manifests() {
-                let mut found = environments::check(manifest, agent, self.publisher.context, self.what)?;
-                found.retain(|warning| !last.contains(warning));
-                last.extend(found);
-            }
-        }
+        context: &Context,
+    ) -> Result<Self, Problem> {
+        let daemon = context.daemon()?;
+        let mut checker = Checker::new(&terms, fleet, Agent { daemon: &daemon, node: &status.node }, context);
+        let findings = checker.check_set(&set, status)?;
+        let measured = set.releases().iter().map(|release| checker.measure(release));
+        let measured = measured.collect::<Result<_, _>>()?;
 
-        let mut surroundings = Surroundings::new(self.publisher.fleet, Some(agent));
-        if checks.reads_neighbours {
-            surroundings = surroundings.beside(self.set.path());
-        }
-        self.check_effect_on_machines(checks, agent, surroundings.holders())?;
-        self.check_needs(&checks.needs, &surroundings)
+        let known = set.manifests().flat_map(|manifest| known_releases(&status.node, &manifest.component));
+        let known = known.map(|(_, rollout)| rollout).collect();
+        let fleet = fleet.clone();
+        Ok(Self { set, terms, fleet, known, findings, measured, egress_permille: None, outcome: None })
     }
 
-    fn refuse_overtaken(&self, node: &Status) -> Result<(), Problem> {
-        if self.set.releases().iter().any(|release| is_overtaken(node, release.rollout(), release.manifest()))
-        {
-            let why = "another release arrived meanwhile";
-            let todo = "see `swell rollout list`, then try again";
-            return Err(Problem::refused(self.what, why, todo));
+    /// Checks it against the fleet as that is now.
+    pub fn recheck(&mut self, context: &Context) -> Result<(), Problem> {
+        let daemon = context.daemon()?;
+        let status = daemon.live_status()?;
+        self.refuse_overtaken(&status.node)?;
+        self.fleet = newest_documents(self.fleet.clone(), &daemon)?;
+
+        let agent = Agent { daemon: &daemon, node: &status.node };
+        self.findings =
+            Checker::new(&self.terms, &self.fleet, agent, context).check_set(&self.set, &status)?;
+        Ok(())
+    }
+}
+
+impl<'a> Checker<'a> {
+    fn new(terms: &'a Terms, fleet: &'a FleetBundle, agent: Agent<'a>, context: &'a Context) -> Self {
+        let Terms { origin, force, what } = terms;
+        Self { agent, fleet, context, force: *force, what, origin: *origin, risks: Vec::new() }
+    }
+
+    /// Whether the fleet has had this content. A rollback that was saved and brought back says so itself.
+    pub(super) fn is_repeated(&self, manifest: &Manifest) -> bool {
+        self.origin == Origin::Repeated || manifest.rolls_back
+    }
+
+    /// Fails with `refusal`, unless the operator has accepted that risk.
+    pub(super) fn require_consent(&mut self, risk: Risk, refusal: Problem) -> Result<(), Problem> {
+        if !self.context.accepts(risk) {
+            return Err(refusal);
+        }
+        if !self.risks.contains(&refusal.why) {
+            self.risks.push(refusal.why);
         }
         Ok(())
     }
 
-    /// Checks whether machines would take each release, what it would bring them, and what they would lose.
-    fn check_effect_on_machines(
+    fn check_set(&mut self, set: &ReleaseSet, status: &AgentStatus) -> Result<Findings, Problem> {
+        let surroundings = Surroundings::new(self.fleet, Some(self.agent)).beside(set.path());
+        let mut warnings = Vec::new();
+        for release in set.releases() {
+            warnings.push(self.check_release(release, status)?);
+        }
+
+        let mut of_set = Vec::new();
+        if self.origin == Origin::New {
+            ports::check(set, self)?;
+        }
+        of_set.extend(hosts::check(set, self)?);
+        for manifest in set.manifests() {
+            let mut found = environments::check(manifest, self)?;
+            found.retain(|warning| !of_set.contains(warning));
+            of_set.extend(found);
+        }
+
+        let needs = surroundings.check(set.manifests());
+        of_set.extend(needs.iter().map(ToString::to_string));
+        if self.origin == Origin::New {
+            for (warnings, found) in warnings.iter_mut().zip(acceptance::check(set, self)?) {
+                warnings.extend(found);
+            }
+            for release in set.releases() {
+                let losses = check_losses(release, self.fleet, surroundings.holders(), self.what)?;
+                if losses.contains(&Loss::Encryption) {
+                    self.risks.push(Loss::Encryption.effect().to_owned());
+                }
+            }
+            refuse_fatal(&needs, self.what, self.force)?;
+        }
+
+        if let Some(last) = warnings.last_mut() {
+            last.extend(of_set);
+        }
+        Ok(Findings { warnings, risks: std::mem::take(&mut self.risks) })
+    }
+
+    /// Returns warnings, unless it refuses the release.
+    fn check_release(
         &mut self,
-        checks: &Checks,
-        agent: Agent<'_>,
-        holders: Holders<'_>,
-    ) -> Result<(), Problem> {
-        let mut refusals = Vec::new();
-        for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
-            if checks.acceptance != Acceptance::Skip {
-                match acceptance::check(release.manifest(), agent, self.publisher, self.what) {
-                    Ok(found) => warnings.extend(found),
-                    Err(refusal) if checks.acceptance == Acceptance::ReportAllRefusals => {
-                        refusals.push(refusal);
-                    }
-                    Err(refusal) => return Err(refusal),
-                }
-                warnings.extend(space::check(release, agent, self.publisher, self.what)?);
-            }
-            if checks.contents_and_losses {
-                contents::check_built(release)?;
-                check_losses(release, self.publisher.fleet, holders, self.what)?;
-            }
-        }
+        release: &ReleaseDirectory,
+        status: &AgentStatus,
+    ) -> Result<Vec<String>, Problem> {
+        let manifest = release.manifest();
+        admission::reject_twin(release, self.agent.node)?;
 
-        let Some(first) = refusals.first() else { return Ok(()) };
-        let reasons: Vec<&str> = refusals.iter().map(|refusal| refusal.why.as_str()).collect();
-        Err(Problem { why: reasons.join("\n  "), ..first.clone() })
+        let mut warnings = schedule_warnings(manifest);
+        if self.origin == Origin::New {
+            warnings.extend(admission::check(release, status, self)?);
+            self.check_state(release)?;
+        }
+        warnings.extend(obstacles::warnings(self.agent.node, manifest));
+        warnings.extend(failover::check(release, self)?);
+        Ok(warnings)
     }
 
-    fn check_needs(&mut self, needs: &Needs, surroundings: &Surroundings<'_>) -> Result<(), Problem> {
-        if *needs == Needs::Skip {
-            return Ok(());
+    fn check_state(&mut self, release: &ReleaseDirectory) -> Result<(), Problem> {
+        let manifest = release.manifest();
+        state::check_migration(release, self.what)?;
+        if let Err(refusal) = homes::check(release, self.agent, self.what) {
+            self.require_consent(Risk::LostData, refusal)?;
         }
-        let findings = surroundings.check(self.set.manifests());
-        if *needs == Needs::RefuseFatal {
-            refuse_fatal(&findings, self.what, self.publisher.force)?;
+        if let Err(refusal) = state::check_folders(manifest, self.agent, self.fleet, self.what) {
+            self.require_consent(Risk::LostData, refusal)?;
         }
-        if let Some(last) = self.warnings.last_mut() {
-            last.extend(findings.iter().map(ToString::to_string));
+        state::check_built_release(manifest, self.agent, self.what)
+    }
+
+    /// Checks the error budget and the machines' free space. Returns warnings.
+    fn measure(&self, release: &ReleaseDirectory) -> Result<Vec<String>, Problem> {
+        let budget =
+            obstacles::describe_error_budget(self.agent.node, release.manifest(), &self.context.names());
+        let mut warnings = Vec::from_iter(budget);
+        if self.origin == Origin::New {
+            warnings.extend(space::check(release, self)?);
         }
-        Ok(())
+        Ok(warnings)
     }
 }

@@ -7,17 +7,13 @@ use groundswell_release::audiences;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 
-use crate::catalog::{Agent, definition_of, model};
-use crate::context::Context;
+use super::checks::Checker;
+use crate::catalog::{definition_of, model};
 use crate::risks::Risk;
 
 /// Refuses to merge the replicas of several environments, or to let them share data. Returns warnings.
-pub(super) fn check(
-    manifest: &Manifest,
-    agent: Agent<'_>,
-    context: &Context,
-    what: &str,
-) -> Result<Vec<String>, Problem> {
+pub(super) fn check(manifest: &Manifest, checker: &mut Checker<'_>) -> Result<Vec<String>, Problem> {
+    let agent = checker.agent;
     // A single environment without machines is refused where the audience is chosen.
     if manifest.select.rings.len() == 1 {
         return Ok(Vec::new());
@@ -29,7 +25,7 @@ pub(super) fn check(
             warnings.push(describe_unknown(name, &known));
         }
     }
-    if manifest.placement.is_none() || manifest.rolls_back {
+    if manifest.placement.is_none() || checker.is_repeated(manifest) {
         return Ok(warnings);
     }
 
@@ -48,11 +44,9 @@ pub(super) fn check(
         }
         Sharing::Begins => None,
     };
-    if let Some(why) = objection
-        && !context.accepts(Risk::SharedData)
-    {
+    if let Some(why) = objection {
         let todo = format!("{apart}; to share them, add {}", Risk::SharedData);
-        return Err(Problem::refused(what, why, todo));
+        checker.require_consent(Risk::SharedData, Problem::refused(checker.what, why, todo))?;
     }
     warnings.push(format!(
         "the environments {names} share the replicas of {component}, so one may have none; {apart}"

@@ -11,20 +11,15 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 
-use super::Publisher;
+use super::checks::Checker;
 use crate::catalog::{Agent, definition_of, is_removal, title_of};
 use crate::context::{Context, path_word};
 use crate::members::may_answer;
 use crate::replicas::standbys::home_of;
 
 /// Returns warnings, unless it refuses the release.
-pub(super) fn check(
-    release: &ReleaseDirectory,
-    agent: Agent<'_>,
-    publisher: Publisher<'_>,
-    what: &str,
-) -> Result<Vec<String>, Problem> {
-    let context = publisher.context;
+pub(super) fn check(release: &ReleaseDirectory, checker: &Checker<'_>) -> Result<Vec<String>, Problem> {
+    let Checker { agent, context, what, .. } = *checker;
     let manifest = release.manifest();
     let has_failover_now = has_failover_now(manifest, agent.node);
     if definition_of(manifest).unwrap_or_default().failover().is_none() {
@@ -39,7 +34,7 @@ pub(super) fn check(
     let Some(placement) = &manifest.placement else { return Ok(Vec::new()) };
     let Some(home) = home_of(placement, pinned) else { return Ok(Vec::new()) };
     // Standbys are chosen by the newest member list.
-    let census = publisher.fleet.census().unwrap_or(pinned);
+    let census = checker.fleet.census().unwrap_or(pinned);
     let home = census.member(&home.node).unwrap_or(home);
     // After a takeover, a standby is the one that encrypts the snapshots.
     let standbys = possible_standbys(home, &manifest.select, &placement.replicas, census).unwrap_or_default();
@@ -67,7 +62,7 @@ pub(super) fn check(
     let todo = remedy(context);
     // Neither the way back nor a fix must wait for a machine that has joined since.
     let is_no_worse = has_failover_now && !lacking.contains(&home.node);
-    if manifest.rolls_back || is_no_worse {
+    if checker.is_repeated(manifest) || is_no_worse {
         warnings.push(format!("{why}; {todo}"));
         return Ok(warnings);
     }

@@ -5,17 +5,13 @@ use groundswell_application::routes::Claim;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
 
-use super::Publisher;
-use crate::catalog::{Agent, claims, model};
+use super::checks::Checker;
+use crate::catalog::{claims, model};
 use crate::risks::Risk;
 
 /// Refuses a host that is taken, or that could not be served. Returns warnings.
-pub(super) fn check(
-    set: &ReleaseSet,
-    agent: Agent<'_>,
-    publisher: Publisher<'_>,
-    what: &str,
-) -> Result<Vec<String>, Problem> {
+pub(super) fn check(set: &ReleaseSet, checker: &mut Checker<'_>) -> Result<Vec<String>, Problem> {
+    let agent = checker.agent;
     let node = agent.node;
     let mut warnings = Vec::new();
     for manifest in set.manifests() {
@@ -34,15 +30,15 @@ pub(super) fn check(
     warnings.extend(found.given_up.iter().map(describe_given_up));
 
     // Nothing may stand in the way back.
-    let rolls_back = set.manifests().any(|manifest| manifest.rolls_back);
+    let is_repeated = set.manifests().any(|manifest| checker.is_repeated(manifest));
     for objection in &found.objections {
         let why = objection.to_string();
-        let is_waived = match risk_of(objection) {
-            Some(risk) => publisher.context.accepts(risk),
-            None => publisher.force,
-        };
-        if !rolls_back && !is_waived {
-            return Err(Problem::refused(what, why, remedy(objection)));
+        let refusal = Problem::refused(checker.what, &why, remedy(objection));
+        match risk_of(objection) {
+            _ if is_repeated => {}
+            Some(risk) => checker.require_consent(risk, refusal)?,
+            None if checker.force => {}
+            None => return Err(refusal),
         }
         warnings.push(why);
     }

@@ -1,32 +1,36 @@
-//! The one path of a built release into the fleet, which `deploy`, `release publish`, `config publish` and `rollback` take.
+//! The one path of a built release into the fleet, whichever command has made it.
 //!
-//! 1. [`Publisher::check`] checks a release or bundle. It is the only way to a [`Publication`].
-//! 2. [`Publication::sign`] signs it with [`Publisher::keys`].
-//! 3. [`Publication::publish`] hands it to an agent.
-//! 4. [`Publisher::follow`] waits for the rollout.
-//!
-//! Between the steps a command shows, asks and reports in its own words. What differs within them is in [`procedure`].
+//! 1. [`Publication::check`], in `checks.rs`, checks a release or bundle. It is the only way to a [`Publication`].
+//! 2. [`Publication::outline`] is its part of the plan that the operator agrees to.
+//! 3. [`Publication::sign`] signs it with the [`keys`].
+//! 4. [`Publication::publish`] hands it to an agent, unless another release has come first.
 
-pub mod acceptance;
+mod acceptance;
 mod admission;
 mod checks;
 pub mod component_checks;
 pub mod environments;
 mod failover;
+pub mod follow;
 mod homes;
 mod hosts;
 pub mod obstacles;
 mod ports;
-pub mod procedure;
 pub mod signers;
 mod space;
 pub mod state;
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::AgentStatus;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::keys::AnySigner;
@@ -34,42 +38,50 @@ use groundswell_release::problem::Problem;
 use groundswell_release::publish::{PublishSummary, publish_set};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::SignatureReview;
-use groundswell_release::sign::sign;
-use groundswell_release::signers::choose_signers;
-use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_release::sign::{SignOutcome, sign};
 
-use self::procedure::{KeyChoice, NO_CHECKS, Procedure};
-use crate::catalog::audience::twin;
-use crate::catalog::{title_of, tracked_rollout};
+use self::checks::Findings;
+use crate::catalog::audience::{is_overtaken_since, twin};
+use crate::catalog::{file_stem, title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::following::{Followed, follow};
-use crate::rollout::command::abort_failed;
 
 pub const UNPUBLISHED: &str = "the release was not published";
 /// How long it may take a release to arrive here that somebody gave to another agent at the same moment.
 const TWIN_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TWIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A command that publishes to a fleet.
-#[derive(Clone, Copy)]
-pub struct Publisher<'a> {
-    pub procedure: &'a Procedure,
-    pub context: &'a Context,
-    pub fleet: &'a FleetBundle,
-    /// This is the command's `--force`.
-    pub force: bool,
+/// Where the content of a release comes from. Nothing else decides how it is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    New,
+    /// The fleet has had it: a rollback or a reissue. No check of new content may stand in its way.
+    Repeated,
 }
 
-/// A release or bundle that has passed its first checks.
-pub struct Publication<'a> {
-    publisher: Publisher<'a>,
-    /// A refusal begins with these words.
-    what: &'a str,
+/// What a command says about the release that it publishes.
+#[derive(Clone, Debug)]
+pub struct Terms {
+    pub origin: Origin,
+    /// This is the command's `--force`.
+    pub force: bool,
+    /// A refusal begins with these words, as in "nothing was deployed".
+    pub what: String,
+}
+
+/// A release or bundle that has passed the checks.
+pub struct Publication {
     set: ReleaseSet,
-    /// Each release has a list of what the checks so far have warned of.
-    warnings: Vec<Vec<String>>,
+    terms: Terms,
+    fleet: FleetBundle,
+    /// The releases of its components that the agent knew at the first check.
+    known: BTreeSet<RolloutId>,
+    findings: Findings,
+    /// Each release has here the warnings that quote a measurement. They are made once, since they would differ each time.
+    measured: Vec<Vec<String>>,
     egress_permille: Option<u32>,
+    /// This is set once the agent has the release.
+    outcome: Option<Result<Vec<PublishSummary>, Problem>>,
 }
 
 pub enum Signatures {
@@ -92,60 +104,35 @@ impl From<PublishError> for Problem {
     }
 }
 
-impl<'a> Publisher<'a> {
-    /// Runs the checks that come before signing. `what` begins a refusal, as in "nothing was deployed".
-    pub fn check(
-        self,
-        set: ReleaseSet,
-        daemon: &Daemon,
-        status: &AgentStatus,
-        what: &'a str,
-    ) -> Result<Publication<'a>, Problem> {
-        let warnings = vec![Vec::new(); set.releases().len()];
-        let mut publication = Publication { publisher: self, what, set, warnings, egress_permille: None };
-        publication.run_checks(&self.procedure.first_checks, daemon, status)?;
-        Ok(publication)
-    }
-
-    /// Opens the keys to sign with.
-    pub fn keys(self) -> Result<Vec<AnySigner>, Problem> {
-        let policy = self.fleet.newest_policy();
-        match self.procedure.keys {
-            KeyChoice::AllInPolicy => self.context.release_keys(policy),
-            KeyChoice::UpToThreshold => {
-                let mut keys = self.context.keys(RoleName::Release)?;
-                // Which limited key fits is known only with the release.
-                if keys.iter().any(|key| policy.limit_of(&key.public()).is_some()) {
-                    return self.context.release_keys(policy);
-                }
-                if !self.context.has_named_keys() {
-                    let signers =
-                        choose_signers(policy, RoleName::Release, &keys, "cannot sign the settings")?;
-                    let chosen: Vec<_> = signers.iter().map(|key| key.public()).collect();
-                    keys.retain(|key| chosen.contains(&key.public()));
-                }
-                Ok(keys)
-            }
-        }
-    }
-
-    /// Follows rollouts that go live in this order. An earlier run of the command may have published them.
-    pub fn follow(self, daemon: Daemon, rollouts: &[RolloutId]) -> Result<Followed, Problem> {
-        let mut followed =
-            follow(daemon, rollouts, self.procedure.follows_until, self.procedure.naming, self.context)?;
-        followed.stop_if_failed(|rollout| abort_failed(rollout, self.context));
-        Ok(followed)
-    }
-}
-
-impl Publication<'_> {
+impl Publication {
     pub fn set(&self) -> &ReleaseSet {
         &self.set
     }
 
-    /// Returns a list of warnings for each release. Those about a whole bundle are with its last part.
-    pub fn warnings(&self) -> &[Vec<String>] {
-        &self.warnings
+    /// Returns the rollouts in the order in which they go live.
+    pub fn rollouts(&self) -> Vec<RolloutId> {
+        self.set.releases().iter().map(ReleaseDirectory::rollout).collect()
+    }
+
+    /// Returns the warnings about one release of the set. Those about a whole bundle are with its last part.
+    pub fn warnings_of(&self, index: usize) -> Vec<String> {
+        [self.findings.warnings[index].as_slice(), &self.measured[index]].concat()
+    }
+
+    /// Returns all warnings, each once.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut seen = BTreeSet::new();
+        let all = (0..self.set.releases().len()).flat_map(|index| self.warnings_of(index));
+        all.filter(|warning| seen.insert(warning.clone())).collect()
+    }
+
+    /// Returns what gets signed, the risks and the warnings. The command adds its steps.
+    pub fn outline(&self) -> Outline {
+        let risks = self.findings.risks.clone();
+        let mut warnings = self.warnings();
+        warnings.retain(|warning| !risks.contains(warning));
+        let signs = self.set.manifests().map(describe_signed).collect();
+        Outline { signs, risks, warnings, ..Outline::default() }
     }
 
     /// Limits what the agent sends on while others can serve the release, in thousandths of the payload.
@@ -153,52 +140,105 @@ impl Publication<'_> {
         self.egress_permille = Some(permille);
     }
 
-    /// Signs every release with those of these keys that fit it.
     pub fn sign(&mut self, keys: &[AnySigner]) -> Result<Signatures, Problem> {
-        let mut reviews = Vec::new();
-        for release in self.set.releases_mut() {
-            let keys =
-                signers::fitting(keys, release.manifest(), self.publisher.fleet.newest_policy(), self.what)?;
-            reviews.push(sign(release, self.publisher.fleet, &keys)?.signatures);
-        }
-        let lacking = reviews.into_iter().find(|signatures| !signatures.is_enough());
-        Ok(lacking.map_or(Signatures::Enough, Signatures::Lacking))
+        let outcomes = sign_set(&mut self.set, keys, &self.fleet, &self.terms.what)?;
+        let lacking = outcomes.into_iter().find(|outcome| !outcome.signatures.is_enough());
+        Ok(lacking.map_or(Signatures::Enough, |outcome| Signatures::Lacking(outcome.signatures)))
     }
 
-    /// Runs the last checks, and hands the signed releases to the agent. Returns a summary for each.
-    pub fn publish(&mut self, daemon: &mut Daemon) -> Result<Vec<PublishSummary>, PublishError> {
-        self.prepare_upload(daemon).map_err(PublishError::Other)?;
-        let summaries = self.upload(daemon).map_err(PublishError::Upload)?;
+    /// Copies it into the working directory for the other signers, and returns its path there.
+    pub fn leave_for_signers(&self) -> Result<PathBuf, Problem> {
+        let stem = self.set.manifests().last().map(|last| file_stem(&last.component, &last.version));
+        let path = unused_path(&stem.unwrap_or_default());
+        self.set.copy_to(&path)?;
+        Ok(path)
+    }
 
-        let mut watched = Vec::new();
-        for (release, summary) in self.set.releases().iter().zip(&summaries) {
-            if summary.news || self.publisher.procedure.watches_known_releases {
-                watched.push(release);
+    /// Hands the signed releases to the agent, and returns a summary for each. Once the agent has them, every further call
+    /// returns the same.
+    pub fn publish(&mut self, context: &Context) -> Result<Vec<PublishSummary>, PublishError> {
+        if let Some(outcome) = &self.outcome {
+            return outcome.clone().map_err(PublishError::Other);
+        }
+        // Questions and passphrases may have taken long.
+        let mut daemon = context.daemon().map_err(PublishError::Other)?;
+        let status = daemon.status().map_err(PublishError::Other)?;
+        self.refuse_overtaken(&status.node).map_err(PublishError::Other)?;
+        let summaries = self.upload(&mut daemon, context).map_err(PublishError::Upload)?;
+
+        let releases = self.set.releases().iter();
+        let new: Vec<_> = releases.filter(|release| !self.known.contains(&release.rollout())).collect();
+        let outcome = watch_for_twin(&daemon, &new).map(|()| summaries);
+        self.outcome.insert(outcome).clone().map_err(PublishError::Other)
+    }
+
+    /// Refuses a release that would stop another of its sequence, or that a later one has made pointless.
+    fn refuse_overtaken(&self, node: &Status) -> Result<(), Problem> {
+        for release in self.set.releases() {
+            if is_overtaken_since(node, &self.known, release.rollout(), release.manifest()) {
+                let why = format!("another release of {} arrived meanwhile", release.manifest().component);
+                let todo = "see `swell rollout list`, then try again";
+                return Err(Problem::refused(&self.terms.what, why, todo));
             }
-        }
-        watch_for_twin(daemon, &watched).map_err(PublishError::Other)?;
-        Ok(summaries)
-    }
-
-    fn prepare_upload(&mut self, daemon: &Daemon) -> Result<(), Problem> {
-        let Publisher { procedure, fleet, .. } = self.publisher;
-        if procedure.last_checks != NO_CHECKS {
-            self.run_checks(&procedure.last_checks, daemon, &daemon.status()?)?;
-        }
-        if procedure.sends_fleet_documents {
-            daemon.submit_bundle(fleet)?;
         }
         Ok(())
     }
 
-    fn upload(&self, daemon: &mut Daemon) -> Result<Vec<PublishSummary>, Problem> {
-        let progress = ProgressDisplay::new(self.publisher.context.screen);
-        publish_set(&self.set, daemon, self.egress_permille, &|done, total| {
-            if self.publisher.procedure.shows_upload {
-                progress.set_bytes("sending", done, Some(total));
-            }
-        })
+    fn upload(&self, daemon: &mut Daemon, context: &Context) -> Result<Vec<PublishSummary>, Problem> {
+        let meter = context.observer.meter();
+        let report = |done, total| meter.set_bytes("sending", done, Some(total));
+        publish_set(&self.set, daemon, self.egress_permille, &report)
     }
+}
+
+/// Opens the keys that releases are signed with.
+pub fn keys(fleet: &FleetBundle, context: &Context) -> Result<Vec<AnySigner>, Problem> {
+    let policy = fleet.newest_policy();
+    // A command that also gives orders, or signs a member list, names keys that a release would refuse.
+    let is_of_other_role = |key: &AnySigner| {
+        let key = key.public();
+        let approves = policy.approvals().iter().any(|approval| approval.keys.contains(&key))
+            || policy.emergency().is_some_and(|role| role.keys.contains(&key));
+        let is_listed = RoleName::ALL.into_iter().any(|role| policy.lists(role, &key));
+        is_listed && !approves && !policy.lists(RoleName::Release, &key)
+    };
+    let mut keys = context.release_keys(policy)?;
+    // If none would remain, signing says what is wrong with them.
+    if !keys.iter().all(is_of_other_role) {
+        keys.retain(|key| !is_of_other_role(key));
+    }
+    Ok(keys)
+}
+
+/// Signs every release with those of the keys that fit it.
+pub fn sign_set(
+    set: &mut ReleaseSet,
+    keys: &[AnySigner],
+    fleet: &FleetBundle,
+    what: &str,
+) -> Result<Vec<SignOutcome>, Problem> {
+    let mut outcomes = Vec::new();
+    for release in set.releases_mut() {
+        let keys = signers::fitting(keys, release.manifest(), fleet.newest_policy(), what)?;
+        outcomes.push(sign(release, fleet, &keys)?);
+    }
+    Ok(outcomes)
+}
+
+/// Names a release in the list of what gets signed.
+pub fn describe_signed(manifest: &Manifest) -> String {
+    let kind = if manifest.rolls_back { "rollback to" } else { "release" };
+    let audience = audiences::suffix(&manifest.select);
+    format!("the {kind} {}{audience}, with sequence {}", title_of(manifest), manifest.order.sequence)
+}
+
+/// Returns `STEM.release`, or `STEM-2.release` and so on if that exists.
+fn unused_path(stem: &str) -> PathBuf {
+    let names = (1..=1_000).map(|number| match number {
+        1 => format!("{stem}.release"),
+        _ => format!("{stem}-{number}.release"),
+    });
+    names.map(PathBuf::from).find(|path| !path.exists()).unwrap_or_default()
 }
 
 /// Fails if another agent has taken a release with the same sequence at the same moment.

@@ -30,13 +30,9 @@ fn selected<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Enrolment> {
         .collect()
 }
 
-pub fn warnings(node: &Status, manifest: &Manifest, names: &Admitted) -> Vec<String> {
-    let obstacles = [
-        describe_pins(node, manifest),
-        describe_error_budget(node, manifest, names),
-        describe_pause(node, manifest),
-    ];
-    obstacles.into_iter().flatten().collect()
+/// Warns of pins and pauses.
+pub(super) fn warnings(node: &Status, manifest: &Manifest) -> Vec<String> {
+    [describe_pins(node, manifest), describe_pause(node, manifest)].into_iter().flatten().collect()
 }
 
 fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
@@ -75,7 +71,7 @@ fn describe_pins(node: &Status, manifest: &Manifest) -> Option<String> {
 }
 
 /// Warns of an error budget that is used up. An agent knows only its own machine's share before the rollout begins.
-fn describe_error_budget(node: &Status, manifest: &Manifest, names: &Admitted) -> Option<String> {
+pub(super) fn describe_error_budget(node: &Status, manifest: &Manifest, names: &Admitted) -> Option<String> {
     let component = node.components.iter().find(|local| local.component == manifest.component)?;
     let budget = component.condition.as_ref()?.budget.filter(Budget::is_used_up)?;
     let effect = match manifest.plan.objective {
@@ -110,9 +106,9 @@ mod tests {
         let mut manifest = Manifest::clone(&PastRelease::of(signed, &fleet).unwrap().manifest);
         let mut node = sample::status(vec![sample::rollout("web", 1)]);
         manifest.order = sample::rollout("web", 2).order;
-        assert_eq!(warnings(&node, &manifest, &Admitted::default()).concat(), "");
+        assert_eq!(warnings(&node, &manifest).concat(), "");
         node.rollouts[0].paused = true;
-        assert!(warnings(&node, &manifest, &Admitted::default()).concat().contains("has paused web 1.1.0"));
+        assert!(warnings(&node, &manifest).concat().contains("has paused web 1.1.0"));
     }
 
     #[test]
@@ -129,7 +125,7 @@ mod tests {
             node.components = vec![sample::component("web", "1.0")];
             node.components[0].condition =
                 Some(Condition { score: 0, trend, level, rules: Vec::new(), values: Vec::new(), budget });
-            warnings(&node, manifest, &Admitted::default()).concat()
+            describe_error_budget(&node, manifest, &Admitted::default()).unwrap_or_default()
         };
         assert_eq!(after(50, &manifest), "");
         assert!(after(200, &manifest).contains("200 of 10000 requests failed: this release does not wait"));

@@ -12,18 +12,15 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
 
-use super::Publisher;
 use super::acceptance::collect_refusals;
+use super::checks::Checker;
 use crate::catalog::{Agent, model};
+use crate::context::Context;
 use crate::ingress::{Concern, lines, machines, old_defaults};
 use crate::members::{describe_members, machines_to_ask};
 
-pub(super) fn check(
-    set: &ReleaseSet,
-    agent: Agent<'_>,
-    publisher: Publisher<'_>,
-    what: &str,
-) -> Result<(), Problem> {
+pub(super) fn check(set: &ReleaseSet, checker: &Checker<'_>) -> Result<(), Problem> {
+    let Checker { agent, context, what, .. } = *checker;
     let mut parts = Vec::new();
     for directory in set.releases() {
         let release = Release::new(directory.rollout(), Arc::clone(directory.manifest()), Stage::Waiting);
@@ -37,10 +34,10 @@ pub(super) fn check(
     }
 
     let fleet = model::read(agent)?;
-    let review = Review { fleet: &fleet, agent, publisher };
+    let review = Review { fleet: &fleet, agent, context };
     let cut_off = parts.iter().flat_map(|(_, release)| review.clients_cut_off(release));
     refuse(&cut_off.collect(), what)?;
-    if publisher.force {
+    if checker.force {
         // Such a machine refuses the release itself, which then waits for it.
         return Ok(());
     }
@@ -64,7 +61,7 @@ fn refuse(concerns: &BTreeSet<Concern>, what: &str) -> Result<(), Problem> {
 struct Review<'a> {
     fleet: &'a Fleet,
     agent: Agent<'a>,
-    publisher: Publisher<'a>,
+    context: &'a Context,
 }
 
 impl Review<'_> {
@@ -82,7 +79,7 @@ impl Review<'_> {
             }
             let becomes_strict = new.definition.has_strict_policy() && !old.definition.has_strict_policy();
             if becomes_strict && old.definition.has_network_policy() {
-                let names = self.publisher.context.names();
+                let names = self.context.names();
                 concerns.extend(machines::unfiltered_clients(new, self.fleet, self.agent, &names));
             }
             if new.definition.admits_environment() && !old.definition.admits_environment() {
@@ -127,7 +124,7 @@ impl Review<'_> {
             what: format!(
                 "a port of {} that is for its environment would cut off the older agents of {}",
                 release.component(),
-                describe_members(&older, &self.publisher.context.names())
+                describe_members(&older, &self.context.names())
             ),
             remedy: "upgrade those agents first, or name the clients in `from`, as in [\"web\"]".to_owned(),
         })
@@ -147,7 +144,7 @@ impl Review<'_> {
         for (refusal, refusing) in collect_refusals(&release.manifest, &asked, self.agent.daemon) {
             for (obstacle, machines) in machines::obstacles(&refusing, self.agent) {
                 if refusal.contains(&obstacle) {
-                    let machines = describe_members(&machines, &self.publisher.context.names());
+                    let machines = describe_members(&machines, &self.context.names());
                     let what = format!("{machines} cannot take {}: {refusal}", release.component());
                     concerns.push(Concern { what, remedy: describe_choices(release) });
                 }

@@ -13,7 +13,7 @@ use groundswell_storage::LARGE_BYTES;
 use groundswell_storage::slots::SHARED_BYTES_MIN;
 use groundswell_units::formatting::{bytes, truncated_join};
 
-use super::Publisher;
+use super::checks::Checker;
 use crate::catalog::Agent;
 use crate::members::{describe_members, machines_to_ask};
 
@@ -22,12 +22,8 @@ const REMEDY: &str = "make room there, or use other machines; --force tries it a
 const MACHINES_NAMED_MAX: usize = 4;
 
 /// Refuses a release if its upload does not fit, or no machine has room to install it. Warns if only some have none.
-pub(super) fn check(
-    release: &ReleaseDirectory,
-    agent: Agent<'_>,
-    publisher: Publisher<'_>,
-    what: &str,
-) -> Result<Option<String>, Problem> {
+pub(super) fn check(release: &ReleaseDirectory, checker: &Checker<'_>) -> Result<Option<String>, Problem> {
+    let Checker { agent, what, .. } = *checker;
     let manifest = release.manifest();
     if release.is_rollback() || manifest.bytes < SHARED_BYTES_MIN {
         return Ok(None);
@@ -40,7 +36,7 @@ pub(super) fn check(
         asked.extend(audience.iter().filter(|machine| **machine != own));
     }
 
-    let names = publisher.context.names();
+    let names = checker.context.names();
     let mut reasons = Vec::new();
     let mut fits_upload = true;
     for (machine, answer) in agent.daemon.ask_each(&asked, &request_for(release)?) {
@@ -69,7 +65,7 @@ pub(super) fn check(
         truncated_join(&reasons, "; ", MACHINES_NAMED_MAX)
     );
     let is_hopeless = !fits_upload || reasons.len() >= audience.len();
-    if is_hopeless && !publisher.force {
+    if is_hopeless && !checker.force {
         return Err(Problem::local(what, why, REMEDY));
     }
     Ok(Some(why))

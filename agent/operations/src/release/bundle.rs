@@ -1,9 +1,7 @@
-//! `swell release bundle`: makes one release of the releases of several components.
+//! Makes one release of the releases of several components.
 
-use std::fmt::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
@@ -14,57 +12,34 @@ use groundswell_release::min_agent;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::{Combined, ReleaseSet, combine};
 use groundswell_release::review::policy_of;
-use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use serde::Serialize;
 
-use super::build::participants::{describe_min_agent, find_left_out};
+use super::build::participants::find_left_out;
 use super::fleet_documents;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::surroundings::Surroundings;
 use crate::catalog::{Agent, file_stem, known_releases};
-use crate::context::{AgentSource, Context, path_word};
+use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
 
 const WHAT: &str = "cannot make the bundle";
 /// A default name lists the parts if it stays this short.
 const NAME_BYTES_MAX: usize = 80;
 
-/// Bundles releases of several components, which go live in order and roll back together
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Each part is rolled out after those that it needs or requires, and otherwise in the order given. \
-The parts must have the same member list, environments and lane. Show, sign and publish the bundle like a release, \
-instead of its parts.
-
-EXAMPLES:
-  swell release bundle schema-12.release web-2.0.release --out shop.release
-  swell release sign shop.release
-  swell release publish shop.release"
-)]
-pub struct BundleArgs {
-    /// Release directories, one of each component
-    #[arg(value_name = "DIR", required = true)]
-    releases: Vec<PathBuf>,
-    /// The output directory [default: the parts' components and versions, joined by +]
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-    /// Exclude this member
-    #[arg(long, value_name = "MACHINE")]
-    leave_out: Vec<String>,
-}
-
 #[derive(Serialize)]
-struct BundleReport {
-    directory: PathBuf,
+pub struct BundleReport {
+    #[serde(skip)]
+    pub name: String,
+    pub directory: PathBuf,
     bundle: Option<Digest>,
     parts: Vec<PartReport>,
-    needs_agent: AgentVersion,
-    left_out: usize,
-    notes: Vec<String>,
-    warnings: Vec<String>,
+    pub needs_agent: AgentVersion,
+    pub left_out: usize,
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub struct PartReport {
     component: ComponentName,
     version: String,
@@ -81,10 +56,15 @@ impl PartReport {
     }
 }
 
-pub fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let screen = context.screen;
+/// Writes an unsigned bundle. `leave_out` has the names or ids of members that do not take part.
+pub fn make(
+    releases: &[PathBuf],
+    leave_out: &[String],
+    out: Option<&Path>,
+    context: &Context,
+) -> Result<BundleReport, Problem> {
     let mut parts = Vec::new();
-    for path in &args.releases {
+    for path in releases {
         parts.extend_from_slice(ReleaseSet::open(path)?.releases());
     }
     let daemon = context.daemon_if_any(AgentSource::SocketVariable)?;
@@ -97,17 +77,18 @@ pub fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput, Proble
         }
     }
 
-    let mut left_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
+    let mut left_out = find_left_out(leave_out, &fleet, &context.directory)?;
     if let Some(node) = &node {
         let needs_agent = min_agent::for_release(parts.iter().map(|part| part.manifest().needs_agent));
         left_out.extend(node.too_old_for(needs_agent));
     }
 
-    let out = args.out.clone().unwrap_or_else(|| default_name(&parts));
+    let out = out.map_or_else(|| default_name(&parts), Path::to_owned);
     let Combined { bundle, notes } = combine(&parts, &left_out, &out)?;
     let surroundings = Surroundings::new(&fleet, Agent::if_any(daemon.as_ref(), node.as_ref())).beside(&out);
     let first = bundle.releases()[0].manifest();
-    let report = BundleReport {
+    Ok(BundleReport {
+        name: bundle.name(),
         bundle: bundle.bundle().map(|bundle| bundle.id),
         parts: bundle.releases().iter().map(PartReport::of).collect(),
         needs_agent: first.needs_agent,
@@ -115,19 +96,7 @@ pub fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput, Proble
         notes,
         warnings: surroundings.check(bundle.manifests()).iter().map(ToString::to_string).collect(),
         directory: out,
-    };
-
-    let path = report.directory.display();
-    let mut text = format!("bundled {} in {path}\n", screen.strong(&bundle.name()));
-    for note in &report.notes {
-        let _ = writeln!(text, "note    {note}");
-    }
-    text += &render_warnings(&report.warnings, screen);
-    if report.left_out > 0 {
-        text += &describe_min_agent(report.needs_agent, report.left_out);
-    }
-    text += &context.next(&format!("release sign {}", path_word(&report.directory)));
-    Ok(CommandOutput::new(text, &report))
+    })
 }
 
 /// Refuses a part whose sequence the fleet has seen. It gets a new manifest, and two of one sequence stop each other.

@@ -1,13 +1,13 @@
-//! `swell release export`: writes releases into one file, for machines without a network.
+//! Writes releases into one file, for machines without a network.
 
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_api::calls::request;
 use groundswell_api::command;
 use groundswell_delta::Tree;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
@@ -26,57 +26,70 @@ use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::signers::choose_signers_for;
-use groundswell_release::{audiences, keys, platforms};
-use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::bytes;
-use serde_json::json;
+use groundswell_release::{audiences, keys};
 
 use super::fleet_documents;
 use crate::catalog::released_files::{Blobs, Holders, chunks_of, digest_of};
 use crate::catalog::{Agent, title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::operation::{Operation, Plan};
 use crate::replicas::homes::is_bound;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
 
 const BLOBS_AT_ONCE: usize = 256;
 
-/// Writes releases into one file, for machines without a network
-#[derive(Args, Debug)]
-#[command(
-    after_help = "The file holds the proof that the fleet has finished each release, or with --approve an operator's \
-signature in its place.
+pub struct Export {
+    /// Components, versions, rollout ids, or release directories.
+    pub releases: Vec<String>,
+    /// The file, or a directory for it.
+    pub out: Option<PathBuf>,
+    /// The file gets only the deltas.
+    pub delta: bool,
+    /// If this is empty, the builds for all platforms are meant.
+    pub platforms: Vec<String>,
+    /// An operator signs for the releases that the fleet has not finished.
+    pub approve: bool,
+}
 
-EXAMPLES:
-  swell release export web --out /media/stick
-  swell release export web web-config --delta --out update.swell
-  swell release export web-1.2.0.release --approve   # needs no agent"
-)]
-pub struct ExportArgs {
-    /// Components (their newest completed releases), versions, rollout ids, or release directories
-    #[arg(required = true, value_name = "RELEASE")]
-    releases: Vec<String>,
-    /// The file, or a directory for it [default: COMPONENT-VERSION.swell]
-    #[arg(long, value_name = "PATH")]
-    out: Option<PathBuf>,
-    /// Export only the deltas. The file is small, but works only on machines that run a version that the release has a
-    /// delta from
-    #[arg(long)]
-    delta: bool,
-    /// Only the builds for these platforms [default: all]
-    #[arg(long, value_name = "PLATFORM", value_delimiter = ',', value_parser = platforms::parse)]
-    platform: Vec<String>,
-    /// Approve the release as an operator, so that it counts as completed. If this reaches the fleet, all its machines
-    /// install it without waves
-    #[arg(long)]
-    approve: bool,
+pub struct ExportFacts {
+    chosen: Vec<Chosen>,
+    local: Vec<ReleaseDirectory>,
+    connection: Option<(Daemon, Status)>,
+    fleet: FleetBundle,
+    path: PathBuf,
+}
+
+pub struct ExportPlan {
+    pub path: PathBuf,
+    pub releases: Vec<PlannedRelease>,
+}
+
+pub struct PlannedRelease {
+    pub rollout: RolloutId,
+    pub title: String,
+    /// It stays with its data, so it only updates the machine that runs it.
+    pub is_bound: bool,
+    needs_approval: bool,
+}
+
+impl Plan for ExportPlan {
+    fn outline(&self) -> Outline {
+        let titles: Vec<&str> = self.releases.iter().map(|release| release.title.as_str()).collect();
+        let approved = self.releases.iter().filter(|release| release.needs_approval);
+        Outline {
+            steps: vec![format!("{} is written with {}", self.path.display(), titles.join(", "))],
+            signs: approved.map(|release| format!("that {} counts as completed", release.title)).collect(),
+            ..Outline::default()
+        }
+    }
 }
 
 /// A release, and the facts that an agent needs for it.
 struct Chosen {
     release: PastRelease,
     facts: Vec<SignedFact>,
+    ending: Option<Ending>,
 }
 
 /// The blobs that one release adds to the file, and where they come from.
@@ -87,57 +100,84 @@ struct Payload<'a> {
     blobs: Vec<(Digest, u64)>,
 }
 
-pub(super) fn run(args: &ExportArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let mut local = Vec::new();
-    let mut names = Vec::new();
-    for text in &args.releases {
-        match ReleaseSet::open(Path::new(text)) {
-            Ok(set) => local.extend_from_slice(set.releases()),
-            Err(problem) if text.contains('/') => return Err(problem.into()),
-            Err(_) => names.push(text.as_str()),
+impl Operation for Export {
+    type Facts = ExportFacts;
+    type Plan = ExportPlan;
+    /// The size of the file.
+    type Outcome = u64;
+
+    fn gather(&self, context: &Context) -> Result<ExportFacts, Problem> {
+        let mut local = Vec::new();
+        let mut names = Vec::new();
+        for text in &self.releases {
+            match ReleaseSet::open(Path::new(text)) {
+                Ok(set) => local.extend_from_slice(set.releases()),
+                Err(problem) if text.contains('/') => return Err(problem),
+                Err(_) => names.push(text.as_str()),
+            }
         }
+
+        let needs_agent = !names.is_empty() || !self.approve;
+        let connection = if needs_agent { Some(connect(context)?) } else { connect(context).ok() };
+        let agent = connection.as_ref().map(|(daemon, node)| Agent { daemon, node });
+        let fleet = fleet_documents(&context.directory, agent.map(|agent| agent.daemon))?;
+        let holders = Holders { local: &local, agent };
+
+        let mut chosen = Vec::new();
+        for rollout in self.rollouts(&names, holders)? {
+            chosen.push(Chosen::read(rollout, holders, &fleet)?);
+        }
+        let path = self.path(&chosen);
+        Ok(ExportFacts { chosen, local, connection, fleet, path })
     }
 
-    let needs_agent = !names.is_empty() || !args.approve;
-    let connection = if needs_agent { Some(connect(context)?) } else { connect(context).ok() };
-    let agent = connection.as_ref().map(|(daemon, node)| Agent { daemon, node });
-    let fleet = fleet_documents(&context.directory, agent.map(|agent| agent.daemon))?;
-    let holders = Holders { local: &local, agent };
-
-    let rollouts = args.rollouts(&names, holders)?;
-    let mut chosen = Vec::new();
-    for rollout in &rollouts {
-        chosen.push(args.choose(*rollout, holders, &fleet, context)?);
+    fn plan(&self, facts: &ExportFacts) -> Result<ExportPlan, Problem> {
+        let releases = facts.chosen.iter().map(|choice| self.plan_release(choice));
+        Ok(ExportPlan { path: facts.path.clone(), releases: releases.collect::<Result<_, _>>()? })
     }
-    let payloads = args.payloads(&chosen, holders)?;
 
-    let path = args.path(&chosen);
-    check_folder_exists(&path)?;
-    let blobs: Vec<_> = payloads.iter().flat_map(|payload| payload.blobs.iter().copied()).collect();
-    let head = Head::new(fleet.fleet(), all_facts(&fleet, &chosen), rollouts.clone(), &blobs);
-    let size = write_file(Writer::begin(&path, &head)?, &payloads, &local, context.screen)?;
+    fn apply(&self, plan: &ExportPlan, facts: &mut ExportFacts, context: &Context) -> Result<u64, Problem> {
+        let ExportFacts { chosen, local, connection, fleet, path } = &*facts;
+        let agent = connection.as_ref().map(|(daemon, node)| Agent { daemon, node });
+        let payloads = self.payloads(chosen, Holders { local, agent })?;
+        check_folder_exists(path)?;
 
-    let text = args.describe(&path, &chosen, size, context.screen);
-    let report = json!({ "file": path, "bytes": size, "rollouts": rollouts, "delta": args.delta });
-    Ok(CommandOutput::new(text, &report))
+        let mut signed = fleet.facts();
+        signed.extend(fleet.inventory().map(|(_, inventory)| inventory.signed.clone()));
+        for (choice, planned) in chosen.iter().zip(&plan.releases) {
+            signed.extend_from_slice(&choice.facts);
+            if planned.needs_approval {
+                signed.push(approve(&choice.release, &choice.facts, fleet, context)?);
+                if context.directory.bundle_path().exists() {
+                    context.directory.record_exported(&choice.release.manifest)?;
+                }
+            }
+        }
+
+        let rollouts = plan.releases.iter().map(|release| release.rollout).collect();
+        let blobs: Vec<_> = payloads.iter().flat_map(|payload| payload.blobs.iter().copied()).collect();
+        let head = Head::new(fleet.fleet(), signed, rollouts, &blobs);
+        write_file(Writer::begin(path, &head)?, &payloads, local, context)
+    }
+}
+
+impl Chosen {
+    fn read(rollout: RolloutId, holders: Holders<'_>, fleet: &FleetBundle) -> Result<Self, Problem> {
+        let facts = facts_of(rollout, holders)?;
+        let Some(release) = facts.iter().find_map(|fact| PastRelease::of(fact.clone(), fleet)) else {
+            let what = format!("cannot export {}", rollout.0.short());
+            let why = "this fleet's keys have not signed it";
+            return Err(Problem::bad_input(what, why, "sign it with `swell release sign`"));
+        };
+        let tracked = holders.agent.and_then(|agent| tracked_rollout(agent.node, rollout));
+        Ok(Self { release, facts, ending: tracked.and_then(|status| status.ending) })
+    }
 }
 
 fn connect(context: &Context) -> Result<(Daemon, Status), Problem> {
     let daemon = context.daemon()?;
     let node = daemon.status()?.node;
     Ok((daemon, node))
-}
-
-/// Returns the fleet's documents, and then the facts of each release.
-fn all_facts(fleet: &FleetBundle, chosen: &[Chosen]) -> Vec<SignedFact> {
-    let mut facts = fleet.facts();
-    if let Some((_, inventory)) = fleet.inventory() {
-        facts.push(inventory.signed.clone());
-    }
-    for choice in chosen {
-        facts.extend_from_slice(&choice.facts);
-    }
-    facts
 }
 
 fn check_folder_exists(file: &Path) -> Result<(), Problem> {
@@ -155,9 +195,9 @@ fn write_file(
     mut writer: Writer,
     payloads: &[Payload<'_>],
     local: &[ReleaseDirectory],
-    screen: Screen,
+    context: &Context,
 ) -> Result<u64, Problem> {
-    let progress = ProgressDisplay::new(screen);
+    let progress = context.observer.meter();
     let total = payloads.iter().flat_map(|payload| &payload.blobs).map(|(_, size)| size).sum();
     let mut done = 0;
     for payload in payloads {
@@ -178,7 +218,7 @@ fn write_file(
             progress.set_bytes("writing", done, Some(total));
         }
     }
-    Ok(writer.finish()?)
+    writer.finish()
 }
 
 fn is_small(size: u64) -> bool {
@@ -221,7 +261,7 @@ fn copy_verified(path: &Path, digest: Digest, writer: &mut Writer) -> Result<(),
     Ok(())
 }
 
-impl ExportArgs {
+impl Export {
     /// Returns the rollouts of the release directories and of `names`, each once. A part stands for its whole bundle.
     fn rollouts(&self, names: &[&str], holders: Holders<'_>) -> Result<Vec<RolloutId>, Problem> {
         let mut rollouts: Vec<RolloutId> = holders.local.iter().map(ReleaseDirectory::rollout).collect();
@@ -257,43 +297,31 @@ impl ExportArgs {
         }
     }
 
-    /// Gathers the proof that a release is done, or with `--approve` signs for that.
-    fn choose(
-        &self,
-        rollout: RolloutId,
-        holders: Holders<'_>,
-        fleet: &FleetBundle,
-        context: &Context,
-    ) -> Result<Chosen, Problem> {
-        let mut facts = facts_of(rollout, holders)?;
-        let Some(release) = facts.iter().find_map(|fact| PastRelease::of(fact.clone(), fleet)) else {
-            let what = format!("cannot export {}", rollout.0.short());
-            let why = "this fleet's keys have not signed it";
-            return Err(Problem::bad_input(what, why, "sign it with `swell release sign`"));
-        };
-        if release.manifest.placement.is_some() && !is_bound(&release.manifest) {
+    fn plan_release(&self, choice: &Chosen) -> Result<PlannedRelease, Problem> {
+        let release = &choice.release;
+        let is_bound = is_bound(&release.manifest);
+        if release.manifest.placement.is_some() && !is_bound {
             let todo = "release it without replicas; if it has state, with replicas = \"all\"";
-            return Err(refused(&release, "the fleet places its replicas", todo));
+            return Err(refused(release, "the fleet places its replicas", todo));
         }
 
-        let tracked = holders.agent.and_then(|agent| tracked_rollout(agent.node, rollout));
-        match tracked.and_then(|status| status.ending) {
-            Some(Ending::Done) => {}
+        let needs_approval = match choice.ending {
+            Some(Ending::Done) => false,
             Some(Ending::Stopped | Ending::Superseded) => {
-                return Err(refused(&release, "it was stopped or superseded", "export a later release"));
+                return Err(refused(release, "it was stopped or superseded", "export a later release"));
             }
-            None if !self.approve => {
-                let todo = "wait for that, or sign for it as an operator with --approve";
-                return Err(refused(&release, "the fleet has not finished it", todo));
-            }
+            None if self.approve => true,
             None => {
-                facts.push(approve(&release, &facts, fleet, context)?);
-                if context.directory.bundle_path().exists() {
-                    context.directory.record_exported(&release.manifest)?;
-                }
+                let todo = "wait for that, or sign for it as an operator with --approve";
+                return Err(refused(release, "the fleet has not finished it", todo));
             }
-        }
-        Ok(Chosen { release, facts })
+        };
+        Ok(PlannedRelease {
+            rollout: release.rollout,
+            title: title_of(&release.manifest),
+            is_bound,
+            needs_approval,
+        })
     }
 
     /// Lists the blobs of each release. One that several share goes with the first.
@@ -311,11 +339,11 @@ impl ExportArgs {
 
     fn blobs_of(&self, release: &PastRelease, source: &Blobs<'_>) -> Result<Vec<(Digest, u64)>, Problem> {
         let mut builds = release.manifest.all_builds();
-        if !self.platform.is_empty() {
-            builds.retain(|build| build.platform.is_empty() || self.platform.contains(&build.platform));
+        if !self.platforms.is_empty() {
+            builds.retain(|build| build.platform.is_empty() || self.platforms.contains(&build.platform));
         }
         if builds.is_empty() {
-            let why = format!("it has no build for {}", self.platform.join(" or "));
+            let why = format!("it has no build for {}", self.platforms.join(" or "));
             return Err(refused(release, why, "leave --platform out"));
         }
 
@@ -355,22 +383,6 @@ impl ExportArgs {
         let Some(out) = &self.out else { return name.into() };
         let is_folder = out.is_dir() || out.as_os_str().as_encoded_bytes().ends_with(b"/");
         if is_folder { out.join(name) } else { out.clone() }
-    }
-
-    fn describe(&self, path: &Path, chosen: &[Chosen], size: u64, screen: Screen) -> String {
-        let titles: Vec<String> = chosen.iter().map(|choice| title_of(&choice.release.manifest)).collect();
-        let suffix = if self.delta { ", deltas only" } else { "" };
-        let mut text =
-            format!("wrote {} with {}: {}{suffix}\n", path.display(), titles.join(", "), bytes(size));
-        if path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case(EXTENSION)) {
-            text += &format!("note: a watched directory finds only names that end in .{EXTENSION}\n");
-        }
-        for choice in chosen.iter().filter(|choice| is_bound(&choice.release.manifest)) {
-            let title = title_of(&choice.release.manifest);
-            text +=
-                &format!("note: {title} stays with its data, so it only updates the machine that runs it\n");
-        }
-        text + &screen.faint("next, on the machine: swell release import FILE\n")
     }
 }
 
@@ -413,4 +425,37 @@ fn approve(
     )?;
     let statement = command::statement(release.rollout, done, "approved for an export", policy.version);
     Ok(keys::sign_statement(fleet.fleet(), statement, &signers)?.signed)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::testing;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn only_what_is_done_or_approved_is_exported(
+            endings in prop::collection::vec(
+                prop::sample::select(vec![None, Some(Ending::Done), Some(Ending::Stopped), Some(Ending::Superseded)]),
+                1..4,
+            ),
+            approve: bool,
+        ) {
+            let (keys, fleet) = testing::small_fleet();
+            let release = PastRelease::of(testing::released(&fleet, "web", &keys.release).1, &fleet).unwrap();
+            let chosen = endings.iter().map(|&ending| Chosen { release: release.clone(), facts: Vec::new(), ending });
+            let facts =
+                ExportFacts { chosen: chosen.collect(), local: Vec::new(), connection: None, fleet, path: PathBuf::new() };
+            let export = Export { releases: Vec::new(), out: None, delta: false, platforms: Vec::new(), approve };
+
+            let done = endings.iter().filter(|ending| **ending == Some(Ending::Done)).count();
+            let approved = endings.iter().filter(|ending| approve && ending.is_none()).count();
+            let signs = export.plan(&facts).ok().map(|plan| plan.outline().signs.len());
+            prop_assert_eq!(signs, (done + approved == endings.len()).then_some(approved));
+        }
+    }
 }

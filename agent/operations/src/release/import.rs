@@ -1,4 +1,4 @@
-//! `swell release import`: hands an exported file to this machine's agent.
+//! Hands an exported file to this machine's agent.
 
 use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom};
@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
 use groundswell_api::calls::request;
 use groundswell_api::client::ClientErrorKind;
 use groundswell_explain::health::member;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::committee::{Committee, majority};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
@@ -24,9 +24,7 @@ use groundswell_release::export::{Exported, damaged};
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
-use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::{bytes, literal};
+use groundswell_units::formatting::literal;
 use serde::Serialize;
 use tokio::io::AsyncReadExt as _;
 
@@ -34,22 +32,38 @@ use crate::catalog::{title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::may_answer;
+use crate::operation::{Operation, Plan};
 
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;
 
-/// Installs an exported file on this machine, with the usual trial and automatic rollback
-#[derive(Args, Debug)]
-#[command(
-    after_help = "The file can be removed once the command has finished. Other offline machines at the same site \
-then fetch the release from this one. With `import_from` in agent.toml, the agent imports files automatically.
+pub struct Import {
+    pub file: PathBuf,
+}
 
-EXAMPLES:
-  swell release import /media/stick/web-1.2.0.swell"
-)]
-pub struct ImportArgs {
-    /// A file that `swell release export` wrote
-    file: PathBuf,
+pub struct ImportFacts {
+    exported: Exported,
+    daemon: Daemon,
+    status: Status,
+    platform: String,
+}
+
+/// What becomes of each release in a file, and the facts that the agent gets.
+pub struct ImportPlan {
+    entries: Vec<Entry>,
+    facts: Vec<SignedFact>,
+}
+
+impl Plan for ImportPlan {
+    fn outline(&self) -> Outline {
+        Outline { steps: self.entries.iter().map(Entry::describe).collect(), ..Outline::default() }
+    }
+}
+
+#[derive(Serialize)]
+pub struct Imported {
+    pub releases: Vec<Entry>,
+    pub read_bytes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -60,63 +74,71 @@ enum Outcome {
     Refused(String),
 }
 
-#[derive(Serialize)]
-struct Entry {
+#[derive(Clone, Serialize)]
+pub struct Entry {
     rollout: RolloutId,
     name: String,
     outcome: Outcome,
 }
 
 impl Entry {
-    fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         match &self.outcome {
-            Outcome::Imported => format!("{} is imported, and goes on trial\n", literal(&self.name)),
-            Outcome::RunsAlready => format!("{} runs here already\n", literal(&self.name)),
-            Outcome::Refused(why) => literal(&format!("{} is left out: it {why}", self.name)) + "\n",
+            Outcome::Imported => format!("{} is imported, and goes on trial", literal(&self.name)),
+            Outcome::RunsAlready => format!("{} runs here already", literal(&self.name)),
+            Outcome::Refused(why) => literal(&format!("{} is left out: it {why}", self.name)),
         }
     }
 }
 
-pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let path = &args.file;
-    let daemon = context.machine_daemon()?;
-    let exported = Exported::open(path)?;
-    let status = daemon.status()?.node;
-    if exported.head.fleet != status.fleet {
-        let why = format!(
-            "it is for fleet {}, and this machine belongs to {}",
-            exported.head.fleet.0.short(),
-            status.fleet.0.short()
-        );
-        return Err(refused(path, why, "export the release from this machine's fleet"));
+impl Operation for Import {
+    type Facts = ImportFacts;
+    type Plan = ImportPlan;
+    type Outcome = Imported;
+
+    fn gather(&self, context: &Context) -> Result<ImportFacts, Problem> {
+        let daemon = context.machine_daemon()?;
+        let exported = Exported::open(&self.file)?;
+        let status = daemon.status()?.node;
+        let platform = platform_of(&daemon, &status);
+        Ok(ImportFacts { exported, daemon, status, platform })
     }
 
-    let platform = platform_of(&daemon, &status);
-    let Selection { mut entries, facts } = select_releases(&exported, path, &status, &platform)?;
-    fail_if_all_refused(&entries, path)?;
-
-    let wanted: Vec<RolloutId> = entries
-        .iter()
-        .filter(|entry| entry.outcome == Outcome::Imported)
-        .map(|entry| entry.rollout)
-        .collect();
-    let mut read = 0;
-    if !wanted.is_empty() {
-        read = upload(&exported, path, &daemon, context.screen)?;
-        daemon.request(async |client| client.import(facts, wanted).await)?;
+    fn plan(&self, facts: &ImportFacts) -> Result<ImportPlan, Problem> {
+        let ImportFacts { exported, status, platform, .. } = facts;
+        if exported.head.fleet != status.fleet {
+            let why = format!(
+                "it is for fleet {}, and this machine belongs to {}",
+                exported.head.fleet.0.short(),
+                status.fleet.0.short()
+            );
+            return Err(refused(&self.file, why, "export the release from this machine's fleet"));
+        }
+        let plan = select_releases(exported, &self.file, status, platform)?;
+        fail_if_all_refused(&plan.entries, &self.file)?;
+        Ok(plan)
     }
 
-    note_agent_refusals(&mut entries, &daemon.status()?.node, path)?;
-    fail_if_all_refused(&entries, path)?;
+    fn apply(
+        &self,
+        plan: &ImportPlan,
+        facts: &mut ImportFacts,
+        context: &Context,
+    ) -> Result<Imported, Problem> {
+        let ImportFacts { exported, daemon, .. } = &*facts;
+        let imported = plan.entries.iter().filter(|entry| entry.outcome == Outcome::Imported);
+        let wanted: Vec<RolloutId> = imported.map(|entry| entry.rollout).collect();
+        let mut read_bytes = 0;
+        if !wanted.is_empty() {
+            read_bytes = upload(exported, &self.file, daemon, context)?;
+            daemon.request(async |client| client.import(plan.facts.clone(), wanted).await)?;
+        }
 
-    let mut text: String = entries.iter().map(Entry::describe).collect();
-    text += &format!("read {}; the file can be removed\n", bytes(read));
-    let summary = text.lines().collect::<Vec<_>>().join("; ");
-    text += &context.next("status");
-    Ok(CommandOutput::new(
-        text,
-        &serde_json::json!({ "releases": entries, "read_bytes": read, "summary": summary }),
-    ))
+        let mut releases = plan.entries.clone();
+        note_agent_refusals(&mut releases, &daemon.status()?.node, &self.file)?;
+        fail_if_all_refused(&releases, &self.file)?;
+        Ok(Imported { releases, read_bytes })
+    }
 }
 
 fn refused(path: &Path, why: impl std::fmt::Display, todo: &str) -> Problem {
@@ -129,24 +151,17 @@ fn platform_of(daemon: &Daemon, status: &Status) -> String {
     answer.and_then(|platform| platform.name).unwrap_or_else(platforms::own)
 }
 
-/// What becomes of each release in a file, and the facts that the agent gets.
-struct Selection {
-    entries: Vec<Entry>,
-    facts: Vec<SignedFact>,
-}
-
 fn select_releases(
     exported: &Exported,
     path: &Path,
     status: &Status,
     platform: &str,
-) -> Result<Selection, Problem> {
+) -> Result<ImportPlan, Problem> {
     let in_file = exported.head.blobs().map(|(digest, _)| digest).collect();
     let mut entries = Vec::new();
     let mut facts = exported.head.facts.clone();
     for &rollout in &exported.head.rollouts {
-        let manifest = manifest_of(rollout, exported)
-            .map_err(|why| refused(path, why, "update this agent first, or export it again"))?;
+        let manifest = manifest_of(rollout, exported, path)?;
         let outcome = if is_for_others(&manifest, exported, status) {
             Outcome::Refused("is for other labels".to_owned())
         } else if let Err(why) = check_home(&manifest, exported, status) {
@@ -160,7 +175,7 @@ fn select_releases(
         }
         entries.push(Entry { rollout, name: title_of(&manifest), outcome });
     }
-    Ok(Selection { entries, facts })
+    Ok(ImportPlan { entries, facts })
 }
 
 fn fail_if_all_refused(entries: &[Entry], path: &Path) -> Result<(), Problem> {
@@ -189,12 +204,13 @@ fn note_agent_refusals(entries: &mut [Entry], status: &Status, path: &Path) -> R
 }
 
 /// Reads a manifest from the file without verifying it. The agent does that.
-fn manifest_of(rollout: RolloutId, exported: &Exported) -> Result<Arc<Manifest>, String> {
+fn manifest_of(rollout: RolloutId, exported: &Exported, path: &Path) -> Result<Arc<Manifest>, Problem> {
+    let todo = "update this agent first, or export it again";
     let signed = exported.head.facts.iter().find(|fact| body_id(&fact.body) == rollout.0);
     match signed.map(|fact| Fact::read_body(&fact.body, None)) {
         Some(Ok((_, Statement::Manifest(manifest)))) => Ok(manifest),
-        Some(Err(BadFact::NeedsAgent(needs))) => Err(format!("it needs agent {needs}")),
-        _ => Err("a manifest in it cannot be read".to_owned()),
+        Some(Err(BadFact::NeedsAgent(needs))) => Err(refused(path, format!("it needs agent {needs}"), todo)),
+        _ => Err(refused(path, "a manifest in it cannot be read", todo)),
     }
 }
 
@@ -315,10 +331,10 @@ struct Extent {
 }
 
 /// Sends the blobs that the agent lacks, and returns their size.
-fn upload(exported: &Exported, path: &Path, daemon: &Daemon, screen: Screen) -> Result<u64, Problem> {
+fn upload(exported: &Exported, path: &Path, daemon: &Daemon, context: &Context) -> Result<u64, Problem> {
     let missing = missing_blobs(exported, daemon)?;
     let total = missing.iter().map(|blob| blob.bytes).sum();
-    let progress = ProgressDisplay::new(screen);
+    let progress = context.observer.meter();
 
     let mut batch = Vec::new();
     let mut sent = 0;
@@ -379,7 +395,7 @@ impl Extent {
         });
         match answer {
             Ok(()) => Ok(()),
-            Err(error) if error.kind == ClientErrorKind::BadInput => Err(self.damage(path).into()),
+            Err(error) if error.kind == ClientErrorKind::BadInput => Err(self.damage(path)),
             Err(error) => Err(error.into()),
         }
     }

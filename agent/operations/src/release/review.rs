@@ -1,4 +1,4 @@
-//! Makes and formats the review of a release or bundle, for `swell release show` and `sign`.
+//! Makes and words the review of a release or bundle: what its signers should see.
 
 use std::fmt::Write;
 
@@ -14,10 +14,8 @@ use groundswell_release::losses::{self, Loss};
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
-use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, when};
-use serde::Serialize;
 
 use crate::catalog::envelopes::encryption_header;
 use crate::catalog::surroundings::Surroundings;
@@ -65,7 +63,7 @@ impl Inspection {
     }
 
     /// Reviews each release. The findings are among the warnings of the last.
-    pub(super) fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, Problem> {
+    pub fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, Problem> {
         let mut reviews = Vec::new();
         for (release, found) in set.releases().iter().zip(&self.changes) {
             let mut review = review(release, &self.fleet, unix_seconds())?;
@@ -87,16 +85,6 @@ impl Inspection {
     }
 }
 
-/// Makes a command's output from one report for each release. A bundle's JSON lists them as `parts`.
-pub(super) fn output(text: String, set: &ReleaseSet, reports: &[impl Serialize]) -> CommandOutput {
-    match set.bundle() {
-        Some(bundle) => {
-            CommandOutput::new(text, &serde_json::json!({ "bundle": bundle.id, "parts": reports }))
-        }
-        None => CommandOutput::new(text, &reports.first()),
-    }
-}
-
 fn depends_on_others(set: &ReleaseSet) -> bool {
     let is_outside = |name: &ComponentName| set.manifests().all(|part| part.component != *name);
     set.manifests().any(|manifest| !manifest.requires.is_empty() || manifest.uses.iter().any(is_outside))
@@ -110,35 +98,54 @@ pub enum Signers {
     Hidden,
 }
 
-pub fn render_reviews(
+/// How a piece of a review stands out.
+#[derive(Clone, Copy)]
+pub enum Emphasis {
+    Name,
+    Good,
+    Warning,
+}
+
+/// Marks text, for example with colour.
+pub type Paint<'a> = &'a dyn Fn(Emphasis, &str) -> String;
+
+/// Returns the reviews as plain text.
+pub fn render_reviews(set: &ReleaseSet, reviews: &[Review], signers: Signers, names: &Admitted) -> String {
+    paint_reviews(set, reviews, signers, &|_, text| text.to_owned(), names)
+}
+
+pub fn paint_reviews(
     set: &ReleaseSet,
     reviews: &[Review],
     signers: Signers,
-    screen: Screen,
+    paint: Paint<'_>,
     names: &Admitted,
 ) -> String {
     let mut sections = Vec::new();
     if set.bundle().is_some() {
         sections.push(format!(
             "bundle    {}\n          if one part is stopped, all are rolled back, the last one first\n",
-            screen.strong(&set.name())
+            paint(Emphasis::Name, &set.name())
         ));
     }
     for review in reviews {
         let mut text = String::new();
-        write_identity(&mut text, review, screen);
-        write_behaviour(&mut text, review, screen);
-        write_scope(&mut text, review, screen, names);
-        write_signatures(&mut text, &review.signatures, signers, screen);
-        sections.push(text + &render_warnings(&review.warnings, screen));
+        write_identity(&mut text, review, paint);
+        write_behaviour(&mut text, review, paint);
+        write_scope(&mut text, review, paint, names);
+        write_signatures(&mut text, &review.signatures, signers, paint);
+        for warning in &review.warnings {
+            let _ = writeln!(text, "{}", paint(Emphasis::Warning, &format!("warning: {warning}")));
+        }
+        sections.push(text);
     }
     sections.join("\n")
 }
 
 /// Says which release this is.
-fn write_identity(text: &mut String, review: &Review, screen: Screen) {
+fn write_identity(text: &mut String, review: &Review, paint: Paint<'_>) {
     let manifest = &review.manifest;
-    let title = screen.strong(&title_of(manifest));
+    let title = paint(Emphasis::Name, &title_of(manifest));
     let order = manifest.order;
     let _ = writeln!(text, "release   {title}, sequence {}, epoch {}", order.sequence, order.epoch);
     let _ = writeln!(text, "rollout   {}", review.rollout);
@@ -158,7 +165,7 @@ fn write_identity(text: &mut String, review: &Review, screen: Screen) {
 }
 
 /// Says how the release is rolled out, and what it runs.
-fn write_behaviour(text: &mut String, review: &Review, screen: Screen) {
+fn write_behaviour(text: &mut String, review: &Review, paint: Paint<'_>) {
     write_block(text, "plan", review.plan_words.iter().map(String::as_str));
     if review.manifest.rolls_back {
         let _ = writeln!(text, "rollback  machines run the rollback hooks, and may restore state");
@@ -171,17 +178,17 @@ fn write_behaviour(text: &mut String, review: &Review, screen: Screen) {
     write_block(text, "defined", definition.lines().filter(is_shown));
 
     if let Some(as_root) = &review.as_root {
-        let _ = writeln!(text, "rights    {}", screen.warn(as_root));
+        let _ = writeln!(text, "rights    {}", paint(Emphasis::Warning, as_root));
     }
 }
 
 /// Says whom the release is for, what it changes for them, and until when.
-fn write_scope(text: &mut String, review: &Review, screen: Screen, names: &Admitted) {
+fn write_scope(text: &mut String, review: &Review, paint: Paint<'_>, names: &Admitted) {
     let manifest = &review.manifest;
     let _ = writeln!(text, "for       {}", describe_selection(&manifest.select));
     if !review.left_out.is_empty() {
         let members = describe_members(&review.left_out, names);
-        let left_out = screen.warn(&format!("leaves out {members}, whose agents are older"));
+        let left_out = paint(Emphasis::Warning, &format!("leaves out {members}, whose agents are older"));
         let _ = writeln!(text, "agents    {} or later: {left_out}", manifest.needs_agent);
     }
     for Requirement { component, min_sequence } in &manifest.requires {
@@ -189,20 +196,20 @@ fn write_scope(text: &mut String, review: &Review, screen: Screen, names: &Admit
     }
     let _ = writeln!(text, "members   {}", describe_census(&review.census));
     if let Some(changes) = &review.changes {
-        write_changes(text, changes, screen);
+        write_changes(text, changes, paint);
     }
     let _ = writeln!(text, "expires   {}", when(manifest.expires, unix_seconds()));
 }
 
-fn write_signatures(text: &mut String, signatures: &SignatureReview, signers: Signers, screen: Screen) {
+fn write_signatures(text: &mut String, signatures: &SignatureReview, signers: Signers, paint: Paint<'_>) {
     if signers == Signers::Shown {
-        let _ = writeln!(text, "signed    {}", describe_signatures(signatures, screen));
+        let _ = writeln!(text, "signed    {}", describe_signatures(signatures, paint));
     }
     for approval in &signatures.approvals {
-        let _ = writeln!(text, "approved  {}", describe_approval(approval, screen));
+        let _ = writeln!(text, "approved  {}", describe_approval(approval, paint));
     }
     for emergency in &signatures.emergency {
-        let _ = writeln!(text, "critical  {}", describe_approval(emergency, screen));
+        let _ = writeln!(text, "critical  {}", describe_approval(emergency, paint));
     }
 }
 
@@ -214,16 +221,16 @@ fn write_block<'a>(text: &mut String, mut label: &str, lines: impl Iterator<Item
     }
 }
 
-fn write_changes(text: &mut String, changes: &Changes, screen: Screen) {
+fn write_changes(text: &mut String, changes: &Changes, paint: Paint<'_>) {
     let Changes { since, sequence, removed, added } = changes;
     let is_same = removed.is_empty() && added.is_empty();
     let same = if is_same { " the same plan, definition and machines" } else { "" };
     let _ = writeln!(text, "changes   since {since} (sequence {sequence}):{same}");
     for line in removed {
-        let _ = writeln!(text, "          {}", screen.warn(&format!("- {line}")));
+        let _ = writeln!(text, "          {}", paint(Emphasis::Warning, &format!("- {line}")));
     }
     for line in added {
-        let _ = writeln!(text, "          {}", screen.warn(&format!("+ {line}")));
+        let _ = writeln!(text, "          {}", paint(Emphasis::Warning, &format!("+ {line}")));
     }
 }
 
@@ -255,10 +262,10 @@ fn describe_census(census: &CensusReview) -> String {
     format!("version {version}: {}, {}; {change}", count(nodes, "machine"), count(electors, "voter"))
 }
 
-fn describe_approval(approval: &ApprovalReview, screen: Screen) -> String {
+fn describe_approval(approval: &ApprovalReview, paint: Paint<'_>) -> String {
     let ApprovalReview { name, valid, threshold } = approval;
     let text = format!("{name}: {} of {threshold} signatures{}", valid.len(), key_list(valid));
-    if approval.is_enough() { screen.good(&text) } else { screen.warn(&text) }
+    if approval.is_enough() { paint(Emphasis::Good, &text) } else { paint(Emphasis::Warning, &text) }
 }
 
 fn key_list(keys: &[PublicKey]) -> String {
@@ -268,7 +275,7 @@ fn key_list(keys: &[PublicKey]) -> String {
     }
 }
 
-fn describe_signatures(signatures: &SignatureReview, screen: Screen) -> String {
+fn describe_signatures(signatures: &SignatureReview, paint: Paint<'_>) -> String {
     let text = format!(
         "{} of {} release keys of policy {}{}",
         signatures.valid.len(),
@@ -276,5 +283,5 @@ fn describe_signatures(signatures: &SignatureReview, screen: Screen) -> String {
         signatures.policy,
         key_list(&signatures.valid)
     );
-    if signatures.has_release_keys() { screen.good(&text) } else { screen.warn(&text) }
+    if signatures.has_release_keys() { paint(Emphasis::Good, &text) } else { paint(Emphasis::Warning, &text) }
 }

@@ -31,7 +31,7 @@ use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::{Review, SignatureReview, review};
 use groundswell_release::rollback::{Past, PastRelease};
 use groundswell_terminal::prompt;
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
@@ -45,7 +45,7 @@ use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
 use crate::deploy::variables::deployment::try_sending_ahead;
 use crate::options::{AudienceArgs, parse_note};
-use crate::publishing::{PublishError, Publisher, procedure};
+use crate::publishing::{self, Origin, Publication, PublishError, Terms};
 use crate::release::bundle::PartReport;
 use crate::release::review::{Signers, render_reviews};
 use crate::risks::Risk;
@@ -205,7 +205,7 @@ impl Preview {
 }
 
 pub fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let mut daemon = context.daemon()?;
+    let daemon = context.daemon()?;
     let fleet = Fleet::read(args, &daemon, context)?;
     let mut choice = Choice::make(args, &fleet)?;
     if let Some(present) = choice.already_there() {
@@ -215,14 +215,13 @@ pub fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutput, Prob
         step.check_target()?;
     }
 
-    let publisher =
-        Publisher { procedure: &procedure::ROLLBACK, context, fleet: &fleet.bundle, force: args.force };
-    let keys = publisher.keys()?;
+    let keys = publishing::keys(&fleet.bundle, context)?;
     let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
     let set = choice.draft(&daemon, scratch.path())?;
     let unpublished = format!("the rollback to {} was not published", set.name());
-    let mut publication = publisher.check(set, &daemon, &fleet.status, &unpublished)?;
-    choice.warnings.extend(publication.warnings().concat());
+    let terms = Terms { origin: Origin::Repeated, force: args.force, what: unpublished };
+    let mut publication = Publication::check(set, terms, &fleet.bundle, &fleet.status, context)?;
+    choice.warnings.extend(publication.warnings());
 
     let preview = choice.preview(publication.set(), context)?;
     if args.dry_run {
@@ -245,7 +244,8 @@ pub fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutput, Prob
     }
 
     try_sending_ahead(publication.set(), &args.secrets_key, &daemon.status()?.node, &fleet.context);
-    publication.publish(&mut daemon).map_err(|error| save_for_retry(error, publication.set(), &directory))?;
+    daemon.submit_bundle(&fleet.bundle)?;
+    publication.publish(context).map_err(|error| save_for_retry(error, publication.set(), &directory))?;
     let set = publication.set();
     let mut text = format!("the rollback to {} is published\n", set.name());
     if !choice.restores_state() {
@@ -416,8 +416,7 @@ impl<'a> Choice<'a> {
             ));
         }
 
-        let screen = Screen { colour: false, ..context.screen };
-        let text = render_reviews(set, &reviews, Signers::Hidden, screen, &context.names());
+        let text = render_reviews(set, &reviews, Signers::Hidden, &context.names());
         let mut warnings = Vec::new();
         for warning in reviews.into_iter().flat_map(|review| review.warnings) {
             if !warnings.contains(&warning) {

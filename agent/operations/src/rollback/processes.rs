@@ -18,8 +18,7 @@ use crate::catalog::Agent;
 use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::daemon::Daemon;
 use crate::deploy::removal::prepare;
-use crate::release::build::build_release;
-use crate::release::build_args::BuildArgs;
+use crate::release::build::Draft;
 
 const NAMES_SHOWN: usize = 12;
 
@@ -71,13 +70,13 @@ pub(super) fn draft_ending(
     }
     let before = Predecessors::at(Agent { daemon, node }, process, &main.audience, &fleet.bundle);
     let removal = Removal::of_process(process, &main.component.name, &main.audience);
-    let build = BuildArgs {
+    let build = Draft {
         // The parts of a bundle share their lane, and this is that of a rollback.
         lane: Some(Lane::High),
         out: Some(scratch.join(format!("{process}.release"))),
         encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
         secrets_key: args.secrets_key.clone(),
-        ..BuildArgs::new(process.clone(), String::new(), scratch.join(format!("{process}.tree")))
+        ..Draft::new(process.clone(), String::new(), scratch.join(format!("{process}.tree")))
     };
-    Ok(build_release(&prepare(&removal, build)?, Some(daemon), &context)?.output.release)
+    Ok(prepare(&removal, build)?.build(Some(daemon), &context)?.output.release)
 }

@@ -28,7 +28,6 @@ use super::{Fleet, RollbackArgs, UNSIGNED};
 use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
 use crate::daemon::Daemon;
 use crate::datasets::Traces;
-use crate::publishing::obstacles;
 use crate::replicas;
 use crate::replicas::homes::{Home, holders, is_drained, leader_of, only};
 use crate::replicas::location::Search;
@@ -215,10 +214,9 @@ impl<'a> Step<'a> {
 
     /// Reviews this step's release, with the warnings that only a rollback has.
     pub(super) fn review(&self, release: &ReleaseDirectory) -> Result<Review, Problem> {
-        let Component { fleet, node, .. } = &self.component;
+        let Component { fleet, .. } = &self.component;
         let mut review = review(release, &fleet.bundle, unix_seconds())?;
         let cautions = self.cautions(&review);
-        review.warnings.extend(obstacles::warnings(node, release.manifest(), &fleet.context.names()));
         review.warnings.extend(cautions.into_iter().map(str::to_owned));
 
         for rollout in self.component.under_way(&self.audience) {

@@ -22,7 +22,6 @@ use groundswell_terminal::prompt;
 use super::publish::Published;
 use crate::context::{Context, option};
 use crate::members::find_node;
-use crate::release::build_args::parse_component;
 use crate::release::overlays::name_machines;
 
 #[derive(Args, Clone, Debug)]
@@ -31,7 +30,7 @@ pub struct FolderArgs {
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
     /// The component [default: as last published, else the directory's name]
-    #[arg(long, value_parser = parse_component)]
+    #[arg(long, value_parser = ComponentName::new)]
     component: Option<ComponentName>,
 }
 

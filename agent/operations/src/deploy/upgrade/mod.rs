@@ -42,9 +42,11 @@ use super::publication::leave_for_signers;
 use super::session::{ScratchLocation, Session, parse_fleet};
 use crate::context::Context;
 use crate::following::{Followed, Outcome};
+use crate::following::{Naming, Until};
 use crate::options::AudienceArgs;
 use crate::orders::find_member;
-use crate::publishing::{Publication, Publisher, Signatures, procedure};
+use crate::publishing::follow::follow;
+use crate::publishing::{self, Origin, Publication, Signatures, Terms};
 use crate::secrets_key::SecretsKey;
 
 const UNCHANGED: &str = "no machine was changed";
@@ -201,14 +203,13 @@ fn run(wanted: Wanted, args: &WaveArgs, context: &Context) -> Result<ExitCode, P
     report.warnings.extend(hazards::downtime(&work, &status, &wording));
     report.warnings.append(&mut parts.warnings);
 
-    let publisher =
-        Publisher { procedure: &procedure::DEPLOY, context, fleet: &session.fleet, force: args.force };
+    let terms = Terms { origin: Origin::New, force: args.force, what: UNCHANGED.to_owned() };
     let overview = work.describe(&release.manifest().plan, &wording);
-    let publication = publisher.check(release.into(), &session.daemon, &status, UNCHANGED)?;
-    report.warnings.extend(publication.warnings().concat());
+    let publication = Publication::check(release.into(), terms, &session.fleet, &status, context)?;
+    report.warnings.extend(publication.warnings());
     let overview = overview + &render_warnings(&report.warnings, context.screen);
     let before = Before { status: &status.node, survey: &survey, upgrade: &upgrade };
-    publish(publisher, publication, overview, report, args, &before)
+    publish(&session, publication, overview, report, args, &before)
 }
 
 /// A weekly run must not report that all is well because nobody could tell, or nothing could be done.
@@ -241,14 +242,14 @@ struct Before<'a> {
 }
 
 fn publish(
-    publisher: Publisher<'_>,
-    mut publication: Publication<'_>,
+    session: &Session,
+    mut publication: Publication,
     overview: String,
     mut report: Report<'_>,
     args: &WaveArgs,
     before: &Before<'_>,
 ) -> Result<ExitCode, Problem> {
-    let context = publisher.context;
+    let context = &session.context;
     let screen = context.screen;
     if args.dry_run {
         report.state = State::DryRun;
@@ -264,7 +265,7 @@ fn publish(
 
     let rollout = publication.set().releases()[0].rollout();
     report.rollout = Some(rollout);
-    if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
+    if let Signatures::Lacking(signatures) = publication.sign(&publishing::keys(&session.fleet, context)?)? {
         let (path, text) = leave_for_signers(publication.set(), &signatures)?;
         screen.show(&CommandOutput::new(
             text,
@@ -272,7 +273,7 @@ fn publish(
         ))?;
         return Ok(ExitCode::from(ProblemKind::Waiting as u8));
     }
-    publication.publish(&mut context.daemon()?)?;
+    publication.publish(context)?;
     report.state = State::Published;
     if args.detach {
         let text = context.next(&format!("rollout wait {}", rollout.0.short()));
@@ -282,7 +283,7 @@ fn publish(
         screen
             .show(&CommandOutput::new(screen.faint("rolling out; Ctrl-C leaves it running") + "\n", &()))?;
     }
-    let followed = publisher.follow(context.daemon()?, &[rollout])?;
+    let followed = follow(&[rollout], Until::Wait, Naming::InBundles, context)?;
     conclude(&followed, report, before, context)
 }
 
@@ -362,7 +363,7 @@ impl Parts<'_> {
         let before = self.session.predecessors(&name, &self.audience);
         let mut args = self.build_args(&name, now.strftime("%Y-%m-%d.%H%M%S").to_string(), &tree, &before);
         args.note = note;
-        args.audience = options.audience.clone();
+        args.audience = options.audience.select();
         self.build(&args, &before).map(drop)
     }
 }

@@ -30,10 +30,10 @@ use crate::catalog::{Agent, orders_to_exceed, rollouts_of, tracked_rollout};
 use crate::context::path_word;
 use crate::deploy::session::Session;
 use crate::following::{Followed, Outcome, has_only_failed, is_failing};
-use crate::options::AudienceArgs;
-use crate::publishing::{Publisher, Signatures, procedure};
-use crate::release::build::build_release;
-use crate::release::build_args::{BuildArgs, Purpose};
+use crate::following::{Naming, Until};
+use crate::publishing::follow::follow;
+use crate::publishing::{self, Origin, Publication, Signatures, Terms};
+use crate::release::build::{Draft, Purpose};
 use crate::risks::Risk;
 use crate::secrets_key::SecretsKey;
 
@@ -271,7 +271,7 @@ impl<'a> Releaser<'a> {
         step: &Step,
         folder: &Folder,
         highest: u64,
-    ) -> Result<BuildArgs, Problem> {
+    ) -> Result<Draft, Problem> {
         let Files { target, plan, storage, .. } = *files;
         let tree = self.session.new_tree();
         folder.write(&tree)?;
@@ -287,31 +287,31 @@ impl<'a> Releaser<'a> {
         let sequence = next_sequence(highest, &self.session.fleet);
         let needs_certificates =
             variables::from_released(folder).is_ok_and(|all| variables::need_certificates(&all));
-        Ok(BuildArgs {
+        Ok(Draft {
             sequence,
             needs_agent: needs_certificates.then_some(AgentVersion::UNRELEASED),
-            audience: AudienceArgs::of(step.audience.clone()),
+            audience: step.audience.clone(),
             out: Some(tree.with_extension("release")),
             force: self.args.force,
             allow_refusals: self.args.allow_refusals,
             purpose,
-            ..BuildArgs::new(target.component.clone(), sequence.unwrap_or(0).to_string(), tree)
+            ..Draft::new(target.component.clone(), sequence.unwrap_or(0).to_string(), tree)
         })
     }
 
-    fn publish(&self, build: &BuildArgs, kind: StepKind, report: &mut Report) -> Result<Progress, Problem> {
+    fn publish(&self, build: &Draft, kind: StepKind, report: &mut Report) -> Result<Progress, Problem> {
         let Session { daemon, fleet, context, .. } = self.session;
-        let built = build_release(build, Some(daemon), context)?;
+        let built = build.build(Some(daemon), context)?;
         let rollout = built.output.release.rollout();
-        let publisher = Publisher { procedure: &procedure::DEPLOY, context, fleet, force: self.args.force };
+        let terms = Terms { origin: Origin::New, force: self.args.force, what: UNCHANGED.to_owned() };
         let mut publication =
-            publisher.check(built.output.release.into(), daemon, &daemon.status()?, UNCHANGED)?;
+            Publication::check(built.output.release.into(), terms, fleet, &daemon.status()?, context)?;
         report.warnings = built.warnings;
-        report.warnings.extend(publication.warnings().concat());
+        report.warnings.extend(publication.warnings());
         report.warnings.dedup();
         self.say(render_warnings(&report.warnings, context.screen))?;
 
-        if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
+        if let Signatures::Lacking(signatures) = publication.sign(&publishing::keys(fleet, context)?)? {
             let path = PathBuf::from(format!("{}-{}.release", build.component, rollout.0.short()));
             publication.set().copy_to(&path)?;
             self.say(format!(
@@ -324,8 +324,8 @@ impl<'a> Releaser<'a> {
             return Ok(Progress::Unsigned);
         }
 
-        publication.publish(&mut context.daemon()?)?;
-        let mut followed = publisher.follow(context.daemon()?, &[rollout])?;
+        publication.publish(context)?;
+        let mut followed = follow(&[rollout], Until::Wait, Naming::InBundles, context)?;
         if matches!(build.purpose, Purpose::UnreadSettings) {
             followed = followed.without_rules();
         }

@@ -30,7 +30,9 @@ use crate::agent_trust::AgentTrust;
 use crate::catalog::{orders_to_exceed, tracked_rollout};
 use crate::context::{Context, other_fleet, path_word};
 use crate::following::Outcome;
-use crate::publishing::{Publisher, Signatures, procedure};
+use crate::following::{Naming, Until};
+use crate::publishing::follow::follow;
+use crate::publishing::{self, Origin, Publication, Signatures, Terms};
 use crate::replicas::directive::DirectiveRequest;
 use crate::replicas::informed_status;
 use crate::replicas::members::holders_of;
@@ -70,8 +72,7 @@ impl Reissuer<'_> {
         if fleet.fleet() != context.directory.read_bundle()?.fleet() {
             return Err(other_fleet());
         }
-        let publisher = Publisher { procedure: &procedure::REISSUE, context, fleet: &fleet, force: false };
-        let keys = self.keys(publisher)?;
+        let keys = self.keys(&fleet)?;
         let groups = informed_status(survey.daemon, &Select::default(), what, context)?.placement.groups;
         self.refuse_held_data(steps, &groups)?;
 
@@ -97,7 +98,7 @@ impl Reissuer<'_> {
         let own: Vec<_> = rounds.values().flatten().map(ReleaseDirectory::rollout).collect();
         for releases in rounds.into_values() {
             self.refuse_overtaken(&releases, &own)?;
-            self.roll_out(releases, publisher, &keys)?;
+            self.roll_out(releases, &fleet, &keys)?;
         }
         Ok(notes)
     }
@@ -134,9 +135,9 @@ impl Reissuer<'_> {
     }
 
     /// The command line may name the keys of other roles too, which a release would refuse.
-    fn keys(&self, publisher: Publisher<'_>) -> Result<Vec<AnySigner>, Problem> {
-        let policy = publisher.fleet.newest_policy();
-        let mut keys = publisher.keys()?;
+    fn keys(&self, fleet: &FleetBundle) -> Result<Vec<AnySigner>, Problem> {
+        let policy = fleet.newest_policy();
+        let mut keys = publishing::keys(fleet, self.context)?;
         keys.retain(|key| {
             let is_approver = policy.approvals().iter().any(|approval| approval.keys.contains(&key.public()));
             is_approver || policy.lists(RoleName::Release, &key.public())
@@ -245,23 +246,24 @@ impl Reissuer<'_> {
     fn roll_out(
         &self,
         releases: Vec<ReleaseDirectory>,
-        publisher: Publisher<'_>,
+        fleet: &FleetBundle,
         keys: &[AnySigner],
     ) -> Result<(), Problem> {
-        let mut daemon = self.context.daemon()?;
+        let daemon = self.context.daemon()?;
         let status = daemon.status()?;
         let mut published = Vec::new();
         let mut saved = Vec::new();
         for release in releases {
             let (rollout, component) = (release.rollout(), release.manifest().component.clone());
-            let mut publication = publisher.check(release.into(), &daemon, &status, self.what)?;
+            let terms = Terms { origin: Origin::Repeated, force: false, what: self.what.to_owned() };
+            let mut publication = Publication::check(release.into(), terms, fleet, &status, self.context)?;
             if let Signatures::Lacking(_) = publication.sign(keys)? {
                 let path = PathBuf::from(format!("{component}-{}.release", rollout.0.short()));
                 publication.set().copy_to(&path)?;
                 saved.push(path_word(&path));
                 continue;
             }
-            publication.publish(&mut daemon)?;
+            publication.publish(self.context)?;
             published.push((rollout, component));
         }
         if !saved.is_empty() {
@@ -272,7 +274,7 @@ impl Reissuer<'_> {
         }
 
         for (rollout, component) in published {
-            let followed = publisher.follow(self.context.daemon()?, &[rollout])?;
+            let followed = follow(&[rollout], Until::Wait, Naming::Always, self.context)?;
             if followed.outcome != Outcome::Done {
                 let kind = if followed.outcome == Outcome::Waiting {
                     ProblemKind::Waiting

@@ -15,7 +15,7 @@ use groundswell_release::plan_file::PlanFile;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
-use super::UNBUILT;
+use super::{Draft, Purpose, UNBUILT};
 use crate::catalog::surroundings::Surroundings;
 use crate::catalog::{Agent, file_stem, orders_to_exceed};
 use crate::context::Context;
@@ -23,12 +23,11 @@ use crate::daemon::Daemon;
 use crate::publishing::component_checks::{
     check_component, check_needed, check_required, check_written, is_named_by,
 };
-use crate::release::build_args::{BuildArgs, Purpose};
 use crate::release::{fleet_documents, plan};
 
 /// What all steps of one build work from.
 pub(super) struct Inputs<'a> {
-    pub(super) args: &'a BuildArgs,
+    pub(super) draft: &'a Draft,
     pub(super) context: &'a Context,
     pub(super) daemon: Option<&'a Daemon>,
     /// This is the agent's status, if there is an agent.
@@ -43,16 +42,16 @@ pub(super) struct Inputs<'a> {
 
 impl<'a> Inputs<'a> {
     pub(super) fn read(
-        args: &'a BuildArgs,
+        draft: &'a Draft,
         daemon: Option<&'a Daemon>,
         context: &'a Context,
         warnings: &mut Vec<String>,
     ) -> Result<Self, Problem> {
-        let plan_file = args.plan.as_deref().map(plan::read_file).transpose()?;
+        let plan_file = draft.plan.as_deref().map(plan::read_file).transpose()?;
         let fleet = fleet_documents(&context.directory, daemon)?;
-        let source = read_definition(args, plan_file.as_ref().map(|file| &file.plan), warnings)?;
+        let source = read_definition(draft, plan_file.as_ref().map(|file| &file.plan), warnings)?;
         let definition = source.as_ref().map(|source| &source.definition);
-        check_upgrade_name(&args.component, definition)
+        check_upgrade_name(&draft.component, definition)
             .map_err(|why| Problem::refused(UNBUILT, why, "use `swell fleet upgrade`, or another name"))?;
         if let Some(definition) = definition {
             for warning in definition.warnings() {
@@ -63,23 +62,23 @@ impl<'a> Inputs<'a> {
         let mut node = None;
         if let Some(daemon) = daemon {
             let status = daemon.settled_status()?;
-            warnings.extend(check_against_agent(args, definition, &status)?);
+            warnings.extend(check_against_agent(draft, definition, &status)?);
             node = Some(status.node);
         }
 
-        let mut select = args.audience.select();
+        let mut select = draft.audience.clone();
         if let Some(node) = &node
-            && matches!(args.purpose, Purpose::Release)
-            && !args.everywhere
+            && matches!(draft.purpose, Purpose::Release)
+            && !draft.everywhere
         {
-            keep_environment(&mut select, &args.component, node);
+            keep_environment(&mut select, &draft.component, node);
         }
 
-        let out = match &args.out {
+        let out = match &draft.out {
             Some(out) => out.clone(),
-            None => format!("{}.release", file_stem(&args.component, &args.release_version)).into(),
+            None => format!("{}.release", file_stem(&draft.component, &draft.version)).into(),
         };
-        Ok(Self { args, context, daemon, node, fleet, plan_file, source, select, out })
+        Ok(Self { draft, context, daemon, node, fleet, plan_file, source, select, out })
     }
 
     pub(super) fn definition(&self) -> Option<&Definition> {
@@ -92,14 +91,14 @@ impl<'a> Inputs<'a> {
 
     pub(super) fn kind(&self) -> ComponentKind {
         let defined = self.definition().and_then(|definition| definition.kind);
-        self.args.kind.or(defined).unwrap_or(ComponentKind::Service)
+        self.draft.kind.or(defined).unwrap_or(ComponentKind::Service)
     }
 
     /// Gathers the releases of the agent, those beside the new one, and those of `--from`.
     pub(super) fn surroundings(&self) -> Surroundings<'_> {
         let agent = Agent::if_any(self.daemon, self.node.as_ref());
         let mut surroundings = Surroundings::new(&self.fleet, agent).beside(&self.out);
-        for path in &self.args.from {
+        for path in &self.draft.from {
             surroundings.add(path);
         }
         surroundings
@@ -107,7 +106,7 @@ impl<'a> Inputs<'a> {
 
     /// Returns the component's highest sequence that was published or exported.
     pub(super) fn highest_sequence(&self) -> Result<Option<u64>, Problem> {
-        let component = &self.args.component;
+        let component = &self.draft.component;
         let mut orders = Vec::from_iter(self.context.directory.exported(component)?);
         if let Some(node) = &self.node {
             orders.extend(orders_to_exceed(node, component, &self.select));
@@ -118,53 +117,53 @@ impl<'a> Inputs<'a> {
 
 /// Refuses names that look like typos. Returns warnings.
 fn check_against_agent(
-    args: &BuildArgs,
+    draft: &Draft,
     definition: Option<&Definition>,
     status: &AgentStatus,
 ) -> Result<Vec<String>, Problem> {
     let mut warnings = Vec::new();
-    let is_name_meant = args.force || is_named_by(definition, &args.component, &status.node);
-    warnings.extend(check_component(&status.node, &args.component, UNBUILT, is_name_meant)?);
-    if !args.force {
-        for required in &args.requires {
+    let is_name_meant = draft.force || is_named_by(definition, &draft.component, &status.node);
+    warnings.extend(check_component(&status.node, &draft.component, UNBUILT, is_name_meant)?);
+    if !draft.force {
+        for required in &draft.requires {
             check_required(&status.node, required.component(), UNBUILT)?;
         }
     }
     for need in definition.map(Definition::all_needs).unwrap_or_default() {
         warnings.extend(check_needed(&status.node, &need.component));
     }
-    warnings.extend(check_written(status, &args.component));
+    warnings.extend(check_written(status, &draft.component));
     Ok(warnings)
 }
 
 fn read_definition(
-    args: &BuildArgs,
+    draft: &Draft,
     plan: Option<&Plan>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<DefinitionSource>, Problem> {
-    let in_tree = args.tree().join(DEFINITION_FILE);
-    let source = match &args.definition {
-        Some(file) => DefinitionSource::read(file, args.tree())?,
-        None if args.no_definition || !in_tree.is_file() => return Ok(None),
+    let in_tree = draft.tree().join(DEFINITION_FILE);
+    let source = match &draft.definition {
+        Some(file) => DefinitionSource::read(file, draft.tree())?,
+        None if draft.no_definition || !in_tree.is_file() => return Ok(None),
         None if is_foreign(&in_tree) => {
             warnings
                 .push(format!("{} has no key of a definition, so the release has none", in_tree.display()));
             return Ok(None);
         }
-        None => DefinitionSource::read(&in_tree, args.tree())?,
+        None => DefinitionSource::read(&in_tree, draft.tree())?,
     };
     // One definition serves all builds.
-    for other in &args.trees[1..] {
+    for other in &draft.trees[1..] {
         DefinitionSource::read(&source.path, &other.path)?;
     }
-    check_definition(&source.definition, args, plan)?;
+    check_definition(&source.definition, draft, plan)?;
     Ok(Some(source))
 }
 
 /// Refuses a definition that contradicts the options or the plan.
-fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Plan>) -> Result<(), Problem> {
+fn check_definition(definition: &Definition, draft: &Draft, plan: Option<&Plan>) -> Result<(), Problem> {
     let refuse = |why: &str, todo: &str| Err(Problem::refused("cannot build the release", why, todo));
-    if definition.all_needs().iter().any(|need| need.component == args.component) {
+    if definition.all_needs().iter().any(|need| need.component == draft.component) {
         return refuse("its definition needs the component itself", "take that need out");
     }
     if definition.upgrade().is_some() && plan.is_some_and(plan_has_commands) {
@@ -173,10 +172,10 @@ fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Pla
             "take them out of the plan; the applications' own probes judge it",
         );
     }
-    if !definition.processes.is_empty() && !args.purpose.is_deploy() {
+    if !definition.processes.is_empty() && !draft.purpose.is_deploy() {
         return refuse("its [processes] need a release each", "use `swell deploy`");
     }
-    if definition.installs.needs_reboot() && args.kind.is_some_and(|kind| kind != ComponentKind::Kernel) {
+    if definition.installs.needs_reboot() && draft.kind.is_some_and(|kind| kind != ComponentKind::Kernel) {
         return refuse(
             "with [boot], its kind is kernel or system",
             "leave --kind out; --lane critical makes it urgent",

@@ -8,7 +8,6 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::min_agent;
 use groundswell_release::problem::Problem;
-use groundswell_units::formatting::count;
 
 use super::inputs::Inputs;
 use crate::catalog::rollouts_of;
@@ -21,16 +20,16 @@ pub(super) struct Participants {
 }
 
 pub(super) fn choose(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<Participants, Problem> {
-    let Inputs { args, fleet, context, .. } = inputs;
+    let Inputs { draft, fleet, context, .. } = inputs;
     let mut floors = vec![fleet.needs_agent()];
-    floors.extend(args.needs_agent);
+    floors.extend(draft.needs_agent);
     floors.extend(inputs.definition().map(min_agent::for_definition));
     if let Some(node) = &inputs.node {
         floors.extend(requires.iter().filter_map(|required| needed_by(required, node)));
     }
     let needs_agent = min_agent::for_release(floors);
 
-    let mut left_out = find_left_out(&args.leave_out, fleet, &context.directory)?;
+    let mut left_out = find_left_out(&draft.leave_out, fleet, &context.directory)?;
     if let Some(node) = &inputs.node {
         left_out.extend(node.too_old_for(needs_agent));
     }
@@ -59,9 +58,4 @@ pub fn find_left_out(
         "it is not a member of the fleet",
         "see who is enrolled with `swell fleet show`",
     ))
-}
-
-/// Describes the minimum agent version and the members that it excludes.
-pub fn describe_min_agent(needs: AgentVersion, left_out: usize) -> String {
-    format!("agents  {needs} or later; {} left out\n", count(left_out as u64, "member"))
 }

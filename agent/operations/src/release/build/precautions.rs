@@ -14,10 +14,9 @@ use groundswell_release::problem::Problem;
 use groundswell_release::users::with_default_user;
 
 use super::inputs::Inputs;
-use super::{UNBUILT, withheld};
+use super::{Purpose, UNBUILT, withheld};
 use crate::catalog::predecessors::{Predecessors, Successor};
 use crate::catalog::released_files::Holders;
-use crate::release::build_args::Purpose;
 use crate::risks::Risk;
 
 pub(super) struct Precautions {
@@ -36,16 +35,16 @@ pub(super) fn take(
     holders: Holders<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Precautions, Problem> {
-    let args = inputs.args;
-    let before = Predecessors::find(&args.component, &inputs.select, &inputs.fleet, holders, &args.from);
-    warnings.extend(before.higher_version(&args.release_version));
+    let draft = inputs.draft;
+    let before = Predecessors::find(&draft.component, &inputs.select, &inputs.fleet, holders, &draft.from);
+    warnings.extend(before.higher_version(&draft.version));
     let losses = check_losses(inputs, &before, warnings)?;
     if let Some(source) = &inputs.source {
-        before.check_user(&with_default_user(&source.text, &args.component, plan), UNBUILT)?;
+        before.check_user(&with_default_user(&source.text, &draft.component, plan), UNBUILT)?;
     }
     warnings.extend(check_programs(inputs, plan, &before)?);
 
-    let survey = Survey::of(args.tree(), inputs.is_settings());
+    let survey = Survey::of(draft.tree(), inputs.is_settings());
     if !survey.truncated.is_empty() {
         let why =
             format!("weights are truncated, by what their header says: {}", name_some(&survey.truncated));
@@ -61,9 +60,9 @@ pub(super) fn take(
     warnings.extend(survey.warnings());
 
     if let Some(DefinitionSource { text, definition, .. }) = &inputs.source {
-        let application = definition.application.as_ref().unwrap_or(&args.component);
+        let application = definition.application.as_ref().unwrap_or(&draft.component);
         refuse_passwords(application.as_str(), text)?;
-        django::refuse_unguarded(args.tree(), definition)?;
+        django::refuse_unguarded(draft.tree(), definition)?;
     }
     let withheld = withhold_credentials(inputs, &before, warnings)?;
     Ok(Precautions { losses, ignored: survey.left_out, withheld })
@@ -76,11 +75,11 @@ fn withhold_credentials(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<String>, Problem> {
     // A deployment has seen to its trees, and settings are checked when they are sealed.
-    if inputs.args.purpose.is_deploy() || inputs.is_settings() {
+    if inputs.draft.purpose.is_deploy() || inputs.is_settings() {
         return Ok(Vec::new());
     }
     let mut paths = Vec::new();
-    for tree in &inputs.args.trees {
+    for tree in &inputs.draft.trees {
         let wishes = Wishes::of(&tree.path);
         let found = screen(&tree.path, &wishes)?;
         warnings.extend(withheld::review(&found, &wishes, before)?);
@@ -95,38 +94,38 @@ fn check_losses(
     before: &Predecessors<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<BTreeSet<Loss>, Problem> {
-    let args = inputs.args;
-    if args.end_service && inputs.definition().is_some_and(Definition::has_process) {
+    let draft = inputs.draft;
+    if draft.end_service && inputs.definition().is_some_and(Definition::has_process) {
         let why = "--end-service is given, and the definition still runs a program";
         return Err(Problem::usage(UNBUILT, why, "take out its `run`, `unit` or `image`, or the option"));
     }
 
     // These hold for publishing too, which may know of releases that are unknown here.
     let mut asked = BTreeSet::new();
-    if args.end_service {
+    if draft.end_service {
         asked.insert(Loss::Service);
     }
-    if args.end_service || args.no_definition {
+    if draft.end_service || draft.no_definition {
         asked.insert(Loss::Definition);
     }
-    if !args.encrypt && inputs.context.accepts(Risk::Unencrypted) {
+    if !draft.encrypt && inputs.context.accepts(Risk::Unencrypted) {
         asked.insert(Loss::Encryption);
     }
-    if args.everywhere {
+    if draft.everywhere {
         asked.insert(Loss::Confinement);
     }
     let mut allowed = asked.clone();
     // Every other command has chosen the audience with the fleet in view.
-    if !matches!(args.purpose, Purpose::Release) {
+    if !matches!(draft.purpose, Purpose::Release) {
         allowed.insert(Loss::Confinement);
     }
 
     let successor = Successor {
         definition: inputs.source.as_ref().map(|source| source.text.as_str()),
-        is_encrypted: args.encrypt,
+        is_encrypted: draft.encrypt,
         audience: &inputs.select,
         allowed_losses: &allowed,
-        to_end_service: args.purpose.how_to_end_service(),
+        to_end_service: draft.purpose.how_to_end_service(),
     };
     let accepted = before.check(&successor, UNBUILT)?;
     // The report names the audience anyway.
@@ -142,7 +141,7 @@ fn check_programs(
     before: &Predecessors<'_>,
 ) -> Result<Vec<String>, Problem> {
     let mut findings = Vec::new();
-    for PlatformTree { platform, path } in &inputs.args.trees {
+    for PlatformTree { platform, path } in &inputs.draft.trees {
         // The release before is fetched only if a check asks for it.
         let files = OnceCell::new();
         let read_earlier = |path: &str, offset, bytes| {
@@ -152,7 +151,7 @@ fn check_programs(
         findings.extend(programs::check((path, platform), inputs.definition(), plan, &read_earlier));
     }
 
-    if !inputs.args.force
+    if !inputs.draft.force
         && let Some(fatal) = findings.iter().find(|finding| finding.is_fatal)
     {
         let todo = format!("{}; or --force if the machines can start it", fatal.todo);

@@ -15,9 +15,9 @@ use groundswell_release::{lanes, limits};
 use groundswell_units::clock;
 use groundswell_units::clock::unix_seconds;
 
+use super::Purpose;
 use super::inputs::Inputs;
 use crate::catalog::surroundings::Surroundings;
-use crate::release::build_args::Purpose;
 
 /// A slow probe lengthens the trial of settings at most to that of a first deployment.
 const PROBED_TRIAL_MAX_S: u32 = 10;
@@ -36,7 +36,7 @@ pub(super) fn choose(
     placement: Option<&Placement>,
     warnings: &mut Vec<String>,
 ) -> Result<ChosenPlan, Problem> {
-    let Inputs { args, fleet, select, .. } = inputs;
+    let Inputs { draft, fleet, select, .. } = inputs;
     let now = unix_seconds();
 
     // A release for nobody is refused when it is built.
@@ -50,16 +50,16 @@ pub(super) fn choose(
     let members =
         Fleet::with_replicas(census, (select, placement), &left_out, fleet.newest_policy().limits.as_ref());
 
-    let mut plan = if args.component.is_os() {
+    let mut plan = if draft.component.is_os() {
         for_upgrade(inputs, &members)
     } else {
         written_or_default(inputs, &members)
     };
-    plan.allow_refusals = (plan.allow_refusals || args.allow_refusals) && plan.is_judged_by_old();
+    plan.allow_refusals = (plan.allow_refusals || draft.allow_refusals) && plan.is_judged_by_old();
     move_to_lane(&mut plan, inputs, member_count, warnings)?;
     allow_time_for_definition(&mut plan, inputs, surroundings, warnings);
 
-    let expires = match args.expires_days {
+    let expires = match draft.expires_days {
         Some(days) => clock::in_days(days),
         None => plan_file::fitting_expiry(&plan, &members, now),
     };
@@ -73,7 +73,7 @@ pub(super) fn choose(
 fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
     let definition = inputs.definition();
     // Without a definition, the usual rules apply only in a faster lane, or if the plan asks for them.
-    let is_measured = definition.is_some() || inputs.args.lane.is_some_and(|lane| !lane.is_normal());
+    let is_measured = definition.is_some() || inputs.draft.lane.is_some_and(|lane| !lane.is_normal());
 
     if let Some(file) = &inputs.plan_file {
         let mut plan = file.plan.clone();
@@ -81,7 +81,7 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
             plan.judge = plan_file::measured_plan().judge;
         }
         let runs_nothing = inputs.is_settings() || inputs.definition().is_some_and(Definition::is_removal);
-        if runs_nothing && Role::of(&inputs.args.component, ComponentKind::Config, None) == Role::Certificate
+        if runs_nothing && Role::of(&inputs.draft.component, ComponentKind::Config, None) == Role::Certificate
         {
             // The plan's tests are for the application, which a front may not run.
             plan.probes.clear();
@@ -95,7 +95,7 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
     if needs_reboot(inputs) {
         return plan_file::default_boot_plan(members);
     }
-    match inputs.args.purpose {
+    match inputs.draft.purpose {
         Purpose::Deploy { .. } if definition.is_some_and(Definition::is_removal) => {
             plan_file::default_removal_plan(members)
         }
@@ -124,7 +124,7 @@ fn for_upgrade(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
             check: None,
             any_time: false,
         };
-        plan.rings = inputs.args.audience.rings().iter().map(ring).collect();
+        plan.rings = inputs.draft.audience.rings.iter().map(ring).collect();
     }
     plan
 }
@@ -141,7 +141,7 @@ fn move_to_lane(
     warnings: &mut Vec<String>,
 ) -> Result<(), Problem> {
     let Plan { trial_s, revert_spread_s, .. } = *plan;
-    if let Some(lane) = inputs.args.lane {
+    if let Some(lane) = inputs.draft.lane {
         let policy = inputs.fleet.newest_policy();
         limits::check_lane(policy, lane, "cannot build the release")?;
         lanes::move_to(plan, lane, policy, member_count);
@@ -163,10 +163,10 @@ fn allow_time_for_readers(
     surroundings: &Surroundings<'_>,
     warnings: &mut Vec<String>,
 ) {
-    if matches!(inputs.args.purpose, Purpose::UnreadSettings) {
+    if matches!(inputs.draft.purpose, Purpose::UnreadSettings) {
         return;
     }
-    let settings = &inputs.args.component;
+    let settings = &inputs.draft.component;
     for (name, reader) in surroundings.readers_of(settings, &inputs.select) {
         if let Some(probe) = &reader.live {
             warnings.extend(plan_file::lengthen_trial_for_probe(plan, probe, Some(&name)));
@@ -217,7 +217,7 @@ fn allow_time_for_definition(
     if inputs.plan_file.is_none() {
         allow_for_start(plan, definition);
     }
-    let is_first = matches!(inputs.args.purpose, Purpose::Deploy { is_first: true });
+    let is_first = matches!(inputs.draft.purpose, Purpose::Deploy { is_first: true });
     let is_unvalidated = definition.model().is_some_and(|model| model.validation.is_none());
     if is_first && is_unvalidated && inputs.plan_file.is_none() {
         // Only a client's answer can show that the model works, and that has twice the trial to come.

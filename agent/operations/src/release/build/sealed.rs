@@ -13,6 +13,7 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Audience, Header};
 use groundswell_release::encryption::release::{Encryption, encrypt};
 use groundswell_release::encryption::source::KeySource;
+use groundswell_release::observer::Meter;
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
 use groundswell_settings::check::{Findings, check};
@@ -21,12 +22,11 @@ use groundswell_settings::secrets::{self, Sealing};
 use groundswell_settings::variables::sealing::is_sealed;
 use groundswell_settings::variables::{are_variables, plain};
 use groundswell_settings::{overlay, unsealed};
-use groundswell_terminal::progress::ProgressDisplay;
 use tempfile::TempDir;
 
 use super::UNBUILT;
 use super::inputs::Inputs;
-use super::report::report_progress;
+use super::progress::report_progress;
 use crate::catalog::envelopes::encryption_header;
 use crate::catalog::{Agent, model};
 use crate::release::overlays::{name_machines, refuse_findings};
@@ -62,12 +62,12 @@ pub(super) fn prepare(
     withheld: &[String],
     warnings: &mut Vec<String>,
 ) -> Result<PreparedTrees, Problem> {
-    let mut trees = inputs.args.trees.clone();
+    let mut trees = inputs.draft.trees.clone();
     let mut copies = Vec::new();
     // Without a census the release is for nobody, and is refused when it is built.
     if let Some(census) = inputs.fleet.census() {
         for tree in &mut trees {
-            let progress = ProgressDisplay::new(inputs.context.screen);
+            let progress = inputs.context.observer.meter();
             let mut sealer = Sealer { inputs, withheld, census, progress, warnings };
             if let Some(copy) = sealer.prepare_tree(&tree.path)? {
                 tree.path = copy.path().to_owned();
@@ -78,12 +78,23 @@ pub(super) fn prepare(
     Ok(PreparedTrees { trees, _copies: copies })
 }
 
+/// Why an encrypted release cannot have the key of an earlier one.
+#[derive(Debug, thiserror::Error)]
+enum NewKey {
+    #[error("--from names no encrypted release of this component")]
+    NoEarlier,
+    #[error("the members or the audience have changed")]
+    OtherMachines,
+    #[error("{}", .0.why)]
+    Locked(Problem),
+}
+
 /// Seals one tree for the members of a census.
 struct Sealer<'a> {
     inputs: &'a Inputs<'a>,
     withheld: &'a [String],
     census: &'a Census,
-    progress: ProgressDisplay,
+    progress: Box<dyn Meter>,
     warnings: &'a mut Vec<String>,
 }
 
@@ -99,7 +110,7 @@ impl Sealer<'_> {
             let warning = "its overlays and secrets are copied as they are: only a component.toml with kind = \"config\" applies them";
             self.warnings.push(warning.to_owned());
         }
-        if !self.inputs.args.encrypt {
+        if !self.inputs.draft.encrypt {
             return Ok(settings);
         }
         let plain = settings.as_ref().map_or(tree, Scratch::path);
@@ -107,17 +118,17 @@ impl Sealer<'_> {
     }
 
     fn prepare_settings(&mut self, tree: &Path, definition: &Definition) -> Result<Scratch, Problem> {
-        let Inputs { args, context, fleet, select, out, .. } = self.inputs;
+        let Inputs { draft, context, fleet, select, out, .. } = self.inputs;
         let mut folder = Folder::read_source(tree)?;
         name_machines(&mut folder, Some(fleet), &context.directory);
         let mut findings = check(&folder, definition, Some((self.census, select)));
-        if !are_variables(&args.component, &folder) {
+        if !are_variables(&draft.component, &folder) {
             findings.mistakes.extend(unsealed::credentials(&folder, tree));
         }
-        self.warnings.extend(refuse_findings(&findings, UNBUILT, args.force)?);
+        self.warnings.extend(refuse_findings(&findings, UNBUILT, draft.force)?);
 
         // Variables and a Compose service's plain values come sealed, since the key for secrets may not be here.
-        let comes_sealed = are_variables(&args.component, &folder) || !plain::envelopes(&folder).is_empty();
+        let comes_sealed = are_variables(&draft.component, &folder) || !plain::envelopes(&folder).is_empty();
         let is_ready = comes_sealed && is_sealed(&folder);
         if !is_ready && folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
             self.refuse_strangers(&folder)?;
@@ -129,22 +140,22 @@ impl Sealer<'_> {
     }
 
     fn refuse_strangers(&self, folder: &Folder) -> Result<(), Problem> {
-        let Inputs { args, daemon, node, select, source, .. } = self.inputs;
+        let Inputs { draft, daemon, node, select, source, .. } = self.inputs;
         let definition = source.as_ref().map_or("", |source| &source.text);
         // A deployment checks this once it has built the readers too.
-        if args.everywhere || args.purpose.is_deploy() || !is_directory(&args.component, definition) {
+        if draft.everywhere || draft.purpose.is_deploy() || !is_directory(&draft.component, definition) {
             return Ok(());
         }
         let fleet = Agent::if_any(*daemon, node.as_ref()).map(model::read).transpose()?.unwrap_or_default();
         let paths = folder.files().map(|(.., file)| file.origin.as_str());
-        let readership = Readership::new(&args.component, select, self.census, &fleet, &[]);
+        let readership = Readership::new(&draft.component, select, self.census, &fleet, &[]);
         readership.refuse_strangers(paths, UNBUILT, "`swell config publish` or `swell release build`")
     }
 
     fn seal_secrets(&mut self, folder: &mut Folder) -> Result<(), Problem> {
-        let Inputs { args, context, fleet, select, .. } = self.inputs;
+        let Inputs { draft, context, fleet, select, .. } = self.inputs;
         self.require_fleet_directory()?;
-        let source = args.secrets_key.needed(context)?;
+        let source = draft.secrets_key.needed(context)?;
 
         // Progress counts one step for each secret and each machine that gets it.
         let mut total = 0;
@@ -162,7 +173,7 @@ impl Sealer<'_> {
         };
 
         let sealing = Sealing {
-            component: &args.component,
+            component: &draft.component,
             fleet: fleet.fleet(),
             census: self.census,
             select,
@@ -170,19 +181,19 @@ impl Sealer<'_> {
             sealed: &count_step,
         };
         let findings = Findings { doubts: secrets::seal(folder, &sealing)?, ..Findings::default() };
-        self.warnings.extend(refuse_findings(&findings, UNBUILT, args.force)?);
+        self.warnings.extend(refuse_findings(&findings, UNBUILT, draft.force)?);
         Ok(())
     }
 
     fn encrypt_tree(&mut self, plain: &Path) -> Result<Scratch, Problem> {
-        let Inputs { args, context, fleet, select, out, .. } = self.inputs;
+        let Inputs { draft, context, fleet, select, out, .. } = self.inputs;
         self.require_fleet_directory()?;
         let audience = Audience { selects: vec![select.clone()], only: None };
-        let source = args.secrets_key.existing_or_new(context)?;
+        let source = draft.secrets_key.existing_or_new(context)?;
         let key = match self.earlier_key(&audience, source.as_ref()) {
             Ok(key) => key,
             Err(why) => {
-                if !args.from.is_empty() {
+                if !draft.from.is_empty() {
                     self.warnings.push(format!("it has a new key, so it is transferred in full: {why}"));
                 }
                 DataKey::generate()?
@@ -197,7 +208,7 @@ impl Sealer<'_> {
             kept: Some(source.wrap(&key)?),
             about: serde_json::Value::Null,
         };
-        let header = header.bound_to(&args.component, &key);
+        let header = header.bound_to(&draft.component, &key);
         let encryption = Encryption {
             key: &key,
             header,
@@ -206,27 +217,27 @@ impl Sealer<'_> {
             withheld: self.withheld,
         };
         let encrypted = Scratch::beside(out)?;
-        encrypt(plain, encryption, encrypted.path(), &|at| report_progress(&self.progress, at))?;
+        encrypt(plain, encryption, encrypted.path(), &|at| report_progress(&*self.progress, at))?;
         Ok(encrypted)
     }
 
     /// Returns the key of a release in `--from`, or why there is none. A key serves again only while nobody can have left
     /// its audience.
-    fn earlier_key(&self, audience: &Audience, source: &dyn KeySource) -> Result<DataKey, String> {
-        let earlier = self.inputs.args.from.iter().filter_map(|path| ReleaseDirectory::open(path).ok());
+    fn earlier_key(&self, audience: &Audience, source: &dyn KeySource) -> Result<DataKey, NewKey> {
+        let earlier = self.inputs.draft.from.iter().filter_map(|path| ReleaseDirectory::open(path).ok());
         // With a shared key, one component could have the files of another opened.
-        let earlier = earlier.filter(|release| release.manifest().component == self.inputs.args.component);
+        let earlier = earlier.filter(|release| release.manifest().component == self.inputs.draft.component);
         let headers: Vec<Header> = earlier.filter_map(|release| encryption_header(&release)).collect();
         if headers.is_empty() {
-            return Err("--from names no encrypted release of this component".to_owned());
+            return Err(NewKey::NoEarlier);
         }
         let same = headers
             .iter()
             .find(|header| header.census == self.census.version && header.audience == *audience);
         let Some(wrapped) = same.and_then(|header| header.kept.as_ref()) else {
-            return Err("the members or the audience have changed".to_owned());
+            return Err(NewKey::OtherMachines);
         };
-        source.unwrap(wrapped).map_err(|problem| problem.why)
+        source.unwrap(wrapped).map_err(NewKey::Locked)
     }
 
     /// Fails without the operator's own documents: who gets secrets must not rest on an agent's word alone.

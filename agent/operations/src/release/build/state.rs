@@ -11,14 +11,14 @@ use crate::publishing::state::check_declared;
 
 /// Refuses a release that does not say what the machines' files are. Returns a warning if its program may want some.
 pub(super) fn check(inputs: &Inputs<'_>) -> Result<Option<String>, Problem> {
-    let args = inputs.args;
-    if args.end_service {
+    let draft = inputs.draft;
+    if draft.end_service {
         return Ok(None);
     }
     let empty = Definition::default();
     let definition = inputs.definition().unwrap_or(&empty);
     if let Some(agent) = Agent::if_any(inputs.daemon, inputs.node.as_ref()) {
-        check_declared(&args.component, definition, &inputs.select, agent, UNBUILT)?;
+        check_declared(&draft.component, definition, &inputs.select, agent, UNBUILT)?;
     }
 
     // All processes have the same files, so those do not show which of them uses the directory.
@@ -26,7 +26,7 @@ pub(super) fn check(inputs: &Inputs<'_>) -> Result<Option<String>, Problem> {
     if !definition.closes_state_directory || definition.runs.command().is_none() || !is_only_process {
         return Ok(None);
     }
-    let Some(file) = file_with_state_variable(args.tree()) else { return Ok(None) };
-    let choices = StateTable::of(&args.component, None).choices();
-    Ok(Some(format!("{file} names STATE_DIRECTORY, where {} cannot write: {choices}", args.component)))
+    let Some(file) = file_with_state_variable(draft.tree()) else { return Ok(None) };
+    let choices = StateTable::of(&draft.component, None).choices();
+    Ok(Some(format!("{file} names STATE_DIRECTORY, where {} cannot write: {choices}", draft.component)))
 }

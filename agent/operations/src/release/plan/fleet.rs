@@ -11,19 +11,18 @@ use groundswell_release::limits;
 use groundswell_release::plan_file::{Fleet, PlanFile, rules};
 use groundswell_release::problem::Problem;
 
-use super::PlanArgs;
 use crate::context::Context;
 
-pub(super) struct KnownFleet {
-    pub(super) fleet: Fleet,
+pub struct KnownFleet {
+    pub fleet: Fleet,
     /// This is `None` if only the size is known.
-    pub(super) bundle: Option<FleetBundle>,
+    pub bundle: Option<FleetBundle>,
 }
 
 impl KnownFleet {
-    /// Returns `None` without a fleet directory, or if nobody is enrolled yet.
-    pub(super) fn find(args: &PlanArgs, context: &Context) -> Result<Option<Self>, Problem> {
-        if let Some(members) = args.machines {
+    /// Returns `None` without a fleet directory, or if nobody is enrolled yet. `machines` takes the place of the fleet.
+    pub fn find(machines: Option<u32>, context: &Context) -> Result<Option<Self>, Problem> {
+        if let Some(members) = machines {
             return Ok(Some(Self { fleet: Fleet::of_size(members), bundle: None }));
         }
         if !context.has_directory() {

@@ -1,23 +1,56 @@
-//! `swell release plan --try`: plays a good release in the simulator.
+//! Has the program `swell-sim` play a good release under a plan.
+//!
+//! Its hidden command `rehearse` reads one JSON object, and answers with a line of JSON for each [`Message`].
 
-use std::num::NonZero;
+use std::io::{self, BufRead, BufReader, Write};
 use std::ops::Range;
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::wire::codec;
+use groundswell_release::observer::Observer;
 use groundswell_release::problem::Problem;
-use groundswell_simulator::whatif::{Durations, Rehearsal, Unplayable, durations};
-use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::Screen;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::fleet::KnownFleet;
 
-pub(super) const RELEASE_BYTES: u64 = 20_000_000;
-const RUNS: u64 = 20;
-/// Without `--runs`, there are no more runs than take about this long.
-const TIME_FOR_RUNS: Duration = Duration::from_secs(60);
+pub const RELEASE_BYTES: u64 = 20_000_000;
+const PROGRAM: &str = "swell-sim";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const UNTRIED: &str = "cannot try the plan";
+
+/// How the simulated rollouts have gone.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct Durations {
+    pub runs: u64,
+    pub completed: u64,
+    pub stopped: u64,
+    /// Runs that violated a property, which is a bug in the simulator or the core.
+    pub breached: u64,
+    /// From publishing until it was done or stopped.
+    pub milliseconds: Percentiles,
+    /// The median of the waits that were jumped over. `milliseconds` includes them.
+    pub skipped_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct Percentiles {
+    pub median: u64,
+    pub p5: u64,
+    pub p95: u64,
+    pub worst: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Message {
+    Progress { done: u64, total: u64 },
+    Played(Durations),
+    Unplayable(String),
+}
 
 /// Plays a release under the plan several times. `valid` lasts from its publishing to its expiry.
 pub(super) fn run(
@@ -25,12 +58,11 @@ pub(super) fn run(
     known: Option<&KnownFleet>,
     runs: Option<u64>,
     valid: Range<u64>,
-    screen: Screen,
+    observer: &dyn Observer,
 ) -> Result<Durations, Problem> {
-    let what = "cannot try the plan";
     let known = known.ok_or_else(|| {
         let todo = "name a fleet directory with --dir, or a number of machines with --machines";
-        Problem::not_found(what, "there is no fleet with enrolled machines here", todo)
+        Problem::not_found(UNTRIED, "there is no fleet with enrolled machines here", todo)
     })?;
     // The simulated fleet has a policy of its own, so what ours says of the lane is applied here.
     let mut plan = Plan { schedule: known.fleet.schedule(plan), lane: Lane::Normal, ..plan.clone() };
@@ -39,47 +71,69 @@ pub(super) fn run(
         plan.unavailable.zone = None;
     }
 
-    let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let members = known.members();
-    let start = valid.start;
-    let expires = valid.end;
-    let seeds = runs.unwrap_or(RUNS.min(threads as u64));
-    let rehearsal = Rehearsal { plan, members, start, expires, bytes: RELEASE_BYTES, seeds, threads };
-
-    let played =
-        if runs.is_some() { play(&rehearsal, screen) } else { play_as_time_allows(rehearsal, screen) };
-    played.map_err(|why| Problem::refused(what, why.to_string(), "leave out --try for an estimate"))
-}
-
-fn play(rehearsal: &Rehearsal, screen: Screen) -> Result<Durations, Unplayable> {
-    let (finished, reports) = channel();
-    std::thread::scope(|scope| {
-        let playing =
-            scope.spawn(move || durations(rehearsal, &mut || finished.send(()).unwrap_or_default()));
-        // One run of a large fleet takes minutes, so the bar is also drawn between them.
-        let progress = ProgressDisplay::new(screen);
-        let mut done = 0;
-        loop {
-            match reports.recv_timeout(Duration::from_millis(250)) {
-                Err(RecvTimeoutError::Disconnected) => break,
-                Err(RecvTimeoutError::Timeout) => {}
-                Ok(()) => done += 1,
-            }
-            progress.step("simulated rollouts", done, rehearsal.seeds);
+    let request = json!({
+        "version": VERSION,
+        "plan": codec::encode(&plan),
+        "members": known.members(),
+        "start": valid.start,
+        "expires": valid.end,
+        "bytes": RELEASE_BYTES,
+        "runs": runs,
+    });
+    let todo = format!(
+        "put {PROGRAM} {VERSION} beside swell or on the PATH: it is in the packages and in a release's folder, and the \
+         source installs it with `cargo install --locked --profile quick --path simulator`; or leave out --try for an \
+         estimate"
+    );
+    let program = find_program();
+    match ask(Command::new(&program), &request.to_string(), observer) {
+        Ok(Some(Message::Played(durations))) => Ok(durations),
+        Ok(Some(Message::Unplayable(why))) => {
+            Err(Problem::refused(UNTRIED, why, "leave out --try for an estimate"))
         }
-        playing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+        Ok(_) => {
+            let why =
+                format!("{} gave no result: it is of another version, or was killed", program.display());
+            Err(Problem::local(UNTRIED, why, todo))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Problem::not_found(
+            UNTRIED,
+            format!("that takes the program {PROGRAM}, which is not installed"),
+            todo,
+        )),
+        Err(error) => {
+            Err(Problem::local(UNTRIED, format!("cannot run {}: {error}", program.display()), todo))
+        }
+    }
 }
 
-fn play_as_time_allows(rehearsal: Rehearsal, screen: Screen) -> Result<Durations, Unplayable> {
-    let began = Instant::now();
-    let first_round = play(&rehearsal, screen)?;
+/// Prefers the simulator that was installed together with this program.
+fn find_program() -> PathBuf {
+    let beside = std::env::current_exe().ok().map(|own| own.with_file_name(PROGRAM));
+    beside.filter(|path| path.is_file()).unwrap_or_else(|| PROGRAM.into())
+}
 
-    // One run on each core has shown how many there is time for.
-    let rounds = TIME_FOR_RUNS.as_millis() / began.elapsed().as_millis().max(1);
-    let seeds = u64::try_from(rounds).unwrap_or(RUNS).saturating_mul(rehearsal.seeds).min(RUNS);
-    if seeds <= rehearsal.seeds {
-        return Ok(first_round);
+/// Returns the simulator's last message.
+fn ask(mut simulator: Command, request: &str, observer: &dyn Observer) -> io::Result<Option<Message>> {
+    simulator.arg("rehearse").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = simulator.spawn()?;
+    if let Some(mut input) = child.stdin.take() {
+        // A simulator that does not know the command reads nothing. Its silence says so.
+        let _ = input.write_all(request.as_bytes());
     }
-    play(&Rehearsal { seeds, ..rehearsal }, screen)
+
+    // One run of a large fleet takes minutes, and a spinner also moves between them.
+    let spinner = observer.spinner("simulating rollouts");
+    let output = child.stdout.take().expect("BUG: the output was piped");
+    let mut last = None;
+    for line in BufReader::new(output).lines().map_while(Result::ok) {
+        last = serde_json::from_str(&line).ok();
+        if let Some(Message::Progress { done, total }) = &last
+            && let Some(spinner) = &spinner
+        {
+            spinner.set_label(&format!("simulated rollouts: {done} of {total}"));
+        }
+    }
+    child.wait()?;
+    Ok(last)
 }

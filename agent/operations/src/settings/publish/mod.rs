@@ -25,10 +25,11 @@ use self::report::{PublishReport, print_exceptions};
 use super::folder::Settings;
 use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::catalog::{Agent, file_stem, model, newest_documents, orders_to_exceed, title_of};
-use crate::options::{AudienceArgs, parse_note};
-use crate::publishing::{Publisher, Signatures, procedure};
-use crate::release::build::build_release;
-use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::following::{Naming, Until};
+use crate::options::{parse_lane, parse_note, parse_version};
+use crate::publishing::follow::follow;
+use crate::publishing::{self, Origin, Publication, Signatures, Terms};
+use crate::release::build::Draft;
 use crate::risks::Risk;
 use crate::secrets_key::SecretsKey;
 
@@ -72,7 +73,7 @@ impl PublishArgs {
     pub(super) fn publish(&self, settings: &Settings, edit: Option<&Edit>) -> Result<PublishReport, Problem> {
         let context = &settings.context;
         let component = settings.component()?;
-        let mut daemon = context.daemon()?;
+        let daemon = context.daemon()?;
         let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
         let status = daemon.status()?;
 
@@ -81,18 +82,17 @@ impl PublishArgs {
         let mut args = planner.build_args(edit)?;
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         args.out = Some(scratch.path().join("release"));
-        let built = build_release(&args, Some(&daemon), context)?;
+        let built = args.build(Some(&daemon), context)?;
         let release = built.output.release;
         let note = Published { everywhere: args.everywhere, ..Published::of(&release, args.encrypt) };
         let mut report = PublishReport::new(note.clone(), release.manifest(), built.warnings);
 
-        let publisher =
-            Publisher { procedure: &procedure::SETTINGS, context, fleet: &fleet, force: self.force };
-        let mut publication = publisher.check(release.into(), &daemon, &status, UNPUBLISHED)?;
-        let signatures = publication.sign(&publisher.keys()?)?;
+        let terms = Terms { origin: Origin::New, force: self.force, what: UNPUBLISHED.to_owned() };
+        let mut publication = Publication::check(release.into(), terms, &fleet, &status, context)?;
+        let signatures = publication.sign(&publishing::keys(&fleet, context)?)?;
         match signatures {
             Signatures::Enough => {
-                publication.publish(&mut daemon)?;
+                publication.publish(context)?;
             }
             Signatures::Lacking(_) => {
                 let path = PathBuf::from(format!("{}.release", file_stem(&component, &note.version)));
@@ -100,13 +100,13 @@ impl PublishArgs {
                 report.unsigned = Some(path);
             }
         }
-        report.warnings.extend(publication.warnings().concat());
+        report.warnings.extend(publication.warnings());
         if let Err(Problem { what, why, .. }) = note.write(&settings.published_path()) {
             report.warnings.push(format!("the next publication will need --replace: {what}: {why}"));
         }
 
         if self.wait && report.unsigned.is_none() {
-            let followed = publisher.follow(daemon, &[note.rollout]);
+            let followed = follow(&[note.rollout], Until::End, Naming::InBundles, context);
             if let Ok(followed) = &followed {
                 print_exceptions(followed, context.screen);
             }
@@ -127,7 +127,7 @@ struct BuildPlanner<'a> {
 }
 
 impl BuildPlanner<'_> {
-    fn build_args(&self, edit: Option<&Edit>) -> Result<BuildArgs, Problem> {
+    fn build_args(&self, edit: Option<&Edit>) -> Result<Draft, Problem> {
         let args = self.args;
         let last = self.last_publication()?;
         let audience = self.choose_audience(last.as_ref())?;
@@ -144,7 +144,7 @@ impl BuildPlanner<'_> {
         let stays_everywhere = last.as_ref().is_some_and(|last| last.everywhere && last.select == audience);
         let sequence = self.choose_sequence(&audience, last.as_ref())?;
         let version = args.release_version.clone().unwrap_or_else(|| sequence.unwrap_or(0).to_string());
-        Ok(BuildArgs {
+        Ok(Draft {
             plan: args.plan.clone(),
             sequence,
             note: args.note.clone().or_else(|| edit.map(Edit::note)).unwrap_or_default(),
@@ -153,8 +153,8 @@ impl BuildPlanner<'_> {
             everywhere: args.everywhere || stays_everywhere,
             secrets_key: args.secrets_key.clone(),
             encrypt: self.was_encrypted(&audience, last.as_ref())?,
-            audience: AudienceArgs::of(audience),
-            ..BuildArgs::new(self.component.clone(), version, self.settings.path.clone())
+            audience: audience,
+            ..Draft::new(self.component.clone(), version, self.settings.path.clone())
         })
     }
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::base::Published;
 use crate::context::{Context, path_word};
 use crate::following::{Followed, MACHINES_SHOWN, Outcome};
-use crate::release::render_unwatched;
+use crate::options::render_unwatched;
 
 /// How far the settings have come.
 enum State<'a> {
