@@ -13,6 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, OpenedBy, Port, SwitchMode};
 use serde::{Deserialize, Serialize};
 
+use crate::calls::CopyView;
 use crate::causes::Obstacle;
 use crate::components::{ComponentState, HistoryEntry};
 use crate::hosts::{HostPort, HostReport};
@@ -215,6 +216,22 @@ pub struct MachineReport {
     pub hosts: Vec<HostReport>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<crate::upgrades::SystemUpdates>,
+    /// `None` if its agent, or the one that has asked it, is 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<StateReport>,
+}
+
+/// What protects a machine's state, and its part in the fleet's backup. Its times are on that machine's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StateReport {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<CopyView>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sends_backups: bool,
+    /// When it last sent a whole backup of the fleet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_unix_s: Option<u64>,
 }
 
 impl MachineReport {

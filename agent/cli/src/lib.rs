@@ -5,6 +5,7 @@ mod fleet;
 mod operate;
 pub mod options;
 mod release;
+pub mod status;
 
 use std::process::ExitCode;
 
@@ -22,7 +23,7 @@ pub enum Verb {
     Identity(groundswell_operations::identity::IdentityArgs),
     #[command(subcommand)]
     Release(release::ReleaseVerb),
-    Status(groundswell_operations::status::StatusArgs),
+    Status(status::StatusArgs),
     Doctor(groundswell_operations::doctor::DoctorArgs),
     #[command(subcommand)]
     Component(component::ComponentVerb),
@@ -80,7 +81,7 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Reload(_) => groundswell_operations::reload::run(context)?,
         Verb::Maintenance(verb) => groundswell_operations::maintenance::run(verb, context)?,
         Verb::Release(verb) => release::run(verb, context, screen)?,
-        Verb::Status(args) => groundswell_operations::status::run(&args, context)?,
+        Verb::Status(args) => status::run(&args, context, screen)?,
         Verb::Doctor(args) => groundswell_operations::doctor::run(&args, context)?,
         Verb::Rollout(verb) => return groundswell_operations::rollout::run(verb, context),
         Verb::Rollback(args) => groundswell_operations::rollback::run(&args, context)?,

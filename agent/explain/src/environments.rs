@@ -34,3 +34,10 @@ pub fn own_suffix(status: &Status) -> String {
     let Some(own) = member(status, &status.node) else { return String::new() };
     suffix(std::slice::from_ref(&own.enrolment.ring), status)
 }
+
+/// Whether an audience reaches into an environment. An empty name stands for any.
+pub fn includes(audience: &Select, environment: &str) -> bool {
+    environment.is_empty()
+        || audience.rings.is_empty()
+        || audience.rings.iter().any(|ring| ring == environment)
+}

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use groundswell_api::rollouts::{RolloutRecord, Stopper};
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::rollback::{is_rollback_note, without_sequence};
 use groundswell_units::clock::unix_seconds;
-use groundswell_units::formatting::{count, span, when};
+use groundswell_units::formatting::{count, span, truncated_list, when};
 
 use crate::describe::release_name;
-use crate::stops;
+use crate::{NODES_SHOWN, stops};
 
 pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
@@ -52,17 +53,34 @@ pub fn times(record: &RolloutRecord) -> String {
     }
 }
 
-/// Names the jurors or operators who stopped it, as a suffix for the reason.
+/// Says who stopped it, as a suffix for the reason. The voters need not have run it, so those that failed are named apart.
 pub fn stoppers(record: &RolloutRecord, machines: &Admitted) -> String {
-    let names: Vec<String> = record
-        .stopped_by
-        .iter()
-        .map(|stopper| match stopper {
-            Stopper::Juror(node) => format!("machine {}", machines.describe(node)),
-            Stopper::Operator(key) => format!("operator key {}", key.short()),
-        })
-        .collect();
-    if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
+    let mut voters = Vec::new();
+    let mut parts = Vec::new();
+    for stopper in &record.stopped_by {
+        match stopper {
+            Stopper::Juror(node) => voters.push(machines.describe(node)),
+            Stopper::Operator(key) => parts.push(format!("operator key {}", key.short())),
+        }
+    }
+    if !voters.is_empty() {
+        let failed = record.votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
+        let failed: Vec<String> =
+            failed.map(|vote| format!("machine {}", machines.describe(&vote.node))).collect();
+        if !failed.is_empty() {
+            parts.push(format!("{} failed", truncated_list(&failed, NODES_SHOWN)));
+        }
+        parts.push(format!("the stop was voted by {}", voters.join(", ")));
+    }
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join("; ")) }
+}
+
+/// Rewords the note of a rollback within a text. Its sequence would be taken for a version.
+pub fn without_sequences(text: &str) -> String {
+    match text.char_indices().find(|(index, _)| is_rollback_note(&text[*index..])) {
+        Some((index, _)) => format!("{}{}", &text[..index], without_sequence(&text[index..])),
+        None => text.to_owned(),
+    }
 }
 
 /// Returns `component version` for each release that the status or the history knows.
@@ -82,4 +100,29 @@ pub fn release_names(status: &Status, history: &[RolloutRecord]) -> BTreeMap<Rol
         names.insert(rollout.rollout, release_name(rollout));
     }
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::facts::Failure;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn voters_are_not_named_as_if_they_had_failed() {
+        let mut rollout = sample::rollout("web", 1);
+        rollout.votes[0].state = Some(VoteState::Failed(Failure::Unknown));
+        let [failed, voter] = [0, 1].map(|rank| rollout.votes[rank].node);
+        let record = RolloutRecord { stopped_by: vec![Stopper::Juror(voter)], ..RolloutRecord::of(&rollout) };
+        assert_eq!(
+            stoppers(&record, &Admitted::default()),
+            format!(" (machine {} failed; the stop was voted by {})", failed.short(), voter.short())
+        );
+    }
+
+    #[test]
+    fn a_rollbacks_sequence_is_left_out_of_a_sentence() {
+        assert_eq!(without_sequences("Née: \"rollback to sequence 3: slow\"."), "Née: \"a rollback: slow\".");
+    }
 }

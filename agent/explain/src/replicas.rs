@@ -148,6 +148,12 @@ pub fn describe_reported_machines(group: &GroupStatus, health: &FleetHealth, wor
 
 /// Describes a service with failover, as in `db on m1: m2 (ready), m3 (not ready)`.
 pub fn describe_standbys(group: &GroupStatus, wording: &Wording) -> Option<String> {
+    let owner = wording.names.name_or_id(&group.failover.as_ref()?.owner.node);
+    Some(format!("{} on {owner}: {}", name(group), list_standbys(group, wording)?))
+}
+
+/// Lists its standbys, and tells of its last takeover. Returns `None` without failover.
+pub fn list_standbys(group: &GroupStatus, wording: &Wording) -> Option<String> {
     let record = group.failover.as_ref().filter(|record| record.group == group.id)?;
     let mut standbys = Vec::new();
     for node in &record.standbys {
@@ -155,15 +161,7 @@ pub fn describe_standbys(group: &GroupStatus, wording: &Wording) -> Option<Strin
         standbys.push(format!("{} ({state})", wording.names.name_or_id(node)));
     }
     standbys.sort();
-    if standbys.is_empty() {
-        standbys.push("none".to_owned());
-    }
-    let mut text = format!(
-        "{} on {}: {}",
-        name(group),
-        wording.names.name_or_id(&record.owner.node),
-        standbys.join(", ")
-    );
+    let mut text = if standbys.is_empty() { "none".to_owned() } else { standbys.join(", ") };
     if let Some(takeover) = record.takeover {
         let from = wording.names.name_or_id(&takeover.from);
         text += &format!(

@@ -285,7 +285,7 @@ impl Agent {
             audit_warning: self.reporting.audit().view().warning(),
             is_journal_failing: self.journal.is_failing(),
             link_notices: self.links.link.notices(),
-            copies: self.shared.copies.views(),
+            backup_unix_s: self.shared.backups.last_success(),
         }
     }
 }

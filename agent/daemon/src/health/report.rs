@@ -7,7 +7,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::{Notice, Route};
 use groundswell_api::output::without_output;
 use groundswell_api::reports::{
-    ComponentReport, Figures, MachineReport, MachineResources, Period, TroubleKind,
+    ComponentReport, Figures, MachineReport, MachineResources, Period, StateReport, TroubleKind,
 };
 use groundswell_explain::rules::without_data;
 use groundswell_protocol::bounds::FULL_MESH_MAX;
@@ -36,7 +36,7 @@ pub(crate) struct MachineDetails {
     pub(crate) audit_warning: Option<String>,
     pub(crate) is_journal_failing: bool,
     pub(crate) link_notices: Vec<Notice>,
-    pub(crate) copies: Vec<CopyView>,
+    pub(crate) backup_unix_s: Option<u64>,
 }
 
 pub(super) fn machine_report(
@@ -44,6 +44,10 @@ pub(super) fn machine_report(
     observation: Observation,
     details: MachineDetails,
 ) -> MachineReport {
+    let mut copies = observation.copies.views;
+    for copy in &mut copies {
+        copy.remove_output();
+    }
     let components = observation.components.iter();
     MachineReport {
         node: observation.node,
@@ -53,7 +57,12 @@ pub(super) fn machine_report(
         components: components
             .filter_map(|observed| component_report(own, observed, observation.running_s))
             .collect(),
-        warnings: warnings(&observation.maintenance, &details),
+        warnings: warnings(&observation.maintenance, &details, &copies),
+        state: Some(StateReport {
+            copies,
+            sends_backups: observation.copies.sends_backups,
+            backup_unix_s: details.backup_unix_s,
+        }),
         routes: details.routes,
         receivers: details.receivers,
         schedules: observation.schedules,
@@ -115,7 +124,7 @@ fn recent_traffic(chart: &Chart, running_s: u64) -> Vec<Figures> {
 }
 
 /// Words what is amiss on this machine without being a trouble.
-fn warnings(maintenance: &MaintenanceView, details: &MachineDetails) -> Vec<String> {
+fn warnings(maintenance: &MaintenanceView, details: &MachineDetails, copies: &[CopyView]) -> Vec<String> {
     let mut warnings = Vec::from_iter(details.audit_warning.clone());
     if details.is_journal_failing {
         warnings.push("its journal cannot be written, so it signs nothing: check its disk".to_owned());
@@ -137,15 +146,11 @@ fn warnings(maintenance: &MaintenanceView, details: &MachineDetails) -> Vec<Stri
             ));
         }
     }
-    for copy in &details.copies {
+    for copy in copies {
         if copy.is_failing
             && let Some(problem) = &copy.problem
         {
-            warnings.push(format!(
-                "the state of {} is not copied: {}",
-                copy.component,
-                without_output(problem)
-            ));
+            warnings.push(format!("the state of {} is not copied: {problem}", copy.component));
         }
     }
     warnings

@@ -19,6 +19,7 @@ use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::MAIN_PROCESS;
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
@@ -87,6 +88,16 @@ impl Installation<'_> {
     /// Returns what the machine says of the component's state.
     pub fn note(&self) -> &str {
         self.report.map_or("as it last told", |report| &report.note)
+    }
+
+    /// Returns the name that means it alone. That of a main process would also mean the application's other processes.
+    pub fn own_name(&self, agent: &AgentStatus) -> String {
+        let mut neighbours =
+            agent.health.report_of(&self.node()).into_iter().flat_map(|machine| &machine.components);
+        if neighbours.any(|report| report.traits.application.as_ref() == Some(self.component)) {
+            return format!("{}-{MAIN_PROCESS}", self.component);
+        }
+        self.component.to_string()
     }
 
     pub fn figures(&self) -> Figures {

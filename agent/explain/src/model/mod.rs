@@ -9,12 +9,14 @@
 //! | [`releases`] | the signed releases that say what belongs to an application |
 //! | [`members`] | who is heard and linked, and what each runs |
 //! | [`rollouts`] | their order, and those that are stopped or blocked |
+//! | [`state`] | what each machine's death would lose: copies, standbys and the backup |
 //! | [`waves`] | how far each machine of a rollout has got |
 
 pub mod applications;
 pub mod members;
 pub mod releases;
 pub mod rollouts;
+pub mod state;
 #[cfg(test)]
 mod tests;
 pub mod waves;
@@ -26,20 +28,24 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, MachineReport, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_application::{Fleet, main_process_named};
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::{BehindStatus, Status};
+use groundswell_protocol::node::status::{BehindStatus, Status, VoteStatus};
 use groundswell_protocol::trust::census::Enrolment;
 
 use self::applications::{ApplicationRow, Applications};
 use self::releases::{Accessories, Releases};
+use self::state::StateRow;
 use crate::health::attention::{self, Item};
 use crate::health::components::{self, Installation, Row, Standing};
 use crate::health::last_lines::{Source, Writer};
-use crate::health::member;
+use crate::health::{environment_of, member};
 use crate::older_agents::{self, OlderAgents};
 use crate::past::release_names;
 use crate::{Wording, behind, environments};
+
+/// Of how many machines a failed rollout shows the output.
+const FAILURES_READ: usize = 2;
 
 /// A fleet's health, as one agent sees it at one moment.
 pub struct FleetModel<'a> {
@@ -53,6 +59,7 @@ pub struct FleetModel<'a> {
     /// The rows are summed up when first asked for, since most web pages show none.
     rows: OnceCell<Vec<Row>>,
     applications: OnceCell<Applications>,
+    state: OnceCell<Vec<StateRow>>,
     /// The applications as they are signed. It is empty until [`Self::with_releases`].
     signed: Fleet,
 }
@@ -71,7 +78,25 @@ pub struct ComponentDetail<'a> {
     pub report: Option<&'a ComponentReport>,
 }
 
-impl ComponentDetail<'_> {
+impl<'a> ComponentDetail<'a> {
+    /// Returns the environments that it is in, by name.
+    pub fn environments(&self) -> BTreeSet<&'a str> {
+        self.rows.iter().map(|row| row.environment.as_str()).collect()
+    }
+
+    /// Whether all is well with it in that environment.
+    pub fn is_well_in(&self, environment: &str) -> bool {
+        let mut rows = self.rows.iter().filter(|row| row.environment == environment);
+        let mut applications = self.applications.iter().filter(|row| row.environment == environment);
+        rows.all(|row| row.is_well()) && applications.all(|row| row.is_well())
+    }
+
+    /// Returns the `wanted` environment if it is in that. Otherwise one with a problem comes first, and then production.
+    pub fn choose_environment(&self, wanted: Option<&str>) -> Option<&'a str> {
+        let rank = |name: &&str| (Some(*name) != wanted, self.is_well_in(name), !name.starts_with("prod"));
+        self.environments().into_iter().min_by_key(rank)
+    }
+
     pub fn has_several_processes(&self) -> bool {
         self.rows.windows(2).any(|pair| pair[0].component != pair[1].component)
     }
@@ -115,6 +140,7 @@ impl<'a> FleetModel<'a> {
             installations,
             rows: OnceCell::new(),
             applications: OnceCell::new(),
+            state: OnceCell::new(),
             signed: Fleet::default(),
         }
     }
@@ -125,12 +151,18 @@ impl<'a> FleetModel<'a> {
             signed: releases.model(&self.agent.node),
             rows: OnceCell::new(),
             applications: OnceCell::new(),
+            state: OnceCell::new(),
             ..self
         }
     }
 
     pub fn applications(&self) -> &Applications {
         self.applications.get_or_init(|| Applications::of(self))
+    }
+
+    /// Returns a row for each component with state on each of its machines. What would lose most comes first.
+    pub fn state(&self) -> &[StateRow] {
+        self.state.get_or_init(|| state::rows(self))
     }
 
     /// Returns a row for each component and environment. Those that lack ready machines come first.
@@ -161,6 +193,60 @@ impl<'a> FleetModel<'a> {
             return Some(self.detail(application, &BTreeSet::from([application])));
         }
         None
+    }
+
+    /// Returns the output that explains a release's first failures. A machine keeps only that of its latest failure.
+    pub fn sources_of_failure(&self, rollout: RolloutId) -> Vec<Source> {
+        let tracked = self.agent.node.rollouts.iter();
+        let tracked = tracked.map(|other| (other.rollout, &other.component, other.order, &other.votes));
+        let recorded =
+            self.history.iter().map(|other| (other.rollout, &other.component, other.order, &other.votes));
+        let known = tracked.chain(recorded);
+        let Some((_, component, order, votes)) = known.clone().find(|(id, ..)| *id == rollout) else {
+            return Vec::new();
+        };
+
+        let has_failed = |vote: &&VoteStatus| matches!(vote.state, Some(VoteState::Failed(_)));
+        let later = known.filter(|(_, other, other_order, _)| *other == component && *other_order > order);
+        let failed_again: BTreeSet<NodeId> =
+            later.flat_map(|(.., votes)| votes).filter(has_failed).map(|vote| vote.node).collect();
+        let failures = votes.iter().filter(has_failed).filter(|vote| !failed_again.contains(&vote.node));
+        let source = |vote: &VoteStatus| Source {
+            component: component.clone(),
+            node: vote.node,
+            writer: Writer::FailedVersion,
+        };
+        failures.take(FAILURES_READ).map(source).collect()
+    }
+
+    /// Keeps what is in one environment.
+    pub fn within<'b>(&'b self, mut detail: ComponentDetail<'b>, environment: &str) -> ComponentDetail<'b> {
+        detail.attention.retain(|item| self.is_in_environment(item, environment));
+        detail.applications.retain(|application| application.environment == environment);
+        detail.rows.retain(|row| row.environment == environment);
+        detail
+            .installations
+            .retain(|installation| components::environment_of(self.agent, installation) == environment);
+        if let Some(named) = detail.report {
+            let mut reports = detail.installations.iter().filter_map(|installation| installation.report);
+            detail.report = reports.find(|report| report.component == named.component);
+        }
+        detail
+    }
+
+    /// Whether a trouble is in the environment of a row, which is empty if it may be in several.
+    pub fn is_in_environment(&self, item: &Item, environment: &str) -> bool {
+        let status = &self.agent.node;
+        if environment.is_empty() {
+            return true;
+        }
+        if !item.machines.is_empty() {
+            return item.machines.iter().any(|node| environment_of(status, node) == environment);
+        }
+        match status.rollouts.iter().find(|rollout| Some(rollout.rollout) == item.rollout) {
+            Some(rollout) => environments::includes(&rollout.select, environment),
+            None => item.environment.is_empty() || item.environment == environment,
+        }
     }
 
     fn is_known(&self, name: &str) -> bool {

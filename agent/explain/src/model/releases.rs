@@ -52,6 +52,11 @@ pub fn stage_of(rollout: &RolloutStatus) -> Stage {
     }
 }
 
+/// Whether a component of settings holds variables or a certificate. No page may show its files.
+pub fn is_accessory(settings: &ComponentName) -> bool {
+    matches!(Role::of(settings, ComponentKind::Config, None), Role::VariablesOf(_) | Role::Certificate)
+}
+
 /// The components that hold variables or a certificate. Lists leave them out while all is well with them.
 #[derive(Clone, Debug, Default)]
 pub struct Accessories<'a>(BTreeMap<&'a ComponentName, Role>);

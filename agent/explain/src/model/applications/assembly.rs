@@ -14,6 +14,7 @@ use crate::health::environment_of;
 use crate::hosts::{self, Condition, HostRow};
 use crate::model::FleetModel;
 use crate::model::releases::Accessories;
+use crate::model::state::{Backup, StateRow};
 use crate::schedules::{self, ScheduleRow};
 
 impl Applications {
@@ -23,6 +24,7 @@ impl Applications {
             accessories: Accessories::of(&fleet.agent.node),
             hosts: hosts::rows(fleet.agent, fleet.wording),
             schedules: schedules::rows(fleet.agent, fleet.wording),
+            backup_text: Backup::of(fleet.agent).describe(fleet.wording),
         };
         let mut rows: Vec<_> =
             assembly.process_groups().into_iter().map(|group| assembly.application(group)).collect();
@@ -59,6 +61,7 @@ struct Assembly<'a> {
     accessories: Accessories<'a>,
     hosts: Vec<HostRow>,
     schedules: Vec<ScheduleRow>,
+    backup_text: String,
 }
 
 impl Assembly<'_> {
@@ -90,6 +93,8 @@ impl Assembly<'_> {
             }),
             certificates: self.certificates_of(&hosts, &environment),
             state: with_state.map(|process| process.component.clone()).collect(),
+            copies: processes.iter().flat_map(|process| self.copies_of(process)).collect(),
+            backup_text: self.backup_text.clone(),
             schedules: processes.iter().flat_map(|process| self.schedules_of(process)).collect(),
             problems: Vec::new(),
             name,
@@ -115,6 +120,13 @@ impl Assembly<'_> {
 
     fn has_state(&self, process: &Row) -> bool {
         self.releases_of(process).iter().any(|release| release.definition.state.is_some())
+    }
+
+    fn copies_of(&self, process: &Row) -> Vec<StateRow> {
+        let rows = self.fleet.state().iter();
+        rows.filter(|row| row.component == process.component && row.row_environment == process.environment)
+            .cloned()
+            .collect()
     }
 
     fn settings_of(&self, process: &Row) -> Vec<ComponentName> {
@@ -226,17 +238,6 @@ impl Assembly<'_> {
     fn items_of(&self, row: &Row) -> Vec<&Item> {
         let items =
             self.fleet.attention.iter().filter(|item| item.component.as_ref() == Some(&row.component));
-        items.filter(|item| self.is_in_environment_of(item, row)).collect()
-    }
-
-    fn is_in_environment_of(&self, item: &Item, row: &Row) -> bool {
-        let status = &self.fleet.agent.node;
-        if !item.machines.is_empty() {
-            return item.machines.iter().any(|node| covers(&row.environment, environment_of(status, node)));
-        }
-        match status.rollouts.iter().find(|rollout| Some(rollout.rollout) == item.rollout) {
-            Some(rollout) => rollout.select.overlaps(&row.audience()),
-            None => covers(&item.environment, &row.environment),
-        }
+        items.filter(|item| self.fleet.is_in_environment(item, &row.environment)).collect()
     }
 }

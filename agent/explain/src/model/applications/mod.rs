@@ -7,12 +7,15 @@ mod columns;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use groundswell_api::reports::Figures;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
 pub use self::columns::Column;
+use super::state::StateRow;
 use crate::Severity;
 use crate::health::addresses::ServiceAddress;
 use crate::health::components::Row;
@@ -56,6 +59,10 @@ pub struct ApplicationRow {
     pub certificates: Vec<Row>,
     /// The processes that have state.
     pub state: Vec<ComponentName>,
+    /// What each of their machines would lose.
+    pub copies: Vec<StateRow>,
+    #[serde(skip)]
+    backup_text: String,
     #[serde(skip)]
     pub hosts: Vec<HostRow>,
     #[serde(skip)]
@@ -67,6 +74,7 @@ pub struct Detail<'a> {
     pub label: &'static str,
     pub component: &'a ComponentName,
     pub text: String,
+    pub severity: Severity,
 }
 
 impl ApplicationRow {
@@ -128,16 +136,40 @@ impl ApplicationRow {
         ] {
             for row in rows {
                 let text = format!("version {}, ready on {}", row.describe_versions(), row.describe_ready());
-                details.push(Detail { label, component: &row.component, text });
+                details.push(Detail { label, component: &row.component, text, severity: Severity::Plain });
             }
         }
-        for component in &self.state {
-            details.push(Detail {
-                label: "state",
-                component,
-                text: format!("`swell snapshot list {component}` shows its snapshots"),
-            });
+        let mut with_state: BTreeSet<&ComponentName> = self.state.iter().collect();
+        with_state.extend(self.copies.iter().map(|row| &row.component));
+        for component in with_state {
+            details.extend(self.state_details(component));
         }
         details
+    }
+
+    /// Describes the machine that would lose most, since a component may have state on many.
+    fn state_details<'a>(&self, component: &'a ComponentName) -> Vec<Detail<'a>> {
+        let detail =
+            |label, text: &str, severity| Detail { label, component, text: text.to_owned(), severity };
+        let backup = detail("backup", &self.backup_text, Severity::Plain);
+        let mut rows = self.copies.iter().filter(|row| row.component == *component);
+        let Some(worst) = rows.next() else {
+            return vec![
+                detail("state", "no machine reports it, so its copies are not known", Severity::Warn),
+                backup,
+            ];
+        };
+
+        let loss = match rows.count() {
+            0 => worst.loss_text.clone(),
+            others => format!("{} (the worst of {} machines)", worst.loss_text, others + 1),
+        };
+        let standbys = worst.standbys_text.as_deref().unwrap_or("none, since it has no failover");
+        vec![
+            detail("state", &loss, worst.severity),
+            detail("copies", &worst.copies_text, Severity::Plain),
+            detail("standbys", standbys, Severity::Plain),
+            backup,
+        ]
     }
 }

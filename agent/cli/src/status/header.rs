@@ -5,6 +5,7 @@ use std::fmt::Write;
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
 use groundswell_explain::model::members::MemberCounts;
+use groundswell_operations::members::Machine;
 use groundswell_protocol::node::status::{Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_terminal::screen::Screen;
@@ -12,7 +13,6 @@ use groundswell_units::formatting::{bytes, count, when};
 
 use super::layout::Verbosity;
 use super::swarm;
-use crate::members::Machine;
 
 pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosity, screen: Screen) -> String {
     let mut text = fleet_line(&agent.node, wording.now, verbosity, screen);

@@ -14,12 +14,9 @@ use super::{devices, membership, swarm};
 pub(super) fn render(agent: &AgentStatus, wording: &Wording, most: usize, screen: Screen) -> String {
     let mut text = alarms(agent, wording, screen);
     text += &swarm::warnings(&agent.swarm, screen);
-    text += &crate::maintenance::problems(&agent.maintenance, wording.now, screen);
+    text += &groundswell_operations::maintenance::problems(&agent.maintenance, wording.now, screen);
     text += &devices::lines(agent, wording, most, screen);
     text += &wording.names.add_names(&membership::lines(agent, screen));
-    if let Some(sent) = agent.membership.backup_unix_s {
-        let _ = writeln!(text, "backup  last sent to S3 on {}", wording.date(sent));
-    }
     text += &transfers(agent, most, screen);
     paragraph(&text)
 }

@@ -1,14 +1,10 @@
-//! The lines of `swell status` about joining, guests and copies of state.
+//! The lines of `swell status` about joining and guests.
 
-use groundswell_api::calls::CopyView;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
-use groundswell_explain::environments;
-use groundswell_protocol::identity::NodeId;
+use groundswell_operations::members::{fingerprint, members_of};
 use groundswell_terminal::screen::Screen;
-use groundswell_units::formatting::{count, when};
-
-use crate::members::{fingerprint, members_of};
+use groundswell_units::formatting::count;
 
 /// Returns all that there is to say of a machine without the fleet's documents.
 pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {
@@ -42,8 +38,6 @@ pub(super) fn lines(agent: &AgentStatus, screen: Screen) -> String {
     if guests > 0 {
         lines.push(format!("guests  {guests} linked here"));
     }
-    let environment = environments::own_suffix(&agent.node);
-    lines.extend(view.copies.iter().map(|copy| copy_line(copy, &environment, agent.now_unix_ms, screen)));
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
@@ -67,28 +61,4 @@ fn join_lines(join: &JoinView, agent: &AgentStatus, screen: Screen) -> Vec<Strin
         lines.push(format!("peer    {}", screen.warn(why)));
     }
     lines
-}
-
-fn copy_line(copy: &CopyView, environment: &str, now_unix_ms: u64, screen: Screen) -> String {
-    let mut parts = Vec::new();
-    if let Some(unix_ms) = copy.unix_ms
-        && !copy.holders.is_empty()
-    {
-        let holders: Vec<String> = copy.holders.iter().map(NodeId::short).collect();
-        let time = when(unix_ms / 1_000, now_unix_ms / 1_000);
-        parts.push(format!("state of {time} on {}", holders.join(", ")));
-    }
-    if let Some(unix_ms) = copy.history_since_unix_ms {
-        parts.push(format!("history back to {}", when(unix_ms / 1_000, now_unix_ms / 1_000)));
-    }
-    if let Some(why) = &copy.problem {
-        parts.push(screen.warn(why));
-    }
-    if let Some(lacks) = &copy.lacks {
-        parts.push(screen.warn(&format!("they lack {lacks}")));
-    }
-    if parts.is_empty() {
-        parts.push("none yet".to_owned());
-    }
-    format!("copies  {}{environment}: {}", copy.component, parts.join("; "))
 }

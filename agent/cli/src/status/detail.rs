@@ -9,6 +9,9 @@ use groundswell_explain::health::components::{Figure, Installation, coverage};
 use groundswell_explain::health::operation::Verb;
 use groundswell_explain::health::resources;
 use groundswell_explain::model::{ComponentDetail, FleetModel, MachineDetail};
+use groundswell_operations::context::Context;
+use groundswell_operations::orders::{find_member, no_such_component};
+use groundswell_operations::status::rollouts::rollout_line;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
@@ -17,22 +20,20 @@ use serde_json::json;
 
 use super::health::{add_items, fetch_last_lines, render_rows};
 use super::layout::Verbosity;
-use super::rollouts::rollout_line;
 use super::sheet::{Rank, Sheet};
-use crate::context::Context;
-use crate::orders::{find_member, no_such_component};
 
 pub(super) fn of_component_or_machine(
     name: &str,
     fleet: &FleetModel<'_>,
     verbosity: Verbosity,
     context: &Context,
+    screen: Screen,
 ) -> Result<CommandOutput, Problem> {
     let name = name.trim().to_lowercase();
     if let Some(component) = fleet.component(&name) {
-        return Ok(of_component(&name, &component, fleet, verbosity, context));
+        return Ok(of_component(&name, &component, fleet, verbosity, context, screen));
     }
-    match of_machine(&name, fleet, verbosity, context) {
+    match of_machine(&name, fleet, verbosity, context, screen) {
         Err(error) if error.kind == ProblemKind::NotFound => Err(Problem::not_found(
             format!("no component or machine is {name:?}"),
             format!("as machines {}", error.why),
@@ -48,10 +49,10 @@ fn of_component(
     fleet: &FleetModel<'_>,
     verbosity: Verbosity,
     context: &Context,
+    screen: Screen,
 ) -> CommandOutput {
-    let screen = context.screen;
     let ComponentDetail { attention, applications, rows, installations, report } = component;
-    let mut sheet = sheet_with_items(attention, fleet, verbosity, context);
+    let mut sheet = sheet_with_items(attention, fleet, verbosity, context, screen);
     for rollout in &fleet.agent.node.rollouts {
         let is_its_own =
             rollout.component.as_str() == name || rows.iter().any(|row| row.component == rollout.component);
@@ -108,12 +109,12 @@ pub(super) fn of_machine(
     fleet: &FleetModel<'_>,
     verbosity: Verbosity,
     context: &Context,
+    screen: Screen,
 ) -> Result<CommandOutput, Problem> {
-    let screen = context.screen;
     let machine = find_member(name, &fleet.agent.node, context)?;
     let MachineDetail { attention, labels, installations, report } = fleet.machine(machine.node);
 
-    let mut sheet = sheet_with_items(&attention, fleet, verbosity, context);
+    let mut sheet = sheet_with_items(&attention, fleet, verbosity, context, screen);
     let labels: String = labels.iter().map(|(key, value)| format!("   {key} {value}")).collect();
     let mut text = format!("machine {}{}\n", screen.strong(&machine.with_id()), literal(&labels));
     match report {
@@ -169,9 +170,10 @@ fn sheet_with_items(
     fleet: &FleetModel<'_>,
     verbosity: Verbosity,
     context: &Context,
+    screen: Screen,
 ) -> Sheet {
-    let last_lines = fetch_last_lines(items.iter().copied(), fleet.agent, context);
-    let mut sheet = Sheet::for_stdout(verbosity, context.screen);
+    let last_lines = fetch_last_lines(items.iter().copied(), fleet.agent, context, screen);
+    let mut sheet = Sheet::for_stdout(verbosity, screen);
     add_items(&mut sheet, items.iter().copied(), fleet, &last_lines);
     sheet
 }

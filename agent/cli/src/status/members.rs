@@ -6,26 +6,15 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_explain::behind::describe;
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::members::{LastHeard, MemberRow, Members};
-use groundswell_explain::past::release_names;
+use groundswell_operations::members::Machine;
 use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{literal, span, truncated_list};
 
 use super::layout::{ENVIRONMENT, MEMBERS_SHOWN, Table, Verbosity, more_line, paragraph, split_shown};
-use crate::members::Machine;
 
 /// How many releases a member's row names without `--all`.
 const RUNS_SHOWN: usize = 4;
-
-/// Whether a member runs a release that only the history can name, as a pinned one may.
-pub(super) fn needs_history(status: &Status) -> bool {
-    let names = release_names(status, &[]);
-    status
-        .members
-        .iter()
-        .flat_map(|member| &member.installed)
-        .any(|installed| !names.contains_key(&installed.rollout))
-}
 
 /// Lists the machines that lack a release, but do not need attention yet or lack it on purpose.
 pub(super) fn behind(fleet: &FleetModel<'_>, most: usize, screen: Screen) -> String {
@@ -116,21 +105,9 @@ fn with_lacking(runs: &str, lacking: &[&BehindStatus], most: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_api::rollouts::RolloutRecord;
-    use groundswell_protocol::facts::BeaconInstalled;
     use groundswell_release::sample;
 
     use super::*;
-
-    #[test]
-    fn a_release_that_is_no_longer_tracked_is_named_from_the_history() {
-        let old = sample::rollout("db", 4);
-        let mut status = sample::status(Vec::new());
-        assert!(!needs_history(&status));
-        status.members[0].installed = vec![BeaconInstalled { rollout: old.rollout, healthy: true }];
-        assert!(needs_history(&status));
-        assert_eq!(release_names(&status, &[RolloutRecord::of(&old)])[&old.rollout], "db 1.4.0");
-    }
 
     #[test]
     fn the_mark_of_being_behind_names_its_component() {

@@ -3,10 +3,12 @@
 use std::fmt::Write;
 
 use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
-use groundswell_api::messages::{AgentStatus, WrittenView};
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::last_lines::{LastLines, Source, Writer};
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::{describe_error, environments};
+use groundswell_operations::component_notes::notes_under;
+use groundswell_operations::status::describe_written_files;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::SlotRecord;
 use groundswell_protocol::node::status::{ComponentStatus, Status};
@@ -15,7 +17,6 @@ use groundswell_units::formatting::literal;
 
 use super::conditions;
 use super::layout::{Verbosity, paragraph};
-use crate::component_notes::notes_under;
 
 pub(super) fn render(
     fleet: &FleetModel<'_>,
@@ -136,24 +137,4 @@ fn service_warnings(agent: &AgentStatus, screen: Screen) -> String {
         let _ = writeln!(text, "writes  {}", screen.warn(&describe_written_files(written, &agent.node)));
     }
     text
-}
-
-/// What a program wrote into the folder of its version, and what to do instead.
-pub fn describe_written_files(written: &WrittenView, node: &Status) -> String {
-    let local = node.components.iter().find(|component| component.component == written.component);
-    let version = match local.and_then(|component| component.installed.active.as_ref()) {
-        Some(slot) if slot.tree == written.tree => slot.version.clone(),
-        _ => written.tree.short(),
-    };
-    let more = match written.count.saturating_sub(written.paths.len() as u64) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    format!(
-        "{} {version} writes into its version's directory: {}{more}. The next version begins without that: the \
-         definition needs [state], and the program must keep it in $STATE_DIRECTORY, or in `project_folders` or \
-         `project_files`. If something else has changed them, `swell deploy --force` repairs them",
-        written.component,
-        written.paths.join(", ")
-    )
 }

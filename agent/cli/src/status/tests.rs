@@ -1,6 +1,5 @@
 //! Tests single parts of `swell status` on made-up statuses.
 
-use groundswell_api::messages::WrittenView;
 use groundswell_api::messages::{BackgroundLimitView, FetchChoiceView};
 use groundswell_api::messages::{FetchMethod, SwarmView};
 use groundswell_explain::Wording;
@@ -17,11 +16,11 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::sample;
 use groundswell_terminal::screen::Screen;
 
-use super::components::{describe_written_files, errors};
+use super::components::errors;
 use super::header::guarantee;
 use super::layout::{ITEMS_SHOWN, Verbosity};
 use super::sheet::Sheet;
-use super::{render, rollouts, swarm};
+use super::{live_rollouts, render, swarm};
 
 #[test]
 fn budgets_show_the_remainder_or_the_overrun() {
@@ -47,22 +46,6 @@ fn budgets_show_the_remainder_or_the_overrun() {
              because nobody else could be asked for them",
         ]
     );
-}
-
-#[test]
-fn files_written_into_the_version_folder_are_listed_with_advice() {
-    let mut node = sample::status(Vec::new());
-    node.components = vec![sample::component("web", "1.0")];
-    let active = node.components[0].installed.active.clone().expect("a version runs");
-    let paths = ["data.db", "uploads"].map(str::to_owned).to_vec();
-    let component = node.components[0].component.clone();
-    let written = WrittenView { component, tree: active.tree, paths, count: 5 };
-    let text = describe_written_files(&written, &node);
-    let start = format!("{} {} writes into", written.component, active.version);
-    assert!(text.starts_with(&start), "{text}");
-    assert!(text.contains("data.db, uploads and 3 more") && text.contains("STATE_DIRECTORY"), "{text}");
-    node.components.clear();
-    assert!(describe_written_files(&written, &node).contains(&active.tree.short()));
 }
 
 #[test]
@@ -110,7 +93,7 @@ fn of_a_hundred_rollouts_those_in_trouble_are_shown() {
     let names = || (0..100).map(|number| format!("c{number:02}"));
     let mut status = sample::status(names().map(|name| sample::rollout(&name, 1)).collect());
     status.rollouts[90].hold = Hold::Failures;
-    let text = rollouts::render(&status, &Wording::sample(), ITEMS_SHOWN, Screen::new(true));
+    let text = live_rollouts::render(&status, &Wording::sample(), ITEMS_SHOWN, Screen::new(true));
     let lines: Vec<&str> = text.trim().lines().collect();
     assert!(
         lines[0].contains("c90") && lines[ITEMS_SHOWN].starts_with("and 88 more (88 × nothing"),
@@ -168,6 +151,7 @@ fn lines_on_this_machine_name_its_environment_if_there_are_several() {
     let view = serde_json::json!({
         "component": "blog", "state": "empty", "note": "it was removed", "ports": [], "preview_ports": [], "instances": [],
     });
+    add_component(&mut agent, "db");
     agent.membership.copies.push(serde_json::from_value(copy).unwrap());
     agent.components.push(serde_json::from_value(view).unwrap());
     for (other, suffix) in [("live", ""), ("staging", " (live)")] {

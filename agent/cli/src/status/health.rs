@@ -7,13 +7,13 @@ use groundswell_explain::health::components::{Row, coverage};
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::silences;
 use groundswell_explain::model::FleetModel;
+use groundswell_operations::context::Context;
+use groundswell_operations::status;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::literal;
 
 use super::layout::{ENVIRONMENT, Table, Verbosity};
 use super::sheet::{Rank, Sheet};
-use crate::context::Context;
-use crate::last_lines::{LineReader, ready_keys};
 
 const TOPIC: &str = "troubles";
 /// So many troubles are explained before anything else gets room.
@@ -27,24 +27,13 @@ pub(super) fn fetch_last_lines<'a>(
     items: impl Iterator<Item = &'a Item>,
     agent: &AgentStatus,
     context: &Context,
+    screen: Screen,
 ) -> LastLines {
     // JSON is polled, and passed on to those who may not read logs.
-    if context.screen.json {
+    if screen.json {
         return LastLines::new();
     }
-    let Ok(daemon) = context.daemon() else { return LastLines::new() };
-    let sources: Vec<Source> = items.filter_map(|item| Source::of(item, agent)).collect();
-
-    let status = &agent.node;
-    let mut keys = Vec::new();
-    let needs_keys = sources.iter().any(|source| source.node != status.node);
-    if needs_keys && context.check_fleet(status).is_ok() {
-        keys = ready_keys(context, context.given_passphrases().unwrap_or_default());
-    }
-    daemon.run(async |client| {
-        let reader = LineReader { client: client.clone(), keys, local: Some(status.node) };
-        reader.read(sources).await
-    })
+    status::last_lines(items.filter_map(|item| Source::of(item, agent)).collect(), &agent.node, context)
 }
 
 pub(super) fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use groundswell_api::calls::request;
 use groundswell_api::network::Route;
+use groundswell_operations::daemon::Daemon;
+use groundswell_operations::members::members_of;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -12,8 +14,6 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::layout::split_shown;
-use crate::daemon::Daemon;
-use crate::members::members_of;
 
 #[derive(Serialize)]
 struct MemberLinks {
