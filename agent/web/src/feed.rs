@@ -162,27 +162,25 @@ impl Feed {
 
     async fn refresh(self: &Arc<Self>, cache: &mut Cache) {
         let began = Instant::now();
-        match self.fetch_snapshot(cache.latest.snapshot.as_deref()).await {
-            Ok(snapshot) => {
+        let client = self.client();
+        let answer =
+            tokio::time::timeout(ANSWER_WITHIN, Snapshot::after(&client, cache.latest.snapshot.as_deref()))
+                .await;
+        let problem = match answer {
+            Ok(Ok(snapshot)) => {
                 cache.stale_at = Some(Instant::now() + rest_after(&snapshot, began.elapsed()));
                 cache.latest = Latest { snapshot: Some(Arc::new(snapshot)), problem: None };
+                return;
             }
-            Err(problem) => {
-                cache.stale_at = Some(Instant::now() + REST_MIN);
-                cache.latest.problem = Some(problem);
-                let is_reconnecting = cache.reconnecting.as_ref().is_some_and(|task| !task.is_finished());
-                if !is_reconnecting && let Some(reconnect) = self.reconnect.clone() {
-                    cache.reconnecting = Some(tokio::spawn(Arc::clone(self).log_in_again(reconnect)));
-                }
-            }
-        }
-    }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("the agent has not answered for {} s", ANSWER_WITHIN.as_secs()),
+        };
 
-    async fn fetch_snapshot(&self, before: Option<&Snapshot>) -> Result<Snapshot, String> {
-        let client = self.client();
-        match tokio::time::timeout(ANSWER_WITHIN, Snapshot::after(&client, before)).await {
-            Ok(answer) => answer.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("the agent has not answered for {} s", ANSWER_WITHIN.as_secs())),
+        cache.stale_at = Some(Instant::now() + REST_MIN);
+        cache.latest.problem = Some(problem);
+        let is_reconnecting = cache.reconnecting.as_ref().is_some_and(|task| !task.is_finished());
+        if !is_reconnecting && let Some(reconnect) = self.reconnect.clone() {
+            cache.reconnecting = Some(tokio::spawn(Arc::clone(self).log_in_again(reconnect)));
         }
     }
 

@@ -1,11 +1,13 @@
 //! The table of applications, and the details of one.
 
+use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::applications::{ApplicationRow, Column};
 use groundswell_explain::{Severity, environments};
+use groundswell_protocol::trust::names::ComponentName;
 use maud::{Html, html};
 
-use super::attention::{address_list, figure_cell};
+use super::attention::{address_list, figure_cell, short_links};
 use super::parts::{ROWS, badge, capitalise, cell, sentence, titled_table};
 use super::{View, trends};
 
@@ -22,7 +24,7 @@ pub(super) fn table(view: &View<'_>, fleet: &FleetModel<'_>) -> Html {
 
 fn content(view: &View<'_>, row: &ApplicationRow, column: Column) -> Html {
     match column {
-        Column::Name => view.component_link(&row.name),
+        Column::Name => view.component_link(&row.name, &row.environment),
         Column::Ready => badge(row.least_ready().severity(), &column.text(row)),
         Column::Problems => html! { @for problem in &row.problems { (badge(Severity::Warn, problem)) " " } },
         Column::Address => address_list(row.addresses.get(..1).unwrap_or_default()),
@@ -32,21 +34,29 @@ fn content(view: &View<'_>, row: &ApplicationRow, column: Column) -> Html {
     }
 }
 
-/// Shows the addresses, variables, certificates and state of an application in each of its environments.
-pub(super) fn details(view: &View<'_>, rows: &[&ApplicationRow]) -> Html {
+/// Shows the addresses, variables, certificates and state of an application in one environment.
+pub(super) fn details(view: &View<'_>, row: &ApplicationRow, fleet: &FleetModel<'_>) -> Html {
     html! {
-        @for row in rows {
-            @let details = row.details();
-            @if !details.is_empty() || !row.addresses.is_empty() {
-                @if rows.len() > 1 { h2 { (Column::Environment.text(row)) } }
-                dl.facts {
-                    @if !row.addresses.is_empty() { dt { "Address" } dd { (address_list(&row.addresses)) } }
-                    @for detail in details {
-                        dt { (capitalise(detail.label)) }
-                        dd { (view.component_link(detail.component)) ": " (sentence(&detail.text)) }
-                    }
+        dl.facts {
+            @if !row.addresses.is_empty() { dt { "Address" } dd.links { (address_list(&row.addresses)) } }
+            @for detail in row.details() {
+                dt { (capitalise(detail.label)) }
+                dd.flagged[detail.severity != Severity::Plain] {
+                    @if *detail.component != row.name { (view.component_link(detail.component, &row.environment)) ": " }
+                    (sentence(&detail.text)) " "
+                    (short_links(view, &settings_rollback(row, detail.component, fleet)))
                 }
             }
         }
     }
+}
+
+fn settings_rollback(
+    row: &ApplicationRow,
+    component: &ComponentName,
+    fleet: &FleetModel<'_>,
+) -> Vec<Operation> {
+    let settings = row.settings.iter().filter(|settings| settings.component == *component);
+    let operations = settings.flat_map(|settings| settings.operations(fleet.rows()));
+    operations.filter(|operation| operation.verb == Verb::Rollback).collect()
 }

@@ -1,12 +1,12 @@
 //! What needs attention, the tables of components, and the buttons beside both.
 
 use groundswell_api::reports::Figures;
+use groundswell_explain::Severity;
 use groundswell_explain::health::addresses::ServiceAddress;
 use groundswell_explain::health::attention::{FactKind, Item};
 use groundswell_explain::health::components::{Figure, Installation, Row, Standing, has_errors, has_process};
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
-use groundswell_explain::{Severity, environments};
 use maud::{Html, html};
 
 use super::parts::{ROWS, badge, capitalise, cell, css_class, sentence, table};
@@ -18,9 +18,8 @@ const MACHINES_LINKED: usize = 8;
 fn href(operation: &Operation) -> String {
     let Operation { verb, component, machines, environment, value } = operation;
     if *verb == Verb::Logs {
-        let ring = Some(environment.clone()).filter(|ring| !ring.is_empty());
         let machine = if machines == "all" { String::new() } else { machines.clone() };
-        return Address { machine, ring, ..Address::named(component) }.href("logs");
+        return Address { machine, ..Address::within(component, environment) }.href("logs");
     }
     let verb = format!("{verb:?}").to_lowercase();
     let fields = [
@@ -43,19 +42,33 @@ pub(super) fn buttons(view: &View<'_>, operations: &[Operation]) -> Html {
     }
 }
 
-/// Returns a link of one word for each operation, for a table whose row says what they are about.
-fn short_links(view: &View<'_>, operations: &[Operation]) -> Html {
-    let word = |operation: &Operation| {
-        if operation.verb == Verb::Task {
-            format!("Task {}", operation.value)
-        } else {
-            format!("{:?}", operation.verb)
+fn short_label(operation: &Operation) -> String {
+    match operation.verb {
+        Verb::Task => format!("Task {}", operation.value),
+        Verb::Rollback => "Roll back".to_owned(),
+        verb => format!("{verb:?}"),
+    }
+}
+
+/// Returns a button of a word or two for each operation, under a heading that says what they are about.
+pub(super) fn short_buttons(view: &View<'_>, operations: &[Operation]) -> Html {
+    html! {
+        @if view.mode == Mode::Admin && !operations.is_empty() {
+            p.actions {
+                @for operation in operations {
+                    a.button href=(href(operation)) title=(operation.label()) { (short_label(operation)) }
+                }
+            }
         }
-    };
+    }
+}
+
+/// Returns a link of a word or two for each operation, in a row that says what they are about.
+pub(super) fn short_links(view: &View<'_>, operations: &[Operation]) -> Html {
     html! {
         @if view.mode == Mode::Admin {
             @for operation in operations {
-                a.operation href=(href(operation)) aria-label=(operation.label()) { (word(operation)) } " "
+                a.operation href=(href(operation)) aria-label=(operation.label()) { (short_label(operation)) } " "
             }
         }
     }
@@ -100,7 +113,7 @@ fn card(view: &View<'_>, item: &Item, last_lines: &LastLines) -> Html {
                     dt { "See" }
                     dd.links {
                         @if let Some(rollout) = item.rollout { (view.rollout_link(rollout, "the rollout")) }
-                        @if let Some(component) = &item.component { (view.component_link(component)) }
+                        @if let Some(component) = &item.component { (view.component_link(component, &item.environment)) }
                         @for node in linked { (view.machine_link(node)) }
                     }
                 }
@@ -138,26 +151,14 @@ pub(super) fn figure_cell(figure: Figure, figures: &Figures) -> Html {
 }
 
 pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>) -> Html {
-    let has_environments = environments::are_named(&view.snapshot.agent.node);
     let cells = |row: &Row| {
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure_cell(figure, &row.figures));
-        let name =
-            html! { span.process[row.application.is_some()] { (view.component_link(&row.component)) } };
+        let name = view.component_link(&row.component, &row.environment);
         let ready = badge(row.severity(), &row.describe_ready());
-        // A phone shows only the first columns.
-        let mut cells = vec![name, ready, errors];
-        if has_environments {
-            cells.push(cell(&row.environment));
-        }
-        cells.extend([cell(row.describe_versions()), requests, latency, trends::small(&row.recent)]);
-        cells
+        [name, ready, cell(row.describe_versions()), requests, errors, latency, trends::small(&row.recent)]
     };
-    let mut headings = vec!["Component", "Ready", "Errors"];
-    if has_environments {
-        headings.push("Environment");
-    }
-    headings.extend(["Version", "Requests", "Latency p95", "Last 15 min"]);
-    table("Components", &headings, rows.take(ROWS * 2).map(cells))
+    let headings = ["Process", "Ready", "Version", "Requests", "Errors", "Latency p95", "Last 15 min"];
+    table("Processes", &headings, rows.take(ROWS * 2).map(cells))
 }
 
 /// Returns a table whose first column has `heading` and is filled by `name`.
@@ -202,7 +203,11 @@ fn installation_row(view: &View<'_>, name: Html, installation: &Installation<'_>
         cells.push(figure_cell(figure, &installation.figures()));
     }
     if view.mode == Mode::Admin {
-        cells.push(short_links(view, &installation.operations(view.wording)));
+        let mut operations = installation.operations(view.wording);
+        for operation in operations.iter_mut().filter(|operation| operation.verb == Verb::Restart) {
+            operation.component = installation.own_name(&view.snapshot.agent);
+        }
+        cells.push(short_links(view, &operations));
     }
     cells
 }

@@ -1,4 +1,5 @@
-//! One component or application: its processes, machines and versions, its last lines, its figures over time, its settings and its history.
+//! One application or component in one environment: its processes, state and machines, its last lines, its figures over
+//! time, its settings and its history.
 
 use std::cmp::Reverse;
 
@@ -6,27 +7,52 @@ use groundswell_api::reports::{Figures, Period};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::settings::SettingsView;
 use groundswell_explain::health::components::Installation;
-use groundswell_explain::health::last_lines::{LastLines, Source};
-use groundswell_explain::health::operation::{Operation, Verb};
+use groundswell_explain::health::environment_of;
+use groundswell_explain::health::last_lines::LastLines;
+use groundswell_explain::health::operation::Operation;
 use groundswell_explain::health::resources::correct_time;
-use groundswell_explain::model::applications::ApplicationRow;
+use groundswell_explain::model::releases::is_accessory;
 use groundswell_explain::model::{ComponentDetail, FleetModel};
 use groundswell_explain::{Severity, environments, replicas, stops};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::rollback::without_sequence;
 use maud::{Html, html};
 
-use super::attention::{buttons, installation_table, items, printed, row_table};
-use super::parts::{cell, ending_badge, notice, pager, sentence, shown, titled_table};
+use super::attention::{installation_table, items, printed, row_table, short_buttons};
+use super::parts::{badge, cell, ending_badge, notice, pager, sentence, shown, table, tabs, titled_table};
 use super::trends::{self, Mark};
 use super::{Address, Details, Mode, Sections, View};
 
-const RELEASES_SHOWN: usize = 10;
-const MARKS_MAX: usize = 12;
+const MACHINES_SHOWN: usize = 6;
+const PROCESSES_PRINTED: usize = 2;
+const LINES_PRINTED: usize = 5;
+const RELEASES_SHOWN: usize = 4;
+const MARKS_MAX: usize = 6;
 const ENTRIES_SHOWN: usize = 40;
 const FILES_SHOWN: usize = 12;
 const FILE_BYTES_SHOWN: usize = 16 << 10;
+
+/// What the page is about.
+struct Subject<'a> {
+    view: &'a View<'a>,
+    address: &'a Address,
+    name: ComponentName,
+    /// It is empty for replicas that may be in several, and for what is installed nowhere.
+    environment: &'a str,
+    component: ComponentDetail<'a>,
+}
+
+impl Subject<'_> {
+    fn has_machine(&self, node: &NodeId) -> bool {
+        self.environment.is_empty()
+            || environment_of(&self.view.snapshot.agent.node, node) == self.environment
+    }
+
+    fn is_within(&self, audience: &Select) -> bool {
+        environments::includes(audience, self.environment)
+    }
+}
 
 pub(super) fn sections(
     view: &View<'_>,
@@ -34,107 +60,146 @@ pub(super) fn sections(
     fleet: &FleetModel<'_>,
     details: &Details,
 ) -> Option<(String, Sections)> {
-    let agent = &view.snapshot.agent;
     let name = address.component()?;
-    let component = fleet.component(name.as_str())?;
-    let has_several = component.has_several_processes();
-    let sources = component.sources();
-    let ComponentDetail { attention, applications, rows, installations, report } = component;
-    let settings = report.map_or(&[][..], |report| &report.traits.settings);
-    // A command that names an application reaches all its processes.
-    let own_rows = rows.iter().filter(|row| row.component == name);
-    let mut operations: Vec<Operation> = own_rows.flat_map(|row| row.operations(fleet.rows())).collect();
-    operations.extend(settings_rollbacks(&applications, fleet));
-    let groups = agent.node.placement.groups.iter().filter(|group| group.component == name);
+    let everywhere = fleet.component(name.as_str())?;
+    let environment = address.ring.as_deref().unwrap_or_default();
+    let choice = environment_tabs(&name, environment, &everywhere);
+    let subject =
+        Subject { view, address, name, environment, component: fleet.within(everywhere, environment) };
 
-    let summary = html! {
-        @if let Some(application) = report.and_then(|report| report.traits.application.as_ref()) {
-            p.soft { "A process of " (view.component_link(application)) "." }
+    let Subject { name, component, .. } = &subject;
+    let is_named = !environment.is_empty() && environments::are_named(&fleet.agent.node);
+    let title = if is_named { format!("{name} in {environment}") } else { name.to_string() };
+    // A command that names an application reaches all its processes.
+    let own_rows = component.rows.iter().filter(|row| row.component == *name);
+    let operations: Vec<Operation> = own_rows.flat_map(|row| row.operations(fleet.rows())).collect();
+    let heading = html! {
+        div.title { h1 { (title) } (short_buttons(view, &operations)) }
+        (choice)
+        @if let Some(application) = component.report.and_then(|report| report.traits.application.as_ref()) {
+            p.soft { "A process of " (view.component_link(application, environment)) "." }
         }
-        @if has_several { h2 { "Processes" } }
-        @if !rows.is_empty() { (row_table(view, rows.iter().copied())) }
-        @for group in groups {
+    };
+    let facts =
+        html! { @for row in &component.applications { (super::applications::details(view, row, fleet)) } };
+    let mut hosts = Vec::from_iter(component.applications.iter().flat_map(|row| &row.hosts));
+    hosts.retain(|host| component.rows.iter().any(|row| row.component == host.component));
+
+    let sections = vec![
+        ("heading", heading),
+        ("attention", items(view, component.attention.iter().copied(), &details.last_lines)),
+        ("summary-table", processes(&subject)),
+        ("details", facts),
+        ("machines", machines(&subject)),
+        ("charts", charts(&subject, details)),
+        ("output", output(&subject, &details.last_lines)),
+        ("hosts", super::hosts::table(hosts)),
+        ("schedules", super::schedules::table(view, name, environment)),
+        ("releases", releases(&subject)),
+        ("files", files(&subject, details)),
+        ("entries", history(&subject, details)),
+    ];
+    Some((title, sections))
+}
+
+fn environment_tabs(name: &ComponentName, shown: &str, component: &ComponentDetail<'_>) -> Html {
+    let environments = component.environments();
+    if environments.len() < 2 {
+        return html! {};
+    }
+    let tab = |environment: &str| {
+        let text = html! {
+            @if environment.is_empty() { "any environment" } @else { (environment) }
+            @if !component.is_well_in(environment) { " " (badge(Severity::Warn, "problem")) }
+        };
+        let address = Address { ring: Some(environment.to_owned()), ..Address::named(name) };
+        (address.href("component"), text, environment == shown)
+    };
+    tabs("Environment", environments.into_iter().map(tab))
+}
+
+fn processes(subject: &Subject<'_>) -> Html {
+    let Subject { view, name, component, .. } = subject;
+    let agent = &view.snapshot.agent;
+    let groups = agent.node.placement.groups.iter();
+    let groups = groups.filter(|group| group.component == *name && subject.is_within(&group.audience));
+    html! {
+        @if !component.rows.is_empty() { (row_table(view, component.rows.iter().copied())) }
+        @for group in groups.filter(|group| group.wanted != 1 || group.rules.min != group.rules.max) {
             p.soft {
                 "Replicas of " (replicas::name(group)) ": "
                 (replicas::describe_reported_machines(group, &agent.health, view.wording)) ". "
                 (replicas::describe_number(group))
             }
-            @if let Some(standbys) = replicas::describe_standbys(group, view.wording) {
-                p.soft { "Standbys for " (standbys) "." }
-            }
         }
-        (buttons(view, &operations))
-    };
-    let page = &installations[shown(address, installations.len())];
+    }
+}
+
+/// Shows the machines that fare worst, or all if the address has a first row.
+fn machines(subject: &Subject<'_>) -> Html {
+    let Subject { view, address, component, .. } = subject;
+    let has_several = component.has_several_processes();
     let place = |installation: &Installation<'_>| {
         html! {
             (view.machine_link(&installation.node()))
             @if has_several { " " span.soft { (installation.component.as_str()) } }
         }
     };
-    let machines = html! {
+    let total = component.installations.len();
+    let rows = if address.from.is_some() { shown(address, total) } else { 0..total.min(MACHINES_SHOWN) };
+    let all = Address { from: Some(0), ..Address::clone(address) };
+    html! {
         h2 { "Machines" }
-        (installation_table(view, "Machine", page, place))
-        (pager(view, address, "component", installations.len()))
-        @if let Some(rules) = report.and_then(|report| report.unwatched.as_ref()) {
+        (installation_table(view, "Machine", &component.installations[rows], place))
+        @if address.from.is_some() {
+            (pager(view, address, "component", total))
+        } @else if total > MACHINES_SHOWN {
+            p { span.soft { "Those that fare worst come first. " } (view.link(&all.href("component"), format!("Show all {total}"))) }
+        }
+        @if let Some(rules) = component.report.and_then(|report| report.unwatched.as_ref()) {
             (notice(Severity::Plain, &format!("Not watched: {rules}.")))
         }
-    };
-
-    let sections = vec![
-        ("heading", html! { h1 { (name.as_str()) } }),
-        ("attention", items(view, attention.into_iter(), &details.last_lines)),
-        ("details", super::applications::details(view, &applications)),
-        ("summary-table", summary),
-        ("output", output(view, &name, &sources, &details.last_lines)),
-        ("charts", charts(view, address, &name, settings, details)),
-        ("machines", machines),
-        ("hosts", super::hosts::table(view, |host| rows.iter().any(|row| row.component == host.component))),
-        ("schedules", super::schedules::table(view, &name)),
-        ("files", html! { @for (name, files) in &details.settings { (settings_files(name, files)) } }),
-        ("releases", releases(view, &name)),
-        ("entries", history(view, &name, details)),
-    ];
-    Some((name.to_string(), sections))
+    }
 }
 
-fn output(view: &View<'_>, name: &ComponentName, sources: &[Source], last_lines: &LastLines) -> Html {
+fn output(subject: &Subject<'_>, last_lines: &LastLines) -> Html {
+    let Subject { view, name, environment, component, .. } = subject;
+    let sources = component.sources();
     if view.mode < Mode::Admin || sources.is_empty() {
         return html! {};
     }
+    let read = sources.iter().filter_map(|source| last_lines.get_key_value(source));
     html! {
-        h2 { "Logs" }
-        @for source in sources {
-            @if let Some(lines) = last_lines.get(source) { (printed(view, source, lines)) }
+        div.title {
+            h2 { "Last lines" }
+            (view.link(&Address::within(name, environment).href("logs"), "Search and follow the logs"))
         }
-        p { (view.link(&Address::named(name).href("logs"), "Read, search and follow the logs of all machines")) }
+        div.beside {
+            @for (source, lines) in read.take(PROCESSES_PRINTED) {
+                div { (printed(view, source, &lines[lines.len().saturating_sub(LINES_PRINTED)..])) }
+            }
+        }
     }
 }
 
-fn charts(
-    view: &View<'_>,
-    address: &Address,
-    name: &ComponentName,
-    settings: &[ComponentName],
-    details: &Details,
-) -> Html {
-    let series: Vec<_> = details.pasts.iter().map(|(_, past)| &past.points[..]).collect();
+fn charts(subject: &Subject<'_>, details: &Details) -> Html {
+    let Subject { view, address, name, component, .. } = subject;
+    let pasts = details.pasts.iter().filter(|(node, _)| subject.has_machine(node));
+    let series: Vec<_> = pasts.map(|(_, past)| &past.points[..]).collect();
     let points = Figures::total_series(&series);
 
-    let records = view.snapshot.records.iter();
+    let settings = component.report.map_or(&[][..], |report| &report.traits.settings);
+    let records = view.snapshot.records.iter().filter(|record| subject.is_within(&record.select));
     let releases = records.filter(|record| record.component == *name || settings.contains(&record.component));
     let marks = releases.filter_map(|record| release_mark(view, record, address.period));
     let mut marks: Vec<Mark> = marks.take(MARKS_MAX).collect();
     marks.reverse();
+    let periods = Period::ALL.map(|period| {
+        let href = Address { period, ..Address::clone(address) }.href("component");
+        (href, cell(period.to_string()), period == address.period)
+    });
     html! {
-        h2 { "Over time" }
-        nav.periods aria-label="Period" {
-            @for period in Period::ALL {
-                a href=(Address { period, ..Address::named(name) }.href("component")) aria-current=[(period == address.period).then_some("true")] {
-                    (period.to_string())
-                }
-            }
-        }
+        div.title { h2 { "Over time" } (tabs("Period", periods)) }
         (trends::large(&points, address.period, &marks))
     }
 }
@@ -150,28 +215,36 @@ fn release_mark(view: &View<'_>, record: &RolloutRecord, period: Period) -> Opti
     Some(Mark { label: format!("{} {} at {time}", record.component, record.version), age_s })
 }
 
-fn settings_rollbacks(applications: &[&ApplicationRow], fleet: &FleetModel<'_>) -> Vec<Operation> {
-    let settings = applications.iter().flat_map(|application| &application.settings);
-    let operations = settings.flat_map(|row| row.operations(fleet.rows()));
-    operations.filter(|operation| operation.verb == Verb::Rollback).collect()
+fn files(subject: &Subject<'_>, details: &Details) -> Html {
+    let Subject { view, name, environment, .. } = subject;
+    if is_accessory(name) {
+        return html! { p.soft { "Their values are never shown here. " code { "swell env list" } " has an application's variables." } };
+    }
+    let asked = &view.snapshot.agent.node.node;
+    if !details.settings.is_empty() && !subject.has_machine(asked) {
+        return html! {
+            p.soft { "The files of its settings are not shown, since " (view.machine_link(asked)) " is not in " (environment) "." }
+        };
+    }
+    html! { @for (name, files) in &details.settings { (settings_files(name, files)) } }
 }
 
 /// Shows the files as they were released, so without any secret's value, and not at all if they were encrypted.
 fn settings_files(name: &ComponentName, settings: &SettingsView) -> Html {
     html! {
-        h2 { "Files of " (name.as_str()) " " (settings.version) }
-        @if settings.encrypted { p.soft { "They were released encrypted, and are not shown." } } @else {
-            @for file in settings.files.iter().take(FILES_SHOWN) {
-                details open[settings.files.len() <= 3] {
-                    summary { (file.path) }
+        details.part {
+            summary { "Files of " (name.as_str()) " " (settings.version) }
+            @if settings.encrypted { p.soft { "They were released encrypted, and are not shown." } } @else {
+                @for file in settings.files.iter().take(FILES_SHOWN) {
+                    div.soft { (file.path) }
                     @if let Some(text) = file_text(&file.base64) {
                         pre tabindex="0" { (text) }
                     } @else {
                         p.soft { "It is too large, or is not text." }
                     }
                 }
+                @if settings.files.len() > FILES_SHOWN { p.soft { "And " (settings.files.len() - FILES_SHOWN) " more." } }
             }
-            @if settings.files.len() > FILES_SHOWN { p.soft { "And " (settings.files.len() - FILES_SHOWN) " more." } }
         }
     }
 }
@@ -184,56 +257,59 @@ fn file_text(base64: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-fn releases(view: &View<'_>, name: &ComponentName) -> Html {
+fn releases(subject: &Subject<'_>) -> Html {
+    let view = subject.view;
+    let records = view.snapshot.records.iter();
     let records =
-        view.snapshot.records.iter().filter(|record| record.component == *name).take(RELEASES_SHOWN);
-    let rows = records.map(|record| {
-        let note = view
-            .wording
-            .names
-            .add_names(stops::recorded_reason(record).unwrap_or(&without_sequence(&record.note)));
-        let began = record.began_unix_ms.map(|began| view.time(began)).unwrap_or_default();
+        records.filter(|record| record.component == subject.name && subject.is_within(&record.select));
+    let rows = records.take(RELEASES_SHOWN).map(|record| {
         [
             view.rollout_link(record.rollout, &record.version),
             ending_badge(record.ending, "in progress"),
             cell(environments::describe_audience(&record.select, &view.snapshot.agent.node)),
-            cell(began),
-            cell(note),
+            cell(record.began_unix_ms.map(|began| view.time(began)).unwrap_or_default()),
+            cell(view.stored_text(stops::recorded_reason(record).unwrap_or(&record.note))),
         ]
     });
-    titled_table("Releases", &["Version", "State", "For", "Began", "Why, or note"], rows)
+    titled_table("Latest releases", &["Version", "State", "For", "Began", "Why, or note"], rows)
 }
 
 struct HistoryLine<'a> {
     unix_ms: u64,
-    /// The machine that did it, or `None` for an order.
-    machine: Option<&'a NodeId>,
+    machine: &'a NodeId,
     what: &'a str,
 }
 
 /// Shows what each machine has done, and the orders that went through this agent.
-fn history(view: &View<'_>, name: &ComponentName, details: &Details) -> Html {
+fn history(subject: &Subject<'_>, details: &Details) -> Html {
+    let Subject { view, name, .. } = subject;
     let mut lines = Vec::new();
-    for (node, past) in details.pasts.iter() {
+    for (node, past) in details.pasts.iter().filter(|(node, _)| subject.has_machine(node)) {
         let report = view.snapshot.agent.health.report_of(node);
         for entry in &past.history {
             let unix_ms = report.map_or(entry.unix_ms, |report| correct_time(report, entry.unix_ms));
-            lines.push(HistoryLine { unix_ms, machine: Some(node), what: &entry.what });
+            lines.push(HistoryLine { unix_ms, machine: node, what: &entry.what });
         }
     }
+    let asked = &view.snapshot.agent.node.node;
     for entry in view.snapshot.entries.iter() {
         if entry.component.as_ref() == Some(name) && entry.is_order() {
-            lines.push(HistoryLine { unix_ms: entry.unix_ms, machine: None, what: &entry.what });
+            lines.push(HistoryLine { unix_ms: entry.unix_ms, machine: asked, what: &entry.what });
         }
+    }
+    if lines.is_empty() {
+        return html! {};
     }
     lines.sort_by_key(|line| Reverse(line.unix_ms));
 
     let rows = lines.iter().take(ENTRIES_SHOWN).map(|line| {
         [
             cell(view.time(line.unix_ms)),
-            html! { @if let Some(node) = line.machine { (view.machine_link(node)) } },
-            sentence(&view.wording.names.add_names(line.what)),
+            view.machine_link(line.machine),
+            sentence(&view.stored_text(line.what)),
         ]
     });
-    titled_table("History", &["Time", "Machine", "What"], rows)
+    html! {
+        details.part { summary { "What its machines have done" } (table("History", &["Time", "Machine", "What"], rows)) }
+    }
 }

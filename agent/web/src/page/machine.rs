@@ -97,7 +97,8 @@ fn components(view: &View<'_>, member: &MemberStatus, installations: &[Installat
         Operation::new(Verb::Clean).on(&machine),
         Operation::new(Verb::Silence).on(&machine).with("1h"),
     ];
-    let link = |installation: &Installation<'_>| view.component_link(installation.component);
+    let link =
+        |installation: &Installation<'_>| view.component_link(installation.component, &member.enrolment.ring);
     html! {
         h2 { "Components" }
         @if installations.is_empty() { p.soft { "None is known." } }

@@ -30,7 +30,7 @@ use groundswell_explain::describe::gates::utc;
 use groundswell_explain::describe::{describe_rollout_state, release_name};
 use groundswell_explain::health::last_lines::LastLines;
 use groundswell_explain::model::{FleetModel, rollouts};
-use groundswell_explain::{Severity, Wording};
+use groundswell_explain::{Severity, Wording, environments, past};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
@@ -83,6 +83,7 @@ pub(crate) struct Address {
 pub(crate) struct Details {
     pub(crate) steps: Arc<Vec<Step>>,
     pub(crate) pasts: Pasts,
+    /// The files that the agent's own machine has, but for variables and certificates.
     pub(crate) settings: Vec<(ComponentName, SettingsView)>,
     pub(crate) logs: Arc<[LogNews]>,
     /// It is empty for a visitor who may not read logs.
@@ -104,12 +105,29 @@ impl Address {
         ComponentName::new(&self.name.trim().to_lowercase()).ok()
     }
 
+    /// Names the environment that a component's page shows, if this is one.
+    pub(crate) fn with_environment(&self, fleet: &FleetModel<'_>) -> Self {
+        let mut address = self.clone();
+        if self.page == Name::Component
+            && let Some(component) = self.component().and_then(|name| fleet.component(name.as_str()))
+        {
+            address.ring = component.choose_environment(self.ring.as_deref()).map(str::to_owned);
+        }
+        address
+    }
+
     pub(crate) fn follows(&self) -> bool {
         !self.follow.is_empty()
     }
 
     fn named(name: &(impl ToString + ?Sized)) -> Self {
         Self { name: name.to_string(), ..Self::default() }
+    }
+
+    /// Returns the address of a component in an environment. An empty one leaves the choice to the page.
+    fn within(name: &(impl ToString + ?Sized), environment: &str) -> Self {
+        let ring = if environment.is_empty() { None } else { Some(environment.to_owned()) };
+        Self { ring, ..Self::named(name) }
     }
 
     /// Returns a relative link to `path` with this query, without its empty fields.
@@ -165,10 +183,22 @@ pub(crate) struct View<'a> {
     pub(crate) wording: &'a Wording,
     pub(crate) mode: Mode,
     /// Why the snapshot is old.
-    pub(crate) problem: Option<&'a str>,
+    problem: Option<&'a str>,
+    /// Whether the fleet has several.
+    has_environments: bool,
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
+    pub(crate) fn new(
+        snapshot: &'a Snapshot,
+        wording: &'a Wording,
+        mode: Mode,
+        problem: Option<&'a str>,
+    ) -> Self {
+        let has_environments = environments::are_several(&snapshot.agent.node);
+        Self { snapshot, wording, mode, problem, has_environments }
+    }
+
     fn link(&self, href: &str, text: impl maud::ToHtml) -> Html {
         html! { @if self.mode == Mode::File { (text) } @else { a href=(href) { (text) } } }
     }
@@ -177,8 +207,13 @@ impl View<'_> {
         self.link(&format!("rollout?id={id}"), text)
     }
 
-    fn component_link(&self, name: &ComponentName) -> Html {
-        self.link(&Address::named(name).href("component"), name.as_str())
+    fn component_link(&self, name: &ComponentName, environment: &str) -> Html {
+        self.link(&Address::within(name, environment).href("component"), name.as_str())
+    }
+
+    /// Rewords a stored sentence: machines get their names, and a rollback loses its sequence.
+    fn stored_text(&self, text: &str) -> String {
+        self.wording.names.add_names(&past::without_sequences(text))
     }
 
     fn machine_link(&self, node: &NodeId) -> Html {
@@ -211,14 +246,16 @@ impl Page {
         let agent = &view.snapshot.agent;
         let fleet = FleetModel::new(agent, &view.snapshot.records, view.wording)
             .with_releases(&view.snapshot.releases);
+        // The page goes on showing the environment that it has begun with.
+        let address = &address.with_environment(&fleet);
         let found = match address.page {
             Name::Overview => Some(("Overview".to_owned(), overview::sections(view, &fleet, details))),
             Name::Machines => Some(("Machines".to_owned(), machines::sections(view, address, &fleet))),
             Name::Machine => machine::sections(view, address, &fleet, details),
             Name::Component => component::sections(view, address, &fleet, details),
-            Name::Logs => logs::sections(view, address, &details.logs),
+            Name::Logs => logs::sections(view, address, &fleet, &details.logs),
             Name::History => Some(("History".to_owned(), history::sections(view))),
-            Name::Rollout => rollout::sections(view, address, &details.steps),
+            Name::Rollout => rollout::sections(view, address, &fleet, details),
         };
         let status = if address.page == Name::Logs && view.mode < Mode::Admin {
             StatusCode::FORBIDDEN
@@ -258,7 +295,7 @@ impl Page {
     }
 
     /// Returns the whole document, which then follows its changes.
-    pub(crate) fn live(&self) -> String {
+    pub(crate) fn live(&self, can_sign_out: bool) -> String {
         let pages = [
             (Name::Overview, "./", "Overview"),
             (Name::Machines, "machines", "Machines"),
@@ -275,6 +312,7 @@ impl Page {
                     }
                 }
                 button #live type="button" aria-pressed="true" hidden { "Live" }
+                @if can_sign_out { form method="post" action="logout" { button #logout { "Sign out" } } }
             }
             p #offline.notice.bad role="alert" hidden {
                 "The connection is lost, and what you see is out of date. Trying again."
@@ -326,7 +364,7 @@ fn spoken_summary(fleet: &FleetModel<'_>) -> String {
 
 fn saved(snapshot: &Snapshot, wording: &Wording, address: &Address, steps: &[Step]) -> String {
     let details = Details { steps: Arc::new(steps.to_vec()), ..Details::default() };
-    let page = Page::new(&View { snapshot, wording, mode: Mode::File, problem: None }, address, &details);
+    let page = Page::new(&View::new(snapshot, wording, Mode::File, None), address, &details);
     let made = utc(snapshot.agent.now_unix_ms / 1000);
     document(&page.title, &html! { main { p.soft { "Groundswell, as of " (made) } (page.body()) } })
 }

@@ -9,9 +9,10 @@ use groundswell_explain::devices::{describe_check_ins, machines_reached, summary
 use groundswell_explain::health::components::coverage;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::silences::{self, Silence};
-use groundswell_explain::hosts::Condition;
+use groundswell_explain::hosts::{self, Condition};
 use groundswell_explain::model::members::is_lost;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency, has_successor};
+use groundswell_explain::model::state::{Backup, StateRow};
 use groundswell_explain::model::{FleetModel, ReleaseNames};
 use groundswell_explain::{
     Severity, behind, clock_warning, environments, explain_with, headline, missing_lines, replicas, stops,
@@ -29,6 +30,7 @@ use super::{Address, Details, Mode, Sections, View, charts, history};
 /// Further live rollouts are rows of a table.
 const CARDS_MAX: usize = 6;
 const RINGS_MAX: usize = 12;
+const STATES_MAX: usize = 8;
 
 pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>, details: &Details) -> Sections {
     let status = &view.snapshot.agent.node;
@@ -40,22 +42,46 @@ pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>, details: &Detail
             @if status.policy > 0 { " The policy expires " (when(status.policy_expires, view.wording.now)) "." }
         }
     };
+    let mut hosts = hosts::rows(fleet.agent, view.wording);
+    // A file has no pages of applications, on which the hosts that are well could stand.
+    hosts.retain(|host| view.mode == Mode::File || host.condition != Condition::Served);
     vec![
         ("heading", heading),
         ("attention", attention(view, fleet, details)),
         ("components", super::applications::table(view, fleet)),
-        // A file has no pages of applications, on which the hosts that are well could stand.
-        (
-            "hosts",
-            super::hosts::table(view, |host| view.mode == Mode::File || host.condition != Condition::Served),
-        ),
+        ("hosts", super::hosts::table(&hosts)),
         ("rollouts", rollouts(view)),
+        ("state", state(view, fleet)),
         ("devices", devices(view)),
         ("fleet", zones_and_rings(view)),
         ("transfers", transfers(view)),
         ("receivers", receivers(view)),
         ("recent", history::latest(view)),
     ]
+}
+
+/// Shows the state that would lose most.
+fn state(view: &View<'_>, fleet: &FleetModel<'_>) -> Html {
+    let rows = fleet.state();
+    if rows.is_empty() {
+        return html! {};
+    }
+    let cells = |row: &StateRow| {
+        let environment = environments::suffix(std::slice::from_ref(&row.ring), &fleet.agent.node);
+        [
+            html! { (view.component_link(&row.component, &row.ring)) (environment) },
+            html! { span.flagged[row.severity != Severity::Plain] { (row.loss_text) } },
+            sentence(&row.copies_text),
+            cell(row.standbys_text.as_deref().unwrap_or("-")),
+        ]
+    };
+    html! {
+        (titled_table("State", &["Component", "At risk", "Copies", "Standbys"], rows.iter().take(STATES_MAX).map(cells)))
+        @if rows.len() > STATES_MAX {
+            p.soft { "And " (rows.len() - STATES_MAX) " more; " code { "swell status --all" } " shows them." }
+        }
+        p.soft { "Backup: " (sentence(&Backup::of(fleet.agent).describe(view.wording))) "." }
+    }
 }
 
 fn devices(view: &View<'_>) -> Html {
@@ -183,7 +209,7 @@ fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     let status = &view.snapshot.agent.node;
     html! {
         article.card {
-            h3 { (view.rollout_link(rollout.rollout, release_name(rollout))) " " (state_badges(rollout)) }
+            h3 { (view.rollout_link(rollout.rollout, release_name(rollout))) (history::audience_note(view, &rollout.select)) " " (state_badges(rollout)) }
             (charts::progress(rollout))
             @if view.mode == Mode::File {
                 @for line in explain_with(status, rollout, view.wording).lines() { p { (sentence(line)) } }
@@ -200,7 +226,7 @@ fn rollout_row(view: &View<'_>, rollout: &RolloutStatus) -> [Html; 4] {
         Some(_) => stops::reason(rollout).unwrap_or_default(),
     };
     [
-        view.rollout_link(rollout.rollout, release_name(rollout)),
+        html! { (view.rollout_link(rollout.rollout, release_name(rollout))) (history::audience_note(view, &rollout.select)) },
         state_badges(rollout),
         cell(format!("{} of {}", machines_reached(rollout), rollout.members)),
         cell(why),

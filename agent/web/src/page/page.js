@@ -1,45 +1,90 @@
-// Replaces the sections that the server says have changed. Without it the page works, and is not live.
+// Updates the sections that the server says have changed. Without it the page works, and is not live.
 "use strict";
 const main = document.getElementById("main");
 const [live, offline, summary] = ["live", "offline", "summary"].map((id) => document.getElementById(id));
 const waiting = new Map();
-let stream, watchdog;
+let stream, watchdog, isPressed;
 
 // For login.js. Unlike a cookie, this storage is not shared with other ports.
 const room = location.pathname.match(/^\/~\w+(?=\/)/);
 if (room) localStorage.setItem("room", room[0]);
 
-// Keeps the keyboard's focus and the tables' scroll positions.
-function replace(section, html) {
-  const stops = () => [...section.querySelectorAll("a, button, input, summary, [tabindex]")];
-  const before = document.activeElement;
-  const place = stops().indexOf(before);
-  const offsets = [...section.querySelectorAll(".scroll")].map((table) => table.scrollLeft);
-  const opened = [...section.querySelectorAll("details")].map((one) => one.open);
-  section.innerHTML = html;
-  section.querySelectorAll("details").forEach((one, index) => (one.open = opened[index] ?? one.open));
-  section.querySelectorAll(".scroll").forEach((table, index) => {
-    if (offsets[index]) table.scrollLeft = offsets[index];
-  });
-  if (place < 0) return;
-  const same = stops().find((one) => one.href && one.href === before.href);
-  (same ?? stops()[place] ?? main).focus({ preventScroll: true });
+// A link that leads elsewhere is another link, so that nobody follows it by mistake.
+const kindOf = (node) => [node.nodeName, node.id, node.getAttribute?.("href"), node.classList?.[0]].join();
+
+// Changes only what differs. The nodes that stay keep their focus, their scroll position and what was typed into them.
+function update(parent, model) {
+  let next = parent.firstChild;
+  const removeUpTo = (end) => {
+    while (next !== end) {
+      const gone = next;
+      next = next.nextSibling;
+      gone.remove();
+    }
+  };
+  for (const wanted of [...model.childNodes]) {
+    const kind = kindOf(wanted);
+    let node = next;
+    while (node && kindOf(node) !== kind) node = node.nextSibling;
+    if (!node) {
+      parent.insertBefore(wanted, next);
+      continue;
+    }
+    removeUpTo(node);
+    next = node.nextSibling;
+    if (node.isEqualNode(wanted)) continue;
+    if (node.nodeType === Node.TEXT_NODE) {
+      node.data = wanted.data;
+    } else {
+      copyAttributes(node, wanted);
+      update(node, wanted);
+    }
+  }
+  removeUpTo(null);
+}
+
+function copyAttributes(node, model) {
+  for (const name of node.getAttributeNames()) {
+    // The reader opens and closes details.
+    if (name !== "open" && !model.hasAttribute(name)) node.removeAttribute(name);
+  }
+  for (const { name, value } of model.attributes) {
+    if (node.getAttribute(name) !== value) node.setAttribute(name, value);
+  }
+}
+
+function updateSection(section, html) {
+  const focused = document.activeElement;
+  const model = document.createElement("template");
+  model.innerHTML = html;
+  update(section, model.content);
+  if (focused.isConnected) return;
+  // Its row has moved.
+  const same = [...section.querySelectorAll("a")].find((link) => link.href === focused.href);
+  (same ?? main).focus({ preventScroll: true });
+}
+
+// Whether somebody copies from it, or reads earlier lines of a log. At the log's end, its scrollTop is 0.
+function isInUse(section) {
+  const selection = getSelection();
+  if (!selection.isCollapsed && selection.containsNode(section, true)) return true;
+  return section.querySelector(".log")?.scrollTop < -4;
 }
 
 function apply({ title, summary: said, ids, changed }) {
   document.title = title;
   if (summary.textContent !== said) summary.textContent = said;
+  for (const [id, html] of Object.entries(changed)) waiting.set(id, html);
+  // A click counts only if it ends on the element where it began, so nothing may move meanwhile.
+  if (isPressed) return;
   if (ids.join() !== [...main.children].map((section) => section.id).join()) {
     const kept = (id) => document.getElementById(id) ?? Object.assign(document.createElement("section"), { id });
     main.replaceChildren(...ids.map(kept));
   }
-  for (const [id, html] of Object.entries(changed)) waiting.set(id, html);
   for (const [id, html] of waiting) {
     const section = document.getElementById(id);
-    const selection = getSelection();
-    // Somebody is copying from it, or typing in it.
-    if (section && !selection.isCollapsed && selection.containsNode(section, true)) continue;
-    if (section && !section.querySelector("input")) replace(section, html);
+    if (section && isInUse(section)) continue;
+    if (section) updateSection(section, html);
     waiting.delete(id);
   }
 }
@@ -81,5 +126,9 @@ live.onclick = () => {
   live.setAttribute("aria-pressed", live.getAttribute("aria-pressed") !== "true");
   connect();
 };
+addEventListener("pointerdown", () => (isPressed = true));
+// After a context menu or a drag, the end of the press may never be told.
+for (const end of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(end, () => (isPressed = false));
+addEventListener("pointermove", (event) => (isPressed &&= event.buttons > 0));
 document.addEventListener("visibilitychange", connect);
 connect();

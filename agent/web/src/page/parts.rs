@@ -93,7 +93,12 @@ fn is_long(cell: &Html) -> bool {
     cell.clone().into_string().len() > LONG_CELL
 }
 
-/// The first cell of each row names it. A narrow screen scrolls the table, also by keyboard.
+/// A cell without a value has no label, and a phone leaves it out.
+fn label_of<'a>(cell: &Html, heading: Option<&&'a str>) -> Option<&'a str> {
+    if matches!(cell.clone().into_string().as_str(), "" | "-") { None } else { heading.copied() }
+}
+
+/// The first cell of each row names it. A phone shows each row as a block, whose cells have their headings beside them.
 pub(super) fn table<Row: IntoIterator<Item = Html>>(
     label: &str,
     headings: &[&str],
@@ -110,7 +115,7 @@ pub(super) fn table<Row: IntoIterator<Item = Html>>(
                                 @if index == 0 {
                                     th scope="row" { (cell) }
                                 } @else {
-                                    td.long[is_long(&cell)] { (cell) }
+                                    td.long[is_long(&cell)] data-label=[label_of(&cell, headings.get(index))] { (cell) }
                                 }
                             }
                         }
@@ -129,6 +134,15 @@ pub(super) fn titled_table<Row: IntoIterator<Item = Html>>(
 ) -> Html {
     let mut rows = rows.into_iter().peekable();
     html! { @if rows.peek().is_some() { h2 { (title) } (table(title, headings, rows)) } }
+}
+
+/// Returns links to the variants of a page. Each has its address and its text, and says whether it is the one shown.
+pub(super) fn tabs(label: &str, tabs: impl IntoIterator<Item = (String, Html, bool)>) -> Html {
+    html! {
+        nav.tabs aria-label=(label) {
+            @for (href, text, is_shown) in tabs { a href=(href) aria-current=[is_shown.then_some("true")] { (text) } }
+        }
+    }
 }
 
 pub(super) fn figures<const COUNT: usize>(figures: [(&str, String); COUNT]) -> Html {

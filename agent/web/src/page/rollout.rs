@@ -1,10 +1,12 @@
 //! One rollout: why it is where it is, its waves and rings, charts, numbers and votes.
 
 use groundswell_api::rollouts::{RolloutRecord, describe_ring, next_unapproved};
-use groundswell_api::timeline::Step;
 use groundswell_explain::describe::{
     describe_health_numbers, describe_signers, describe_stop_reason, describe_vote, release_name,
 };
+use groundswell_explain::health::environment_of;
+use groundswell_explain::health::last_lines::{LastLines, Source};
+use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::waves::{NodeProgress, Wave};
 use groundswell_explain::{Severity, explain_with, past, rings, rules};
 use groundswell_protocol::facts::VoteState;
@@ -15,34 +17,41 @@ use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_units::formatting::{bytes, seconds};
 use maud::{Html, html};
 
+use super::attention::printed;
 use super::parts::{
     ROWS, badge, cell, ending_badge, figures, pager, sentence, shown, state_badges, titled_table,
 };
-use super::{Address, Mode, Sections, View, charts, history};
+use super::{Address, Details, Mode, Sections, View, charts, history};
 use crate::signing::Order;
 
 /// Returns the page's title and sections, or `None` if the agent knows nothing of the rollout.
-pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Option<(String, Sections)> {
+pub(super) fn sections(
+    view: &View<'_>,
+    address: &Address,
+    fleet: &FleetModel<'_>,
+    details: &Details,
+) -> Option<(String, Sections)> {
     let snapshot = view.snapshot;
     let id = address.rollout(view.snapshot)?;
     let status = &snapshot.agent.node;
     let entries = snapshot.entries.iter().rev().filter(|entry| entry.rollout == Some(id));
     let entries = ("entries", history::entry_table(view, "Its latest history", entries));
+    let output = ("output", output(view, &fleet.sources_of_failure(id), &details.last_lines));
     let Some(rollout) = status.rollouts.iter().find(|rollout| rollout.rollout == id) else {
         let record = snapshot.records.iter().find(|record| record.rollout == id)?;
         return Some((
             format!("{} {}", record.component, record.version),
-            vec![("past", of_record(view, record)), entries],
+            vec![("past", of_record(view, record)), output, entries],
         ));
     };
 
     let title = release_name(rollout);
     let heading = html! {
-        h1 { (title) " " (state_badges(rollout)) }
+        h1 { (title) (history::audience_note(view, &rollout.select)) " " (state_badges(rollout)) }
         p.soft {
             "Rollout " (id.0.short()) ", sequence " (rollout.order.sequence) ", " (bytes(rollout.bytes))
             ", signed by " (describe_signers(&rollout.signed_by)) "."
-            @if !rollout.note.is_empty() { " “" (rollout.note) "”" }
+            @if !rollout.note.is_empty() { " “" (view.stored_text(&rollout.note)) "”" }
         }
         (charts::progress(rollout))
     };
@@ -64,8 +73,9 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
         ("heading", heading),
         ("actions", actions(view, rollout)),
         ("explanation", explanation),
+        output,
         ("waves", waves(view, rollout)),
-        ("charts", charts::over_time(view, rollout, steps, &ranks)),
+        ("charts", charts::over_time(view, rollout, &details.steps, &ranks)),
         ("rules", measured(rollout)),
         ("votes", votes),
         ("jurors", jurors(view, rollout)),
@@ -77,13 +87,34 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
 /// Shows a rollout that the fleet no longer tracks.
 fn of_record(view: &View<'_>, record: &RolloutRecord) -> Html {
     html! {
-        h1 { (record.component.as_str()) " " (record.version) " " (ending_badge(record.ending, "not known")) }
+        h1 { (record.component.as_str()) " " (record.version) (history::audience_note(view, &record.select)) " " (ending_badge(record.ending, "not known")) }
         p.soft {
             "Rollout " (record.rollout.0.short()) ", signed by " (describe_signers(&record.signed_by))
-            ". " (record.note)
+            ". " (view.stored_text(&record.note))
         }
         div.explanation { @for line in past::explain(record, &view.wording.names).lines() { p { (sentence(line)) } } }
         (votes(view, "Votes that the history keeps", record.votes.iter(), None))
+    }
+}
+
+/// Shows what the program printed where it failed.
+fn output(view: &View<'_>, sources: &[Source], last_lines: &LastLines) -> Html {
+    html! {
+        @if !sources.is_empty() { h2 { "The program's last lines" } }
+        @for source in sources {
+            @let machine = view.wording.names.argument(&source.node);
+            @if view.mode < Mode::Admin {
+                p.soft { "They need a key: " code { "swell logs " (source.component.as_str()) " --machine " (machine) } }
+            } @else {
+                @match last_lines.get(source) {
+                    Some(lines) => (printed(view, source, lines)),
+                    None => p.soft { "None have come from " (view.wording.machine(&source.node)) "." },
+                }
+                @let environment = environment_of(&view.snapshot.agent.node, &source.node);
+                @let logs = Address { machine, ..Address::within(&source.component, environment) };
+                p { (view.link(&logs.href("logs"), format!("All logs of {} there", source.component))) }
+            }
+        }
     }
 }
 

@@ -22,11 +22,13 @@ async fn snapshot(machines: u32) -> (Snapshot, Vec<Step>) {
 }
 
 fn pages(snapshot: &Snapshot, steps: &[Step], address: &Address) -> [String; 4] {
-    let view = View { snapshot, wording: &Wording::sample(), mode: Mode::Operator, problem: None };
+    let wording = Wording::sample();
+    let view = View::new(snapshot, &wording, Mode::Operator, None);
     let details = Details { steps: Arc::new(steps.to_vec()), ..Details::default() };
     let id = snapshot.agent.node.rollouts[0].rollout.to_string();
-    [Name::Overview, Name::Rollout, Name::Machines, Name::History]
-        .map(|page| Page::new(&view, &Address { page, id: id.clone(), ..address.clone() }, &details).live())
+    [Name::Overview, Name::Rollout, Name::Machines, Name::History].map(|page| {
+        Page::new(&view, &Address { page, id: id.clone(), ..address.clone() }, &details).live(true)
+    })
 }
 
 #[tokio::test]

@@ -105,7 +105,7 @@ async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Re
             &Problem::refused("nothing was done", "the form is another site's", "use this page's own"),
         );
     }
-    if matches!(request.uri().path().trim_start_matches('/'), "login" | "login.js") {
+    if matches!(request.uri().path().trim_start_matches('/'), "login" | "login.js" | "logout") {
         return next.run(request).await;
     }
 
@@ -201,4 +201,10 @@ pub(super) async fn login(
     let token = field(&form, "token").unwrap_or_default();
     let then = field(&form, "then").unwrap_or_default();
     sign_in(&site, &peer, &Arrival { host, room, again: "/login" }, &token, &then)
+}
+
+/// Removes the cookie. The form is in the folder in which it was set, so the browser takes this for the same one.
+pub(super) async fn logout(Extension(peer): Extension<Peer>) -> Response {
+    let cookie = format!("{}=; Max-Age=0; HttpOnly; SameSite=Lax", cookie_name(&peer));
+    ([(SET_COOKIE, cookie)], Redirect::to("./")).into_response()
 }

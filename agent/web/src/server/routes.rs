@@ -9,12 +9,13 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, Sse};
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Router, middleware};
 use futures::{StreamExt, stream};
 use groundswell_api::settings::SettingsView;
 use groundswell_explain::Wording;
 use groundswell_explain::health::components::has_process;
+use groundswell_explain::model::releases::is_accessory;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
@@ -52,6 +53,7 @@ pub(super) fn router(site: Arc<Site>) -> Router {
         .route("/changes", get(changes))
         .route("/sign", get(propose).post(sign))
         .route("/login", get(entrance::login_form).post(entrance::login))
+        .route("/logout", post(entrance::logout))
         .route("/login.js", get(async || ([(CONTENT_TYPE, "text/javascript")], page::LOGIN_SCRIPT)))
         .route("/page.js", get(async || ([(CONTENT_TYPE, "text/javascript")], page::SCRIPT)))
         .fallback(async || {
@@ -112,7 +114,7 @@ async fn fetch_settings(
     let names = if has_process(report) { report.traits.settings.clone() } else { vec![component] };
 
     let mut settings = Vec::new();
-    for name in names {
+    for name in names.into_iter().filter(|name| !is_accessory(name)) {
         if let Ok(files) = site.feed.client().settings(&name).await {
             settings.push((name, files));
         }
@@ -139,11 +141,7 @@ async fn render(site: &Arc<Site>, visitor: &Visitor, address: &Address, logs: Ar
         let _permit = permit;
         let status = &snapshot.agent.node;
         let wording = Wording { names: (site.names)().with_names_in(status), ..Wording::of(status) };
-        Page::new(
-            &View { snapshot: &snapshot, wording: &wording, mode, problem: latest.problem.as_deref() },
-            &address,
-            &details,
-        )
+        Page::new(&View::new(&snapshot, &wording, mode, latest.problem.as_deref()), &address, &details)
     };
     let drawn = tokio::task::spawn_blocking(draw).await;
     drawn.unwrap_or_else(|panic| Page::without_agent(&Address::default(), Some(&format!("BUG: {panic}"))))
@@ -168,7 +166,7 @@ async fn show(
         Arc::default()
     };
     let page = render(&site, &visitor, &address, logs).await;
-    (page.status, Html(page.live())).into_response()
+    (page.status, Html(page.live(site.access.takes_tokens()))).into_response()
 }
 
 /// Sends the sections that have changed. It draws only when the browser has taken the last, so nothing queues up.
