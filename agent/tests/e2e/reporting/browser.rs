@@ -11,6 +11,8 @@ use crate::support::until;
 const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking \
                      --disable-component-update --disable-sync --no-proxy-server --remote-debugging-pipe";
 
+pub(crate) const SCREEN_HEIGHT: u32 = 800;
+
 pub(crate) struct Browser {
     process: Child,
     to: PipeWriter,
@@ -117,6 +119,53 @@ impl Browser {
         self.until("!window.isOld && document.readyState == 'complete'");
     }
 
+    /// Runs a script that leads to another page, and returns when that is there.
+    pub(crate) fn navigate(&mut self, script: &str) {
+        self.value(&format!("window.isOld = true; {script}"));
+        self.until("!window.isOld && document.readyState == 'complete'");
+    }
+
+    pub(crate) fn text(&mut self, selector: &str) -> String {
+        let text = self.value(&format!("document.querySelector({}).innerText", json!(selector)));
+        text.as_str().unwrap_or_else(|| panic!("there is no {selector}")).to_owned()
+    }
+
+    /// Scrolls to an element, and returns a point on it.
+    pub(crate) fn point_on(&mut self, selector: &str) -> Value {
+        let script = format!(
+            "(() => {{ const element = document.querySelector({}); element.scrollIntoView({{ block: 'center' }}); \
+             const box = element.getClientRects()[0]; return {{ x: box.x + box.width / 2, y: box.y + box.height / 2 }} }})()",
+            json!(selector)
+        );
+        until(selector, || Some(self.value(&script)).filter(|point| point["x"].is_number()))
+    }
+
+    /// `kind` is `mousePressed` or `mouseReleased`.
+    pub(crate) fn mouse(&mut self, kind: &str, point: &Value, clicks: u32) {
+        let event =
+            json!({ "type": kind, "x": point["x"], "y": point["y"], "button": "left", "clickCount": clicks });
+        self.call("Input.dispatchMouseEvent", &event);
+    }
+
+    /// Returns when the next page is there.
+    pub(crate) fn click(&mut self, selector: &str) {
+        self.click_times(selector, 1);
+    }
+
+    pub(crate) fn double_click(&mut self, selector: &str) {
+        self.click_times(selector, 2);
+    }
+
+    fn click_times(&mut self, selector: &str, times: u32) {
+        let point = self.point_on(selector);
+        self.value("window.isOld = true");
+        for clicks in 1..=times {
+            self.mouse("mousePressed", &point, clicks);
+            self.mouse("mouseReleased", &point, clicks);
+        }
+        self.until("!window.isOld && document.readyState == 'complete'");
+    }
+
     fn press(&mut self, key: &str, code: u32, text: &str) {
         for kind in ["keyDown", "keyUp"] {
             self.call(
@@ -147,7 +196,8 @@ impl Browser {
     }
 
     fn look_like(&mut self, width: u32, scheme: &str) {
-        let screen = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600 });
+        let screen =
+            json!({ "width": width, "height": SCREEN_HEIGHT, "deviceScaleFactor": 1, "mobile": width < 600 });
         self.call("Emulation.setDeviceMetricsOverride", &screen);
         self.call(
             "Emulation.setEmulatedMedia",
@@ -167,11 +217,6 @@ impl Browser {
         }
         for (width, scheme) in [(375, "dark"), (375, "light"), (1280, "dark"), (1280, "light")] {
             self.look_like(width, scheme);
-            assert_eq!(
-                self.value(&format!("document.documentElement.scrollWidth <= {width}")),
-                true,
-                "{name} is wider than {width}"
-            );
             if let Some(folder) = std::env::var_os("SWELL_PICTURES") {
                 let clip = json!({ "x": 0, "y": 0, "width": width, "height": self.value("Math.min(document.body.scrollHeight, 2400)"), "scale": 1 });
                 let picture = self
@@ -185,6 +230,11 @@ impl Browser {
                 )
                 .expect("written");
             }
+            let fits = format!(
+                "document.documentElement.scrollWidth <= {width} && \
+                 [...document.querySelectorAll('.scroll')].every((table) => table.scrollWidth <= table.clientWidth)"
+            );
+            assert_eq!(self.value(&fits), true, "{name} needs sideways scrolling at a width of {width}");
         }
     }
 }

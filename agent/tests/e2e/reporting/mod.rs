@@ -2,10 +2,14 @@
 
 mod browser;
 mod history;
+mod journald;
 mod monitoring;
 mod notifications;
 mod page;
+mod page_actions;
+mod page_applications;
 mod receivers;
+mod visit;
 
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;

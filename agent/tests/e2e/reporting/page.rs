@@ -1,7 +1,6 @@
 //! The web page in a real browser.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use groundswell_daemon::control::testing::{TestServer, large_fleet};
 use groundswell_lab::demo::fleet::enrolment;
@@ -11,33 +10,11 @@ use groundswell_protocol::trust::census::Enrolment;
 use serde_json::json;
 
 use super::browser::Browser;
+use super::visit::Web;
 use super::{begin, publish, release};
 use crate::support::{SLEEPS, SWELL, block_on, until, write};
 
 const HOSTILE: &str = "<img/src=x/onerror=alert(1)>";
-
-/// A running `swell web`.
-struct Web(Child, String);
-
-impl Web {
-    fn start(command: &mut Command) -> Self {
-        let mut child =
-            command.args(["--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn().expect("swell runs");
-        let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
-        let url = lines.find(|line| line.contains("http://")).expect("a link");
-        Self(child, url.trim().to_owned())
-    }
-
-    fn root(&self) -> &str {
-        self.1.split('?').next().expect("an address")
-    }
-}
-
-impl Drop for Web {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// Returns the text of the page that asked.
 fn sign(browser: &mut Browser, order: &str, note: &str) -> String {
