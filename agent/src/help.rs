@@ -11,7 +11,8 @@ It goes live in canary waves, and the machines vote on its health to decide whet
 
 pub(crate) const AFTER_HELP: &str = "THE AGENT is the first of these:
   --agent or --socket; $SWELL_SOCKET; $SWELL_AGENT
-  the one that the fleet directory remembers, unless the command is about one machine
+  the one that the fleet directory remembers, unless the command is about one machine;
+    while it is down, another member that you have reached before
   this machine's, at data/agent.sock or /var/lib/groundswell/agent.sock
 
 EXIT CODES:

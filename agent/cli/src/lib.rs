@@ -1,6 +1,8 @@
 //! The operator's commands: their arguments, questions and output. The crate `operations` does the work.
 
+mod access;
 mod component;
+mod control_bridge;
 mod fleet;
 mod operate;
 pub mod options;
@@ -36,8 +38,8 @@ pub enum Verb {
     #[command(subcommand)]
     Env(groundswell_operations::deploy::variables::EnvVerb),
     Logs(groundswell_operations::component::logs::LogsArgs),
-    Run(groundswell_operations::access::run::RunCommandArgs),
-    Forward(groundswell_operations::access::forward::ForwardArgs),
+    Run(access::run::RunCommandArgs),
+    Forward(access::forward::ForwardArgs),
     Reload(groundswell_operations::reload::ReloadArgs),
     Busy(groundswell_operations::busy::BusyArgs),
     #[command(subcommand)]
@@ -92,13 +94,9 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Notifications(args) => groundswell_operations::notifications::run(&args, context)?,
         Verb::Incident(args) => groundswell_operations::incident::run(&args, context)?,
         Verb::Logs(args) => return groundswell_operations::component::logs::run(&args, context),
-        Verb::Run(args) => return groundswell_operations::access::run::run(&args, context),
-        Verb::Forward(args) => return groundswell_operations::access::forward::run(&args, context),
-        Verb::ControlBridge => {
-            return groundswell_operations::remote::bridge::run(
-                &groundswell_operations::context::local_socket(context),
-            );
-        }
+        Verb::Run(args) => return access::run::run(&args, context),
+        Verb::Forward(args) => return access::forward::run(&args, context, screen),
+        Verb::ControlBridge => return control_bridge::run(context),
         Verb::Component(verb) => return component::run(verb, context, screen),
         Verb::Web(args) => return groundswell_operations::web::run(&args, context),
         Verb::History(args) => return groundswell_operations::history::run(&args, context),

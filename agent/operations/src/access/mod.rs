@@ -1,11 +1,8 @@
-//! `swell run` and `swell forward`: reach into a component on one machine, over the fleet's own links.
+//! Reaches into a component on one machine, over the fleet's own links, to run a command or forward a port.
 //!
-//! `target` finds the machine, and [`connect`] gets an encrypted wire to it. [`run`] and [`forward`] then use that.
+//! [`TargetRequest::find`] finds the machine, and [`connect`] gets an encrypted wire to it.
 
-pub mod forward;
-pub mod run;
 mod target;
-mod terminal;
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -17,28 +14,33 @@ use groundswell_api::calls::request::RecordAccess;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::wire::codec;
+use groundswell_release::observer::Observer;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers_for;
-use groundswell_terminal::prompt::print_note;
 use groundswell_units::formatting::literal;
 
-use self::target::Target;
+pub use self::target::{Target, TargetRequest};
 
 /// The machine itself gives up sooner, and says why.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// A wire whose permit the machine has accepted.
-struct Accepted {
-    wire: Wire,
+pub struct Accepted {
+    pub wire: Wire,
     /// The number of a forwarded port.
-    port: Option<u16>,
+    pub port: Option<u16>,
 }
 
 /// Tries for a while, since the machine's agent may just have restarted. A command begins only once its pipes are opened
 /// on the accepted wire, so none can run twice.
-async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accepted, Problem> {
+pub async fn connect(
+    target: &Target,
+    purpose: Purpose,
+    what: &str,
+    observer: &dyn Observer,
+) -> Result<Accepted, Problem> {
     let deadline = Instant::now() + RESTART_WITHIN;
     let mut is_first = true;
     loop {
@@ -47,7 +49,7 @@ async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accept
             outcome => return outcome,
         };
         if is_first {
-            print_note(&format!("waiting for {}: {}", target.machine, error.why));
+            observer.alert(&format!("waiting for {}: {}", target.machine, error.why));
             is_first = false;
         }
         if Instant::now() >= deadline {
@@ -64,7 +66,7 @@ async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<A
         Ok(operators) => operators,
         // The machine may name a person's key.
         Err(_) if !target.keys.is_empty() && target.are_keys_named => target.keys.iter().collect(),
-        Err(problem) => return Err(problem.into()),
+        Err(problem) => return Err(problem),
     };
     let node = target.machine.node;
     let broken = |error: io::Error| unreachable(what, &error.to_string());
@@ -89,11 +91,11 @@ async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<A
     Ok(Accepted { wire, port })
 }
 
-fn unreachable(what: &str, why: &str) -> Problem {
+pub fn unreachable(what: &str, why: &str) -> Problem {
     Problem::unreachable(what, literal(why), "`swell status --links` shows who reaches whom")
 }
 
-fn failed(what: &str, failure: &Failure) -> Problem {
+pub fn failed(what: &str, failure: &Failure) -> Problem {
     let kind = match failure.kind {
         FailureKind::Refused => ProblemKind::Refused,
         FailureKind::NotFound => ProblemKind::NotFound,

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::silence::lacks_beacons;
@@ -13,6 +12,7 @@ use groundswell_explain::health::components::{Installation, installations};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::keys::AnySigner;
@@ -25,31 +25,23 @@ use crate::catalog::{Agent, is_removal};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Machine, find, may_answer};
-use crate::options::{AudienceArgs, ReasonArgs};
 use crate::orders::no_such_component;
 
 /// Where a command or a port is wanted.
-#[derive(Args, Debug)]
-pub(super) struct TargetArgs {
-    /// The application, or one of its processes
-    #[arg(value_parser = ComponentName::new)]
-    component: ComponentName,
-    /// Which machine, by name or id [default: one that runs it and is not a device]
-    #[arg(long, value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class", "label"])]
-    machine: Option<String>,
-    #[command(flatten)]
-    audience: AudienceArgs,
-    #[command(flatten)]
-    reason: ReasonArgs,
-    #[command(flatten)]
-    own: AgentTrust,
+pub struct TargetRequest {
+    pub component: ComponentName,
+    /// A name or an id. Without it, one is chosen among the `audience`.
+    pub machine: Option<String>,
+    pub audience: Select,
+    pub reason: String,
+    pub trust: AgentTrust,
 }
 
 /// A component on a machine, and all that it takes to ask for it.
-pub(super) struct Target {
-    pub(super) machine: Machine,
+pub struct Target {
+    pub machine: Machine,
     pub(super) environment: Option<String>,
-    pub(super) component: ComponentName,
+    pub component: ComponentName,
     pub(super) reason: String,
     pub(super) client: Client,
     /// The member that `client` talks to.
@@ -59,11 +51,11 @@ pub(super) struct Target {
     pub(super) are_keys_named: bool,
 }
 
-impl TargetArgs {
-    pub(super) fn find(&self, context: &Context) -> Result<Target, Problem> {
+impl TargetRequest {
+    pub fn find(&self, context: &Context) -> Result<Target, Problem> {
         let daemon = context.daemon()?;
         let keys = context.keys(RoleName::Operator)?;
-        let bundle = self.own.verify(daemon.bundle()?, &keys, context)?;
+        let bundle = self.trust.verify(daemon.bundle()?, &keys, context)?;
         let inventory = bundle.inventory().map(|(inventory, _)| inventory);
         let members = bundle.census().map(|census| census.joined(inventory).enrolments()).unwrap_or_default();
         let names = context.names().with_names_of(&members);
@@ -83,7 +75,7 @@ impl TargetArgs {
             environment: bundle.environment_of(&machine.node),
             machine,
             component,
-            reason: self.reason.reason.clone(),
+            reason: self.reason.clone(),
             client: context.client()?,
             agent: status.node.node,
             policy: Arc::clone(bundle.newest_policy()),
@@ -104,9 +96,9 @@ impl TargetArgs {
         if candidates.is_empty() {
             return Err(no_such_component(component.as_str(), agent));
         }
-        let select = self.audience.select();
+        let select = &self.audience;
         // A removal is installed like a version, as when one environment has dropped a process.
-        for release in present_releases(component, &select, Agent { daemon, node: &agent.node })? {
+        for release in present_releases(component, select, Agent { daemon, node: &agent.node })? {
             if is_removal(&release.manifest) {
                 candidates.retain(|candidate| !has_release(candidate, release.rollout));
             }

@@ -1,21 +1,24 @@
 //! Finds the agent that a command talks to, and keeps the one that the fleet directory remembers.
 //!
 //! The first of these counts: `--agent` or `--socket`, `$SWELL_SOCKET`, `$SWELL_AGENT`, the remembered agent, and the agent of
-//! this machine.
+//! this machine. Only the remembered one has stand-ins: the members that were reached before.
 
 use std::fmt;
-use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use groundswell_api::Client;
-use groundswell_protocol::node::status::{Signing, Status};
+use groundswell_protocol::node::status::Status;
 use groundswell_release::disk::{read_bounded, write_atomic};
+use groundswell_release::observer::{SharedObserver, Unobserved};
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_units::text;
 
+use super::reached::{Reached, remove_if_there};
+use super::search::{Found, Search, other_fleet};
 use super::{Context, variable};
 use crate::daemon::Daemon;
-use crate::remote;
+use crate::remote::{self, Address};
 
 const SOCKET_VARIABLE: &str = "SWELL_SOCKET";
 const AGENT_VARIABLE: &str = "SWELL_AGENT";
@@ -26,7 +29,7 @@ pub(super) const NO_AGENT: &str = "none";
 /// The file in the fleet directory that remembers an agent. It has one line, as for `--agent`.
 pub(super) const ADDRESS_FILE: &str = "agent.address";
 const ADDRESS_BYTES_MAX: usize = 4_096;
-const OTHER_MEMBER: &str = "--agent names another member, and `swell fleet agent AGENT` remembers it";
+const OTHER_MEMBER: &str = "--agent names another member, which later commands then fall back to, and `swell fleet agent AGENT` remembers it";
 
 /// Where the choice of an agent came from, from the least deliberate to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,21 +50,47 @@ enum Scope {
     OneMachine,
 }
 
+/// The connection to the agent. Clones share it, so that all of them go on with a stand-in.
+#[derive(Clone, Default)]
+pub(super) struct SharedClient(Arc<Mutex<Option<Client>>>);
+
+impl SharedClient {
+    fn get(&self) -> Option<Client> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, client: &Client) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
+    }
+
+    /// Returns a copy that has the present connection, and shares no later one.
+    pub(super) fn detached(&self) -> Self {
+        self.get().map(Self::from).unwrap_or_default()
+    }
+}
+
+impl From<Client> for SharedClient {
+    fn from(client: Client) -> Self {
+        Self(Arc::new(Mutex::new(Some(client))))
+    }
+}
+
+/// An agent as it was chosen.
 #[derive(Clone, Debug)]
-enum Address {
+enum Agent {
     Socket(PathBuf),
     /// A value of `--agent`: a URL, a path or a name.
     Written(String),
 }
 
-impl Address {
-    fn connect(&self) -> Result<Client, Problem> {
+impl Agent {
+    fn addresses(&self) -> Result<Vec<Address>, Problem> {
         match self {
-            Self::Socket(path) => Ok(Client::new(path)),
+            Self::Socket(path) => Ok(vec![Address::Socket(path.clone())]),
             Self::Written(agent) if agent == NO_AGENT => {
                 Err(Problem::usage("cannot use --agent none", "this command needs an agent", "name one"))
             }
-            Self::Written(agent) => remote::connect(agent),
+            Self::Written(agent) => remote::resolve(agent),
         }
     }
 
@@ -76,13 +105,14 @@ impl Address {
 
     /// Returns the text that means this agent from any working directory, or `None` if that is too long for a socket.
     fn absolute(&self) -> Option<String> {
-        let Some(path) = self.socket() else { return Some(self.to_string().trim().to_owned()) };
-        let path = std::path::absolute(path).ok().filter(|path| SocketAddr::from_pathname(path).is_ok())?;
-        path.into_os_string().into_string().ok()
+        match self.socket() {
+            Some(path) => Address::Socket(path.to_owned()).absolute(),
+            None => Some(self.to_string().trim().to_owned()),
+        }
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for Agent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(path) => path.display().fmt(f),
@@ -102,30 +132,23 @@ pub fn local_socket(context: &Context) -> PathBuf {
     named.unwrap_or_else(usual_socket)
 }
 
-/// Returns the error for an agent that does not go with the fleet directory.
-pub fn other_fleet() -> Problem {
-    let why = "it belongs to another fleet than the fleet directory";
-    let todo = "name another --agent or --dir; $SWELL_SOCKET and $SWELL_AGENT choose an agent too";
-    Problem::refused("cannot use this agent", why, todo)
-}
-
 impl Context {
     /// Chooses the agent, without contacting it. Every command finds its agent by this rule.
-    fn find_agent(&self, scope: Scope) -> Result<(Address, AgentSource), Problem> {
+    fn find_agent(&self, scope: Scope) -> Result<(Agent, AgentSource), Problem> {
         match (&self.args.socket, &self.args.agent) {
             (Some(_), Some(_)) => {
                 let todo = "for a socket on another machine write --agent ssh://HOST/PATH/agent.sock";
                 return Err(Problem::usage("two agents are named", "by --agent and by --socket", todo));
             }
-            (Some(socket), None) => return Ok((Address::Socket(socket.clone()), AgentSource::Option)),
-            (None, Some(agent)) => return Ok((Address::Written(agent.clone()), AgentSource::Option)),
+            (Some(socket), None) => return Ok((Agent::Socket(socket.clone()), AgentSource::Option)),
+            (None, Some(agent)) => return Ok((Agent::Written(agent.clone()), AgentSource::Option)),
             (None, None) => {}
         }
         if let Some(socket) = variable(SOCKET_VARIABLE) {
-            return Ok((Address::Socket(socket.into()), AgentSource::SocketVariable));
+            return Ok((Agent::Socket(socket.into()), AgentSource::SocketVariable));
         }
         if let Some(agent) = variable(AGENT_VARIABLE) {
-            return Ok((Address::Written(agent.to_string_lossy().into_owned()), AgentSource::AgentVariable));
+            return Ok((Agent::Written(agent.to_string_lossy().into_owned()), AgentSource::AgentVariable));
         }
         // An agent in the working directory is nearer than the one that a parent's fleet directory remembers.
         let has_nearer_agent = self.is_directory_from_parent() && Path::new(DATA_SOCKET).exists();
@@ -133,9 +156,9 @@ impl Context {
             && !has_nearer_agent
             && let Some(agent) = self.remembered_agent()?
         {
-            return Ok((Address::Written(agent), AgentSource::Remembered));
+            return Ok((Agent::Written(agent), AgentSource::Remembered));
         }
-        Ok((Address::Socket(usual_socket()), AgentSource::ThisMachine))
+        Ok((Agent::Socket(usual_socket()), AgentSource::ThisMachine))
     }
 
     /// Connects to the agent for a command about the fleet.
@@ -145,29 +168,47 @@ impl Context {
 
     /// Connects like [`Self::daemon`], for a command that has a runtime of its own.
     pub fn client(&self) -> Result<Client, Problem> {
-        let (address, source) = self.find_agent(Scope::Fleet)?;
-        if source == AgentSource::Remembered && self.client.get().is_none() {
-            let client = self
-                .connect_to_member(&address)
-                .map_err(|error| self.remembered_agent_error(&address, error))?;
-            return Ok(self.client.get_or_init(|| client).clone());
+        if let Some(client) = self.client.get() {
+            return Ok(client);
         }
+        let (agent, source) = self.find_agent(Scope::Fleet)?;
         if source == AgentSource::ThisMachine {
             self.refuse_missing_directory()?;
-            if self.client.get().is_none() {
-                self.note_foreign_directory();
-            }
+            self.note_foreign_directory();
         }
-        self.connect_once(&address)
+        let connected = self.search(&agent, source).and_then(|search| self.connect(&search));
+        if source == AgentSource::Remembered {
+            return connected.map_err(|error| self.remembered_agent_error(&agent, error));
+        }
+        connected
+    }
+
+    fn search(&self, agent: &Agent, source: AgentSource) -> Result<Search, Problem> {
+        let is_remembered = source == AgentSource::Remembered;
+        Ok(Search {
+            named: agent.addresses()?,
+            takes_reached: is_remembered,
+            needs_member: is_remembered,
+            is_silent: false,
+            directory: self.directory.clone(),
+        })
+    }
+
+    /// Connects, keeps the connection, and tells if it is to a stand-in.
+    fn connect(&self, search: &Search) -> Result<Client, Problem> {
+        let Found { address, client } = search.run(&*self.observer)?;
+        if address != search.named[0] {
+            self.observer.note(&format!("using the agent {address} in place of {}", search.named[0]));
+        }
+        self.client.set(&client);
+        Ok(client)
     }
 
     /// Adds to an error that the agent is the remembered one, and how to choose another.
-    fn remembered_agent_error(&self, address: &Address, error: Problem) -> Problem {
-        let what = format!(
-            "cannot use {address}, which the directory {} remembers",
-            self.directory.path().display()
-        );
-        let is_local_and_down = address.socket().is_some() && error.kind == ProblemKind::Unreachable;
+    fn remembered_agent_error(&self, agent: &Agent, error: Problem) -> Problem {
+        let what =
+            format!("cannot use {agent}, which the directory {} remembers", self.directory.path().display());
+        let is_local_and_down = agent.socket().is_some() && error.kind == ProblemKind::Unreachable;
         let remedy =
             if is_local_and_down { "start that agent, or run this as its user" } else { &error.todo };
         Problem { what, todo: format!("{remedy}; {OTHER_MEMBER}"), ..error }
@@ -175,11 +216,11 @@ impl Context {
 
     /// Connects like [`Self::daemon`], for a command that makes the fleet directory if it is not there.
     pub fn daemon_for_new_directory(&self) -> Result<Daemon, Problem> {
-        if self.directory.path().exists() {
+        if self.directory.path().exists() || self.client.get().is_some() {
             return self.daemon();
         }
-        let (address, _) = self.find_agent(Scope::Fleet)?;
-        Daemon::new(self.connect_once(&address)?)
+        let (agent, source) = self.find_agent(Scope::Fleet)?;
+        Daemon::new(self.connect(&self.search(&agent, source)?)?)
     }
 
     /// Fails after a mistyped `--dir`, where the agent of this machine would answer in place of the remembered one.
@@ -191,9 +232,10 @@ impl Context {
         Err(Problem::not_found("cannot use the fleet directory", why, "check the path after --dir"))
     }
 
-    /// Connects to the agent for a command about one machine. That is never the remembered one, which may be anywhere.
+    /// Connects to the agent for a command about one machine. That is never the remembered one, which may be anywhere,
+    /// and never a stand-in: of a name with several addresses, only the first counts.
     pub fn machine_daemon(&self) -> Result<Daemon, Problem> {
-        let (address, source) = self.find_agent(Scope::OneMachine)?;
+        let (agent, source) = self.find_agent(Scope::OneMachine)?;
         if source == AgentSource::ThisMachine
             && !usual_socket().exists()
             && let Ok(Some(remembered)) = self.remembered_agent()
@@ -204,14 +246,22 @@ impl Context {
                 format!("name that machine's agent, as in --agent {remembered}"),
             ));
         }
-        Daemon::new(self.connect_once(&address)?)
+
+        let mut search = self.search(&agent, source)?;
+        let may_have_stand_in = search.named.len() > 1 || self.uses_remembered_agent();
+        search.named.truncate(1);
+        Daemon::new(match self.client.get() {
+            None => self.connect(&search)?,
+            Some(_) if may_have_stand_in => search.run(&*self.observer)?.client,
+            Some(client) => client,
+        })
     }
 
     /// Connects for a command that can do without an agent. Returns `None` if the agent is off, or no member of the fleet.
     /// One that was chosen as deliberately as `required_from` is returned all the same, so that the command fails.
     pub fn daemon_if_any(&self, required_from: AgentSource) -> Result<Option<Daemon>, Problem> {
-        let (address, source) = self.find_agent(Scope::Fleet)?;
-        if matches!(&address, Address::Written(agent) if agent == NO_AGENT) {
+        let (agent, source) = self.find_agent(Scope::Fleet)?;
+        if matches!(&agent, Agent::Written(text) if text == NO_AGENT) {
             return Ok(None);
         }
         // Only a fleet directory can tell whether an agent that happens to run here is the right one.
@@ -222,19 +272,23 @@ impl Context {
             return self.daemon().map(Some);
         }
 
-        match self.admitted_daemon(&address) {
+        match self.admitted_daemon(&agent, source) {
             Ok(daemon) => Ok(Some(daemon)),
             Err(error) => {
                 if source != AgentSource::ThisMachine {
-                    self.observer.note(&format!("continuing without the agent {address}: {}", error.why));
+                    self.observer.note(&format!("continuing without the agent {agent}: {}", error.why));
                 }
                 Ok(None)
             }
         }
     }
 
-    fn admitted_daemon(&self, address: &Address) -> Result<Daemon, Problem> {
-        let daemon = Daemon::new(self.connect_to_member(address)?)?;
+    fn admitted_daemon(&self, agent: &Agent, source: AgentSource) -> Result<Daemon, Problem> {
+        let client = match source {
+            AgentSource::Remembered => self.client()?,
+            _ => self.connect_to_member(agent)?,
+        };
+        let daemon = Daemon::new(client)?;
         // An agent that waits to be admitted has no documents yet.
         daemon.bundle()?;
         Ok(daemon)
@@ -250,38 +304,41 @@ impl Context {
         matches!(self.find_agent(Scope::Fleet), Ok((_, AgentSource::Remembered)))
     }
 
-    /// Returns a function that logs in anew, as after ssh has ended.
+    /// Returns a function that chooses the agent anew after it was lost, by the same rule as at first. It blocks.
     pub fn reconnector(&self) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
-        let address = self.find_agent(Scope::Fleet).ok().map(|(address, _)| address);
-        move || match &address {
-            Some(address @ Address::Written(_)) => address.connect().ok(),
-            // The client of a plain socket connects anew by itself.
-            Some(Address::Socket(_)) | None => None,
+        self.reconnector_for(Arc::clone(&self.observer), false)
+    }
+
+    /// Like [`Self::reconnector`], for a command that has taken over the terminal.
+    pub fn silent_reconnector(&self) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
+        self.reconnector_for(Arc::new(Unobserved), true)
+    }
+
+    fn reconnector_for(
+        &self,
+        observer: SharedObserver,
+        is_silent: bool,
+    ) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
+        let search = self.find_agent(Scope::Fleet).and_then(|(agent, source)| self.search(&agent, source));
+        let search = search.ok().map(|search| Search { is_silent, ..search });
+        let in_use = Mutex::new(search.as_ref().map(|search| search.named[0].clone()));
+        let shared = self.client.clone();
+        move || {
+            // This is called again and again, so only a change is worth a note.
+            let Found { address, client } = search.as_ref()?.run(&Unobserved).ok()?;
+            let before = in_use.lock().unwrap_or_else(PoisonError::into_inner).replace(address.clone());
+            if before.as_ref() != Some(&address) {
+                observer.note(&format!("going on with the agent {address}"));
+            }
+            shared.set(&client);
+            Some(client)
         }
     }
 
-    fn connect_once(&self, address: &Address) -> Result<Client, Problem> {
-        if let Some(client) = self.client.get() {
-            return Ok(client.clone());
-        }
-        let client = address.connect()?;
-        Ok(self.client.get_or_init(|| client).clone())
-    }
-
-    /// Connects, and fails if the agent is of another fleet or knows that it is no member.
-    fn connect_to_member(&self, address: &Address) -> Result<Client, Problem> {
-        let client = address.connect()?;
-        let status = Daemon::new(client.clone())?.status()?.node;
-        self.check_fleet(&status)?;
-        if status.signing == Signing::NotEnrolled && !status.members.is_empty() {
-            let why = "it is not a member of the fleet";
-            return Err(Problem::refused(
-                "cannot use this agent",
-                why,
-                "`swell fleet show` lists the members",
-            ));
-        }
-        Ok(client)
+    /// Connects to this very agent, and fails if it is of another fleet or no member.
+    fn connect_to_member(&self, agent: &Agent) -> Result<Client, Problem> {
+        let search = Search { needs_member: true, ..self.search(agent, AgentSource::Option)? };
+        Ok(search.run(&*self.observer)?.client)
     }
 
     /// Fails if the fleet directory is there, and of another fleet than the agent.
@@ -311,32 +368,28 @@ impl Context {
 
     /// Returns the agent that `--agent` or `--socket` names, as it would be remembered.
     pub fn agent_of_options(&self) -> Option<String> {
-        let (address, source) = self.find_agent(Scope::OneMachine).ok()?;
+        let (agent, source) = self.find_agent(Scope::OneMachine).ok()?;
         if source != AgentSource::Option {
             return None;
         }
-        address.absolute()
+        agent.absolute()
     }
 
     /// Makes sure that `agent` is a member's, and returns it as it would be remembered.
     pub fn check_agent(&self, agent: &str) -> Result<String, Problem> {
-        let address = Address::Written(agent.to_owned());
-        let address = address.absolute().map_or(address, Address::Written);
-        self.connect_to_member(&address)?;
-        Ok(address.to_string())
+        let agent = Agent::Written(agent.to_owned());
+        let agent = agent.absolute().map_or(agent, Agent::Written);
+        self.connect_to_member(&agent)?;
+        Ok(agent.to_string())
     }
 
     pub fn remember_agent(&self, agent: &str) -> Result<(), Problem> {
         write_atomic(&self.address_file(), format!("{agent}\n").as_bytes(), 0o644)
     }
 
+    /// Forgets the remembered agent, and all that could stand in for it.
     pub fn forget_agent(&self) -> Result<(), Problem> {
-        let path = self.address_file();
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Problem::writing(&path, &error))
-            }
-            _ => Ok(()),
-        }
+        remove_if_there(&self.address_file())?;
+        Reached::forget(self.directory.path())
     }
 }

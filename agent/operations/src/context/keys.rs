@@ -173,20 +173,21 @@ pub fn read_passphrase(path: &Path) -> Result<String, Problem> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(PASSPHRASE_MAX).read_to_end(&mut bytes));
     read.map_err(|error| Problem::reading(path, &error))?;
-    parse_passphrase(&bytes).map_err(|why| {
-        let what = format!("cannot use the passphrase in {}", path.display());
-        Problem::bad_input(what, why, "write the passphrase into it, on one line")
-    })
+    parse_passphrase(&bytes, path)
 }
 
 /// Strips the trailing newline that editors add.
-fn parse_passphrase(bytes: &[u8]) -> Result<String, String> {
-    let text = text::decode(bytes).map_err(|why| why.to_string())?;
+fn parse_passphrase(bytes: &[u8], path: &Path) -> Result<String, Problem> {
+    let bad = |why: &str| {
+        let what = format!("cannot use the passphrase in {}", path.display());
+        Problem::bad_input(what, why, "write the passphrase into it, on one line")
+    };
+    let text = text::decode(bytes).map_err(|why| bad(&why.to_string()))?;
     let line = text.trim_suffix('\n');
     let line = line.trim_suffix('\r');
     match line {
-        "" => Err("it is empty".to_owned()),
-        line if line.contains('\n') => Err("it has several lines".to_owned()),
+        "" => Err(bad("it is empty")),
+        line if line.contains('\n') => Err(bad("it has several lines")),
         line => Ok(line.to_owned()),
     }
 }
@@ -198,10 +199,14 @@ mod tests {
     #[test]
     fn a_passphrase_is_read_as_editors_save_it() {
         for text in ["two words ", "two words \n", "two words \r\n", "\u{feff}two words \n"] {
-            assert_eq!(parse_passphrase(text.as_bytes()).as_deref(), Ok("two words "), "{text:?}");
+            assert_eq!(
+                parse_passphrase(text.as_bytes(), Path::new("file")).as_deref(),
+                Ok("two words "),
+                "{text:?}"
+            );
         }
         for text in ["", "\n", "\r\n", "one\ntwo\n"] {
-            assert!(parse_passphrase(text.as_bytes()).is_err(), "{text:?}");
+            assert!(parse_passphrase(text.as_bytes(), Path::new("file")).is_err(), "{text:?}");
         }
     }
 }

@@ -1,17 +1,19 @@
 //! The options that every command takes, and what they lead to: the fleet directory, the agent and the keys.
 //!
 //! Each command gets a [`Context`]. Its methods for finding the agent are in `agent`, and those for the keys in `keys`.
+//! `search` tries the agents that may be used, and `reached` lists those that can stand in for the remembered one.
 //! `directory` searches for the fleet directory, and `spare_keys` protects its keys from `git clean`.
 
 mod agent;
 mod directory;
 mod keys;
+mod reached;
+mod search;
 mod spare_keys;
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
-use groundswell_api::Client;
 use groundswell_explain::Wording;
 use groundswell_protocol::node::status::Status;
 use groundswell_release::fleet::FleetDirectory;
@@ -21,10 +23,11 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::shell_word;
 
-pub use self::agent::other_fleet;
+use self::agent::SharedClient;
 pub use self::agent::{AgentSource, local_socket};
 use self::directory::{Above, find_above};
 pub use self::keys::read_passphrase;
+pub use self::search::other_fleet;
 use crate::risks::Risk;
 
 const USUAL_DIRECTORY: &str = "fleet";
@@ -61,7 +64,7 @@ pub struct Context {
     /// Without it, a locked key that no given passphrase opens is an error.
     passphrase_source: Option<PassphraseSource>,
     /// The connection is kept, so that a command logs in once however often it asks.
-    client: OnceCell<Client>,
+    client: SharedClient,
     /// The passphrases are kept, since a pipe can be read only once.
     passphrases: OnceCell<Vec<String>>,
 }
@@ -80,7 +83,7 @@ impl Context {
             directory: FleetDirectory::at(path),
             above,
             args,
-            client: OnceCell::new(),
+            client: SharedClient::default(),
             passphrases: OnceCell::new(),
         }
     }
@@ -92,7 +95,7 @@ impl Context {
         if self.has_own_directory() || !beside.bundle_path().exists() {
             return self.clone();
         }
-        Self { client: OnceCell::new(), ..self.with_directory(beside) }
+        Self { client: SharedClient::default(), ..self.with_directory(beside) }
     }
 
     /// Prefers a fleet directory above `folder` to one above the working directory, which may be another fleet's.
@@ -101,11 +104,14 @@ impl Context {
             return self.clone();
         }
         let Some(Above::Usable(path)) = find_above(folder) else { return self.clone() };
-        Self { client: OnceCell::new(), ..self.with_directory(FleetDirectory::at(&folder.join(path))) }
+        Self {
+            client: SharedClient::default(),
+            ..self.with_directory(FleetDirectory::at(&folder.join(path)))
+        }
     }
 
     pub fn with_directory(&self, directory: FleetDirectory) -> Self {
-        Self { directory, above: None, ..self.clone() }
+        Self { directory, above: None, client: self.client.detached(), ..self.clone() }
     }
 
     /// Returns the context for a command that makes a fleet directory, which must not take that of a parent directory.
@@ -114,7 +120,7 @@ impl Context {
             return self.clone();
         }
         Self {
-            client: OnceCell::new(),
+            client: SharedClient::default(),
             ..self.with_directory(FleetDirectory::at(Path::new(USUAL_DIRECTORY)))
         }
     }

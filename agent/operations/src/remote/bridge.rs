@@ -1,55 +1,16 @@
-//! The far end of `--agent ssh://`. `swell control-bridge` connects each stream on its input and output to the agent's socket.
+//! The far end of `--agent ssh://`: connects each stream of a session to the agent's socket.
 
 use std::future::poll_fn;
-use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::os::unix::process::CommandExt;
+use std::io;
 use std::path::Path;
-use std::process::{Command, ExitCode};
 
 use groundswell_api::Client;
-use groundswell_api::client::ClientErrorKind;
-use groundswell_api::runtime::single_threaded;
-use groundswell_release::problem::{Problem, ProblemKind};
-use tokio::process::{ChildStdin, ChildStdout};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
-use super::READY;
-
-/// Runs the bridge. It says why it failed only by its exit code, which the near end explains.
-pub fn run(socket: &Path) -> Result<ExitCode, Problem> {
-    let runtime = single_threaded("talk to the agent")?;
-    let unreachable = ExitCode::from(ProblemKind::Unreachable as u8);
-    let opened = runtime.block_on(async { Client::open(socket).await.map(drop) });
-    if let Err(error) = opened {
-        if error.kind == ClientErrorKind::NotPermitted && !rustix::process::geteuid().is_root() {
-            return Ok(rerun_with_sudo());
-        }
-        return Ok(unreachable);
-    }
-    match runtime.block_on(serve(socket)) {
-        Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(_) => Ok(unreachable),
-    }
-}
-
-/// Replaces this process by the same command under sudo. Returns only if that fails.
-fn rerun_with_sudo() -> ExitCode {
-    let program = std::env::current_exe().unwrap_or_else(|_| "swell".into());
-    let _ = Command::new("sudo").arg("-n").arg(program).args(std::env::args_os().skip(1)).exec();
-    ExitCode::FAILURE
-}
-
-async fn serve(socket: &Path) -> io::Result<()> {
-    writeln!(io::stdout(), "{READY}")?;
-    // These two types take pipes and sockets alike, and sshd may give either.
-    let input = ChildStdout::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
-    let output = ChildStdin::from_std(io::stdout().as_fd().try_clone_to_owned()?.into())?;
-    let mut session = yamux::Connection::new(
-        tokio::io::join(input, output).compat(),
-        yamux::Config::default(),
-        yamux::Mode::Server,
-    );
+/// Serves until the near end closes `pipes`.
+pub async fn serve(pipes: impl AsyncRead + AsyncWrite + Unpin, socket: &Path) {
+    let mut session = yamux::Connection::new(pipes.compat(), yamux::Config::default(), yamux::Mode::Server);
     while let Some(Ok(stream)) = poll_fn(|context| session.poll_next_inbound(context)).await {
         let socket = socket.to_owned();
         tokio::spawn(async move {
@@ -57,5 +18,4 @@ async fn serve(socket: &Path) -> io::Result<()> {
             tokio::io::copy_bidirectional(&mut stream.compat(), &mut agent).await
         });
     }
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `--agent`: an agent on another machine, reached with the user's own `ssh`.
+//! Reaches an agent at its address: a socket, or another machine by the user's own `ssh`.
 //!
 //! One ssh session runs `swell control-bridge` there. Its input and output carry any number of connections to the
 //! agent's socket, so it needs no forwarding, and works through sudo.
@@ -7,51 +7,47 @@ pub mod bridge;
 mod names;
 mod ssh;
 
+use std::fmt;
+use std::os::unix::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use groundswell_api::Client;
-use groundswell_api::runtime::single_threaded;
 use groundswell_release::problem::Problem;
 
-use ssh::Destination;
+pub(crate) use self::names::{parse, resolve};
+use self::ssh::Destination;
+pub(crate) use self::ssh::Login;
 
 /// What the bridge prints before it begins. A login script may print anything before it.
-const READY: &str = "groundswell control bridge 1";
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub const READY: &str = "groundswell control bridge 1";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Address {
+pub(crate) enum Address {
     Socket(PathBuf),
     Ssh(Destination),
 }
 
-/// Connects to `agent`, which is a URL, the path of a socket, or a name. Of a name's addresses, the first that works is used.
-pub fn connect(agent: &str) -> Result<Client, Problem> {
-    let addresses = names::resolve(agent)?;
-    let (last, earlier) = addresses.split_last().expect("BUG: there is at least one address");
-    for address in earlier {
-        if let Ok(client) = address.connect()
-            && answers(&client)
-        {
-            return Ok(client);
-        }
-    }
-    last.connect()
-}
-
 impl Address {
-    fn connect(&self) -> Result<Client, Problem> {
+    pub(crate) fn connect(&self, login: Login) -> Result<Client, Problem> {
         match self {
             Self::Socket(path) => Ok(Client::new(path)),
-            Self::Ssh(destination) => destination.connect(),
+            Self::Ssh(destination) => destination.connect(login),
         }
+    }
+
+    /// Returns the text that means this agent from any working directory, or `None` if that is too long for a socket.
+    pub(crate) fn absolute(&self) -> Option<String> {
+        let Self::Socket(path) = self else { return Some(self.to_string()) };
+        let path = std::path::absolute(path).ok().filter(|path| SocketAddr::from_pathname(path).is_ok())?;
+        path.into_os_string().into_string().ok()
     }
 }
 
-/// Returns whether the agent sends the fleet's documents in time. It may hang, or wait to be admitted.
-fn answers(client: &Client) -> bool {
-    let Ok(runtime) = single_threaded("talk to the agent") else { return false };
-    let answer = runtime.block_on(async { tokio::time::timeout(ANSWER_TIMEOUT, client.trust()).await });
-    matches!(answer, Ok(Ok(documents)) if !documents.is_empty())
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Socket(path) => path.display().fmt(f),
+            Self::Ssh(destination) => destination.fmt(f),
+        }
+    }
 }

@@ -13,7 +13,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 const EXAMPLE: &str = "write lines like: shop = \"ssh://root@web-1\"";
 
 /// Returns the addresses that a value of `--agent` stands for. There is at least one.
-pub(super) fn resolve(agent: &str) -> Result<Vec<Address>, Problem> {
+pub(crate) fn resolve(agent: &str) -> Result<Vec<Address>, Problem> {
     if agent.contains('/') {
         return Ok(vec![parse(agent)?]);
     }
@@ -23,7 +23,8 @@ pub(super) fn resolve(agent: &str) -> Result<Vec<Address>, Problem> {
     look_up(agent.trim(), &folder.join("groundswell/agents.toml"))
 }
 
-fn parse(text: &str) -> Result<Address, Problem> {
+/// Reads an address, which is no name.
+pub(crate) fn parse(text: &str) -> Result<Address, Problem> {
     let bad = |why| {
         Problem::usage(
             format!("cannot use the agent {text:?}"),

@@ -1,9 +1,12 @@
 //! The near end of `--agent ssh://`: starts ssh, and carries the client's connections through it.
 
+use std::fmt;
+use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 use std::str::FromStr;
+use std::time::Duration;
 
 use groundswell_api::Client;
 use groundswell_api::runtime::single_threaded;
@@ -11,23 +14,50 @@ use groundswell_release::problem::Problem;
 use tokio::io::DuplexStream;
 use tokio::process::{ChildStdin, ChildStdout};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use super::READY;
 
 const BANNER_BYTES_MAX: u64 = 1 << 20;
+const CHECK_SSH: &str = "check that plain ssh to that host works";
 /// These override what a user's configuration may say for interactive logins, and keep ssh from waiting for ever.
-const OPTIONS: [&str; 5] = [
-    "-T",
-    "-oRemoteCommand=none",
-    "-oClearAllForwardings=yes",
-    "-oConnectTimeout=15",
-    "-oServerAliveInterval=15",
-];
+const OPTIONS: [&str; 4] =
+    ["-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oServerAliveInterval=15"];
+/// How long a login may take while there are other agents to try.
+const HURRIED_LOGIN: Duration = Duration::from_secs(8);
+/// How long it may take if ssh can ask a person for a password, or if there is no other agent.
+const PATIENT_LOGIN: Duration = Duration::from_secs(120);
+
+/// How to log in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Login {
+    /// There are other agents to try.
+    pub(crate) is_hurried: bool,
+    /// ssh must neither ask nor say anything, since the terminal is in use.
+    pub(crate) is_silent: bool,
+}
+
+impl Login {
+    fn command(self) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args(OPTIONS).arg(if self.is_hurried { "-oConnectTimeout=5" } else { "-oConnectTimeout=15" });
+        if self.is_silent {
+            ssh.arg("-oBatchMode=yes").stderr(Stdio::null());
+        }
+        ssh
+    }
+
+    /// ssh limits only the time to connect, and a machine can hang after that.
+    fn time_limit(self) -> Duration {
+        let may_ask = !self.is_silent && File::open("/dev/tty").is_ok();
+        if self.is_hurried && !may_ask { HURRIED_LOGIN } else { PATIENT_LOGIN }
+    }
+}
 
 /// The parts of `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Destination {
+pub(crate) struct Destination {
     user: Option<String>,
     host: String,
     port: Option<u16>,
@@ -56,6 +86,15 @@ impl FromStr for Destination {
             port,
             socket: (socket.len() > 1).then(|| socket.to_owned()),
         })
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        write!(f, "ssh://{user}{host}{port}{}", self.socket.as_deref().unwrap_or_default())
     }
 }
 
@@ -96,20 +135,22 @@ impl Destination {
         arguments
     }
 
-    /// Logs in, and returns a client that talks through the session. ssh ends when this process does, which closes its input.
-    pub(super) fn connect(&self) -> Result<Client, Problem> {
-        let started = Command::new("ssh")
-            .args(OPTIONS)
-            .args(self.arguments())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn();
-        let mut ssh = started.map_err(|error| {
-            Problem::local("cannot run ssh", error.to_string(), "install the OpenSSH client")
-        })?;
-        if !wait_for_bridge(&mut ssh) {
-            ssh.stdout = None;
-            return Err(self.failure(ssh.wait().ok().and_then(|status| status.code())));
+    /// Logs in, and returns a client that talks through the session. ssh ends with the client's last connection, or when
+    /// this process closes its input by ending.
+    pub(super) fn connect(&self, login: Login) -> Result<Client, Problem> {
+        let started =
+            login.command().args(self.arguments()).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut ssh =
+            started.map_err(|error| Problem::local("cannot run ssh", error, "install the OpenSSH client"))?;
+        let limit = login.time_limit();
+        match wait_for_bridge(&mut ssh, limit) {
+            Greeting::Came => {}
+            Greeting::Missing => return Err(self.failure(ssh.wait().ok().and_then(|status| status.code()))),
+            Greeting::Overdue => {
+                let _ = ssh.kill().and_then(|()| ssh.wait());
+                let why = format!("the login has not finished within {} s", limit.as_secs());
+                return Err(self.unreachable(&why, CHECK_SSH));
+            }
         }
 
         let (tunnel, connections) = mpsc::channel(1);
@@ -143,21 +184,43 @@ impl Destination {
     fn failure(&self, code: Option<i32>) -> Problem {
         let allow = format!("log in as root, or add to sudoers there: {}", self.sudoers_line());
         let (why, todo) = match code {
-            Some(255) => ("ssh could not log in", "check that plain ssh to that host works"),
+            Some(255) => ("ssh could not log in", CHECK_SSH),
             Some(127) => ("there is no `swell` in the PATH there", "install it, or link it into /usr/bin"),
             Some(1) => ("this user may not use the agent's socket", &*allow),
             _ => ("no agent answers there", "start it, or name its socket: ssh://HOST/PATH/agent.sock"),
         };
+        self.unreachable(why, todo)
+    }
+
+    fn unreachable(&self, why: &str, todo: &str) -> Problem {
         Problem::unreachable(format!("cannot reach the agent on {}", self.host), why, todo)
     }
 }
 
-/// Reads ssh's output up to the bridge's greeting. Returns false if that does not come.
-fn wait_for_bridge(ssh: &mut Child) -> bool {
-    let Some(output) = &mut ssh.stdout else { return false };
-    // It is read byte by byte, since what follows belongs to the connections.
-    let reader = BufReader::with_capacity(1, output.take(BANNER_BYTES_MAX));
-    reader.split(b'\n').map_while(Result::ok).any(|line| line.ends_with(READY.as_bytes()))
+enum Greeting {
+    Came,
+    Missing,
+    Overdue,
+}
+
+/// Reads ssh's output up to the bridge's greeting.
+fn wait_for_bridge(ssh: &mut Child, limit: Duration) -> Greeting {
+    let mut output = ssh.stdout.take().expect("BUG: it is a pipe");
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        // It is read byte by byte, since what follows belongs to the connections.
+        let reader = BufReader::with_capacity(1, output.by_ref().take(BANNER_BYTES_MAX));
+        let has_come = reader.split(b'\n').map_while(Result::ok).any(|line| line.ends_with(READY.as_bytes()));
+        let _ = sender.send(has_come.then_some(output));
+    });
+    match receiver.recv_timeout(limit) {
+        Ok(Some(output)) => {
+            ssh.stdout = Some(output);
+            Greeting::Came
+        }
+        Ok(None) => Greeting::Missing,
+        Err(_) => Greeting::Overdue,
+    }
 }
 
 /// Carries each of the client's connections as a stream through ssh, until the session ends.
@@ -165,16 +228,24 @@ async fn carry(ssh: &mut Child, mut connections: mpsc::Receiver<DuplexStream>) -
     let (output, input) = ssh.stdout.take().zip(ssh.stdin.take()).expect("BUG: both are pipes");
     let pipes = tokio::io::join(ChildStdout::from_std(output)?, ChildStdin::from_std(input)?);
     let mut session = yamux::Connection::new(pipes.compat(), yamux::Config::default(), yamux::Mode::Client);
-    loop {
-        let mut near = tokio::select! {
-            Some(near) = connections.recv() => near,
+    let mut streams = JoinSet::new();
+    let mut has_client = true;
+    while has_client || !streams.is_empty() {
+        let near = tokio::select! {
+            near = connections.recv(), if has_client => near,
+            Some(_) = streams.join_next() => continue,
             // Drives the session. The bridge opens no streams, so this returns only at its end.
-            _ = poll_fn(|context| session.poll_next_inbound(context)) => return Ok(()),
+            _ = poll_fn(|context| session.poll_next_inbound(context)) => break,
+        };
+        let Some(mut near) = near else {
+            has_client = false;
+            continue;
         };
         let mut far =
             poll_fn(|context| session.poll_new_outbound(context)).await.map_err(io::Error::other)?.compat();
-        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+        streams.spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -193,6 +264,13 @@ mod tests {
         );
         for text in ["", "-oProxyCommand=x", "a;b", "`x`@web", "me:secret@web", "web:ssh"] {
             assert!(line(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_address_is_written_so_that_it_reads_the_same() {
+        for text in ["web-1", "a@corp@[::1]:22/it's $x", "[fe80::1%eth0]", "me@web:2222"] {
+            assert_eq!(text.parse::<Destination>().unwrap().to_string(), format!("ssh://{text}"));
         }
     }
 

@@ -32,6 +32,7 @@ mod retirement;
 mod s3;
 mod self_update;
 mod serving_again;
+mod stand_ins;
 mod standing_orders;
 mod undeclared_state;
 mod unknown_versions;

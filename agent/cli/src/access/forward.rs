@@ -7,6 +7,8 @@ use std::process::ExitCode;
 use clap::Args;
 use groundswell_api::access::{Event, Line, Message, PIPES_MAX, Purpose};
 use groundswell_api::runtime::single_threaded;
+use groundswell_operations::access::{Target, connect, failed, unreachable};
+use groundswell_operations::context::Context;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -14,9 +16,7 @@ use groundswell_units::formatting::literal;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use super::target::{Target, TargetArgs};
-use super::{connect, failed, unreachable};
-use crate::context::Context;
+use super::TargetArgs;
 
 /// Forwards a local port to a port of an application
 #[derive(Args, Debug)]
@@ -36,16 +36,16 @@ pub struct ForwardArgs {
     local_port: Option<u16>,
 }
 
-pub fn run(args: &ForwardArgs, context: &Context) -> Result<ExitCode, Problem> {
+pub(crate) fn run(args: &ForwardArgs, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
     let target = args.target.find(context)?;
-    single_threaded("forward the port")?.block_on(forward(args, &target, context.screen))
+    single_threaded("forward the port")?.block_on(forward(args, &target, screen))
 }
 
 /// Returns only if it fails. A signal ends this process, and so the line.
 async fn forward(args: &ForwardArgs, target: &Target, screen: Screen) -> Result<ExitCode, Problem> {
     let far_end = format!("port {} of {} on {}", args.port, target.component, target.machine);
     let what = format!("cannot forward {far_end}");
-    let accepted = connect(target, Purpose::Forward(args.port.clone()), &what).await?;
+    let accepted = connect(target, Purpose::Forward(args.port.clone()), &what, &screen).await?;
     let mut line = Line::start(accepted.wire);
 
     let cannot_listen = |error: io::Error| {

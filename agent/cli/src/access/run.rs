@@ -10,14 +10,14 @@ use futures::FutureExt as _;
 use futures::future::try_join;
 use groundswell_api::access::{Event, Failure, Invocation, Line, Message, Purpose};
 use groundswell_api::runtime::single_threaded;
+use groundswell_operations::access::{Target, connect, failed};
+use groundswell_operations::context::Context;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::prompt::print_note;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::target::{Target, TargetArgs};
+use super::TargetArgs;
 use super::terminal::{self, RawMode};
-use super::{connect, failed};
-use crate::context::Context;
 
 /// A command must fit into one frame of the wire, with its permit.
 const COMMAND_BYTES_MAX: usize = 32 << 10;
@@ -59,7 +59,7 @@ enum Ending {
     Cut(io::Error),
 }
 
-pub fn run(args: &RunCommandArgs, context: &Context) -> Result<ExitCode, Problem> {
+pub(crate) fn run(args: &RunCommandArgs, context: &Context) -> Result<ExitCode, Problem> {
     let words = if args.words.is_empty() { vec!["sh".to_owned()] } else { args.words.clone() };
     if words.iter().map(|word| word.len() + BYTES_PER_WORD).sum::<usize>() > COMMAND_BYTES_MAX {
         let todo = "send a script as input: swell run NAME -- sh < script";
@@ -67,16 +67,18 @@ pub fn run(args: &RunCommandArgs, context: &Context) -> Result<ExitCode, Problem
     }
     let target = args.target.find(context)?;
     let runtime = single_threaded("run the command")?;
-    let outcome = runtime.block_on(run_on(&target, Invocation { words, terminal: terminal::describe() }));
+    let outcome =
+        runtime.block_on(run_on(&target, Invocation { words, terminal: terminal::describe() }, context));
     // A thread may still wait for input.
     runtime.shutdown_background();
     outcome.map(ExitCode::from)
 }
 
-async fn run_on(target: &Target, invocation: Invocation) -> Result<u8, Problem> {
+async fn run_on(target: &Target, invocation: Invocation, context: &Context) -> Result<u8, Problem> {
     let machine = &target.machine;
     let has_terminal = invocation.terminal.is_some();
-    let accepted = connect(target, Purpose::Run(invocation), &format!("cannot run it on {machine}")).await?;
+    let what = format!("cannot run it on {machine}");
+    let accepted = connect(target, Purpose::Run(invocation), &what, &*context.observer).await?;
     if io::stderr().is_terminal() {
         print_note(&format!("{} on {machine}", target.component));
     }
