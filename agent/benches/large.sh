@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Time and disk space of one large file of generated weights, with default settings and a service with its own user.
-# Needs root, iproute2, jq and python3. All traffic stays in network namespaces of its own, and all files in $TMPDIR.
+# Needs root, iproute2, jq, python3, and swell-bench beside SWELL. All traffic stays in network namespaces of its own, and all files in $TMPDIR.
 #
 #   agent/benches/large.sh SWELL SIZE [ROW...]      SIZE as in 2G. Default: all rows.
 #
@@ -144,7 +144,7 @@ if wants swarm; then
     stop
     compare_with "the bandwidth bound" "$(calculate "$bytes / $MIB / 2^20")"
     echo "       the transfer alone, without build, upload and trial:"
-    "$swell" bench transfer --against aria2 --runs 1 --scratch . \
+    "$swell-bench" transfer --against aria2 --runs 1 --scratch . \
         --case "${RECEIVERS}x$((bytes >> 10))KiB:cap=${MIB}MiB:publisher=${MIB}MiB"
 fi
 

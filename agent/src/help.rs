@@ -44,7 +44,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload", "busy"]),
     ("Check", &["doctor", "history", "incident"]),
     ("Access", &["run", "forward"]),
-    ("Tools", &["delta", "bench", "completions", "manual"]),
+    ("Tools", &["delta", "completions", "manual"]),
 ];
 
 /// The text of `swell --help`.

@@ -12,10 +12,11 @@ use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND};
 use groundswell_release::problem::Problem;
 use groundswell_running::service::SHIM_COMMAND;
 use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
+use groundswell_terminal::screen::Screen;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::{bench, join, leave, run};
+use crate::{join, leave, run};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum MachineVerb {
@@ -26,8 +27,6 @@ pub(crate) enum MachineVerb {
     #[command(after_help = "EXAMPLES:\n  swell default-config > agent.toml")]
     DefaultConfig,
     Demo(run::DemoArgs),
-    #[command(subcommand)]
-    Bench(bench::BenchVerb),
     #[command(hide = true)]
     ExecService(run::ExecServiceArgs),
     #[command(hide = true)]
@@ -48,8 +47,7 @@ pub(crate) fn run_shim() -> Option<ExitCode> {
     }
 }
 
-pub(crate) fn run(verb: MachineVerb, context: &Context) -> Result<ExitCode, Problem> {
-    let screen = context.screen;
+pub(crate) fn run(verb: MachineVerb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
     if matches!(verb, MachineVerb::Join(_) | MachineVerb::Leave(_) | MachineVerb::Agent(_)) {
         context.refuse_fleet_options()?;
         // Unlike operators, agents share no files with their group.
@@ -61,7 +59,6 @@ pub(crate) fn run(verb: MachineVerb, context: &Context) -> Result<ExitCode, Prob
         MachineVerb::Agent(args) => run::agent(&args, screen),
         MachineVerb::DefaultConfig => screen.print(&join::default_config()),
         MachineVerb::Demo(args) => run::demo(&args, screen.json),
-        MachineVerb::Bench(verb) => bench::run(verb, screen),
         MachineVerb::ExecService(args) => Ok(run::exec_service(args.program)),
         MachineVerb::DemoService(args) => run::demo_service(&args),
     }

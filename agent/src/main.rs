@@ -1,7 +1,7 @@
 //! The `swell` program: the operator's commands of [`groundswell_cli`], those that run an agent, and `swell delta`.
 //!
 //! `words` parses the command line, and `help` and `manual` describe it. `machine` dispatches the commands that need
-//! Linux, to `join`, `leave`, `bench` and `run`. `run` starts the agent, or hands `--check` to `check`.
+//! Linux, to `join`, `leave` and `run`. `run` starts the agent, or hands `--check` to `check`.
 //! `data_lock` tells them whether an agent is running.
 //!
 //! Whatever an agent puts on a machine, `swell leave` must remove, without the agent's help (`leave/`).
@@ -9,7 +9,6 @@
 // Some commands exist only on Linux.
 #![cfg_attr(not(target_os = "linux"), allow(unused))]
 
-mod bench;
 mod check;
 mod data_lock;
 mod delta;
@@ -105,7 +104,7 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
     match verb {
         Verb::Operator(verb) => groundswell_cli::run(*verb, context, screen),
         #[cfg(target_os = "linux")]
-        Verb::Machine(verb) => machine::run(verb, context),
+        Verb::Machine(verb) => machine::run(verb, context, screen),
         Verb::Delta(verb) => screen.print(&delta::run(verb, screen)?),
         Verb::Completions(args) => screen.print(&manual::completions(&args, &Cli::command())),
         Verb::Manual(args) => screen.print(&manual::write_pages(&args, Cli::command())?),

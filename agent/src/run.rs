@@ -205,7 +205,7 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
 /// Runs the demo. The exit code says whether all of its checks passed.
 pub(crate) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, Problem> {
     let passed = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
-    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(ProblemKind::Failed as u8) })
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Replaces this process with the component's program. Returns only on failure.

@@ -108,10 +108,10 @@ class Processes:
 
 
 class OneProcess:
-    """All agents are threads of `swell bench agents`, and write to one log."""
+    """All agents are threads of `swell-bench agents`, and write to one log."""
 
     def __init__(self, environment: dict[str, str], program: str, level: str) -> None:
-        command = [program, "bench", "agents", "--log", level]
+        command = [f"{program}-bench", "agents", "--log", level]
         # A thousand agents take turns with gigabytes of memory, which is faster in huge pages.
         environment = environment | {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
         with open("log", "ab") as log:

@@ -33,10 +33,11 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 32] = [
+const LAYERS: [&str; 34] = [
     "protocol",
     "delta",
     "agent/units",
+    "agent/chart",
     "simulator",
     "agent/release",
     "agent/settings",
@@ -65,6 +66,7 @@ const LAYERS: [&str; 32] = [
     "agent/components",
     "agent/lab",
     "agent/daemon",
+    "agent/bench",
     "agent",
     "tests",
 ];

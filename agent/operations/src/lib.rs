@@ -115,7 +115,6 @@ pub mod operation;
 pub mod operator;
 pub mod options;
 pub mod orders;
-pub mod picture;
 pub mod pin;
 pub mod publishing;
 pub mod release;

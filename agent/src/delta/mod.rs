@@ -1,7 +1,6 @@
 //! `swell delta`: deltas between files and directories, without any fleet.
 
 mod apply;
-mod bench;
 mod diff;
 mod engine;
 mod inspect;
@@ -11,14 +10,12 @@ use clap::Subcommand;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-/// Creates, applies, inspects and benchmarks deltas between files or directories
+/// Creates, applies and inspects deltas between files or directories
 #[derive(Subcommand, Debug)]
 pub(crate) enum DeltaVerb {
     Diff(diff::DiffArgs),
     Apply(apply::ApplyArgs),
     Inspect(inspect::InspectArgs),
-    #[cfg(target_os = "linux")]
-    Bench(bench::BenchArgs),
 }
 
 pub(crate) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, Problem> {
@@ -26,7 +23,5 @@ pub(crate) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, Prob
         DeltaVerb::Diff(args) => diff::run(&args, screen),
         DeltaVerb::Apply(args) => apply::run(&args, screen),
         DeltaVerb::Inspect(args) => inspect::run(&args, screen),
-        #[cfg(target_os = "linux")]
-        DeltaVerb::Bench(args) => bench::run(&args, screen),
     }
 }

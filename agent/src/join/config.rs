@@ -111,16 +111,27 @@ pub(super) fn add_components(
     edit(path, |text| {
         let text = text.to_owned() + &added;
         if text.parse::<toml::Table>().is_err() {
-            return Err("it lists its components inline".to_owned());
+            return Err(EditError::InlineComponents);
         }
         Ok(text)
     })
 }
 
+/// Why `agent.toml` cannot be changed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EditError {
+    #[error("{}", .0.message())]
+    Syntax(#[from] toml_edit::TomlError),
+    #[error("it lists its components inline")]
+    InlineComponents,
+    #[error("it has neither [allow] nor a [[component]] that could be allowed anything")]
+    NothingToAllow,
+}
+
 /// Replaces the file's text. Returns whether it has changed.
 pub(super) fn edit(
     path: &Path,
-    change: impl FnOnce(&str) -> Result<String, String>,
+    change: impl FnOnce(&str) -> Result<String, EditError>,
 ) -> Result<bool, Problem> {
     let unreadable = |error| Problem::reading(path, &error);
     let path = path.canonicalize().map_err(unreadable)?;
@@ -130,7 +141,7 @@ pub(super) fn edit(
     let failed =
         |why| Problem::bad_input(format!("cannot add to {}", path.display()), why, "edit it by hand");
     let old = text::decode(&bytes).map_err(|why| failed(why.to_string()))?;
-    let text = change(&old).map_err(failed)?;
+    let text = change(&old).map_err(|why| failed(why.to_string()))?;
     if text == old {
         return Ok(false);
     }

@@ -5,6 +5,8 @@ use groundswell_release::definition::values::Capability;
 use groundswell_release::nearest::nearest;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike};
 
+use super::config::EditError;
+
 /// The words of `--allow`, besides paths, devices and capabilities.
 const WORDS: [&str; 12] = [
     "root",
@@ -34,12 +36,20 @@ pub(super) enum Permission {
     Upgrades,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidPermission {
+    #[error("{0}")]
+    Holder(String),
+    #[error("{}", unknown_word(.0))]
+    Unknown(String),
+}
+
 /// Parses one value of `--allow`.
-pub(super) fn parse(text: &str) -> Result<Permission, String> {
+pub(super) fn parse(text: &str) -> Result<Permission, InvalidPermission> {
     let word = text.to_lowercase().replace('_', "-");
     let list_item = |key, item: &str| Permission::ListItem { key, item: item.to_owned() };
     if let Some(holder) = word.strip_prefix("run=") {
-        KeyHolder::try_from(holder.to_owned())?;
+        KeyHolder::try_from(holder.to_owned()).map_err(|why| InvalidPermission::Holder(why.to_string()))?;
         return Ok(Permission::Run(holder.to_owned()));
     }
     Ok(match word.as_str() {
@@ -57,8 +67,8 @@ pub(super) fn parse(text: &str) -> Result<Permission, String> {
         _ if text.starts_with("/dev/") || text.contains('=') => list_item("devices", text),
         _ if text.starts_with('/') => list_item("paths", text),
         _ => {
-            let capability =
-                Capability::try_from(toml::Value::from(text)).map_err(|_| unknown_word(&word))?;
+            let capability = Capability::try_from(toml::Value::from(text))
+                .map_err(|_| InvalidPermission::Unknown(word.clone()))?;
             list_item("capabilities", &capability.0)
         }
     })
@@ -70,12 +80,11 @@ fn unknown_word(word: &str) -> String {
 }
 
 /// Returns the text of an `agent.toml` with these permissions added. Its comments stay.
-pub(super) fn add(text: &str, permissions: &[Permission]) -> Result<String, String> {
+pub(super) fn add(text: &str, permissions: &[Permission]) -> Result<String, EditError> {
     if permissions.is_empty() {
         return Ok(text.to_owned());
     }
-    let mut file: DocumentMut =
-        text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
+    let mut file: DocumentMut = text.parse()?;
     let mut for_releases = Vec::new();
     for permission in permissions {
         match permission {
@@ -89,7 +98,7 @@ pub(super) fn add(text: &str, permissions: &[Permission]) -> Result<String, Stri
 
     let sections = allow_tables(&mut file);
     if sections.is_empty() {
-        return Err("it has neither [allow] nor a [[component]] that could be allowed anything".to_owned());
+        return Err(EditError::NothingToAllow);
     }
     for allow in sections.into_iter().filter_map(Item::as_table_like_mut) {
         for permission in &for_releases {
@@ -187,6 +196,9 @@ mod tests {
             let allow = read.get("allow").unwrap_or_else(|| &read["component"][1]["allow"]);
             assert!(allow.as_table() == Some(&expected) && after.contains("# mine"), "{after}");
         }
-        assert!(add(agent, &all).is_err() && parse("contaners").unwrap_err().contains("`containers`?"));
+        assert!(
+            add(agent, &all).is_err()
+                && parse("contaners").unwrap_err().to_string().contains("`containers`?")
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Finds the agent of a data folder without asking it, and ends it for good.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::process::Command;
@@ -26,11 +27,11 @@ const RESTART_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The standard output of `systemctl`, or its complaint.
-fn systemctl(arguments: &[&str]) -> Result<String, String> {
+fn systemctl(arguments: &[&str]) -> io::Result<String> {
     let output = Command::new("systemctl").args(arguments).output();
-    let output = output.map_err(|error| format!("systemctl cannot be run: {error}"))?;
+    let output = output.map_err(|error| io::Error::other(format!("systemctl cannot be run: {error}")))?;
     if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
@@ -130,10 +131,11 @@ fn unit_of(pid: Pid) -> Option<String> {
 /// Returns once no agent runs on the data folder, and its unit starts none.
 pub(super) fn stop(settings: &Settings) -> Result<(), Problem> {
     if is_unit_enabled(settings) {
-        systemctl(&["disable", UNIT]).map_err(|why| unfinished("disable the agent's unit", why))?;
+        systemctl(&["disable", UNIT])
+            .map_err(|why| unfinished("disable the agent's unit", why.to_string()))?;
     }
     if is_unit_up(settings) {
-        systemctl(&["stop", UNIT]).map_err(|why| unfinished("stop the agent's unit", why))?;
+        systemctl(&["stop", UNIT]).map_err(|why| unfinished("stop the agent's unit", why.to_string()))?;
     }
     if settings.is_of_system() {
         // This fails if there is no such unit.

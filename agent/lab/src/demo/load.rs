@@ -98,20 +98,14 @@ fn last(counts: &ClientStats) -> LastResults {
 
 async fn run_client(service: SocketAddr, counts: Arc<ClientStats>) {
     loop {
-        let outcome = match timeout(REQUEST_TIMEOUT, request(service)).await {
-            Ok(outcome) => outcome.map_err(|error| error.to_string()),
-            Err(_) => Err("no answer in time".to_owned()),
-        };
-        let outcome = outcome.and_then(|answer| match answer.split_once("\r\n\r\n") {
-            Some((head, body)) if head.starts_with(OK_PREFIX) => Ok(body.trim_end().to_owned()),
-            _ => Err(answer.lines().next().unwrap_or("an empty answer").to_owned()),
-        });
+        let outcome = timeout(REQUEST_TIMEOUT, request(service)).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(io::Error::other("no answer in time")));
         record(&counts, outcome);
         sleep(REQUEST_PAUSE).await;
     }
 }
 
-fn record(counts: &ClientStats, outcome: Result<String, String>) {
+fn record(counts: &ClientStats, outcome: io::Result<String>) {
     let mut last = counts.last.lock().unwrap_or_else(PoisonError::into_inner);
     match outcome {
         Ok(body) => {
@@ -120,17 +114,22 @@ fn record(counts: &ClientStats, outcome: Result<String, String>) {
         }
         Err(failure) => {
             counts.failed.fetch_add(1, Ordering::Relaxed);
-            last.failure = Some(failure);
+            last.failure = Some(failure.to_string());
         }
     }
 }
 
+/// Returns the body of a successful answer.
 async fn request(service: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(service).await?;
     stream.write_all(REQUEST).await?;
     let mut answer = Vec::new();
     stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy_owned(answer))
+    let answer = String::from_utf8_lossy_owned(answer);
+    match answer.split_once("\r\n\r\n") {
+        Some((head, body)) if head.starts_with(OK_PREFIX) => Ok(body.trim_end().to_owned()),
+        _ => Err(io::Error::other(answer.lines().next().unwrap_or("an empty answer"))),
+    }
 }
 
 #[cfg(test)]

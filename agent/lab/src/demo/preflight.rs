@@ -38,7 +38,7 @@ pub(super) async fn find_bad_version(
 ) -> Result<PathBuf, Problem> {
     narrator.live("the health check is tried on each version");
     for (tree, name) in [(&own.old, "--old"), (&own.new, "--new")] {
-        if let Err(why) = try_check(own, tree, scratch).await? {
+        if let Some(why) = check_failure(own, tree, scratch).await? {
             return Err(Problem::bad_input(
                 format!("the health check fails on the good version {name}"),
                 why,
@@ -47,9 +47,9 @@ pub(super) async fn find_bad_version(
         }
     }
     if let Some(bad) = &own.bad {
-        return match try_check(own, bad, scratch).await? {
-            Err(_) => Ok(bad.clone()),
-            Ok(()) => Err(Problem::bad_input(
+        return match check_failure(own, bad, scratch).await? {
+            Some(_) => Ok(bad.clone()),
+            None => Err(Problem::bad_input(
                 "the health check passes on the bad version",
                 format!("`{}` succeeds inside {}", own.trial, bad.display()),
                 "give a --trial that fails there, or another --bad",
@@ -75,7 +75,7 @@ async fn make_bad_version(
             for file in targets {
                 damage.apply(&bad.join(file))?;
             }
-            if try_check(own, &bad, scratch).await?.is_err() {
+            if check_failure(own, &bad, scratch).await?.is_some() {
                 let what =
                     if let [file] = targets { file.display().to_string() } else { "every file".to_owned() };
                 narrator.line(&format!("3.0 will be the new version with {what} {}", damage.describe()));
@@ -94,8 +94,8 @@ async fn make_bad_version(
     ))
 }
 
-/// Runs the check in a copy of `tree`, with an exec probe's environment. The inner error describes a failed check.
-async fn try_check(own: &UserVersions, tree: &Path, scratch: &Path) -> Result<Result<(), String>, Problem> {
+/// Runs the check in a copy of `tree`, with an exec probe's environment. Returns how it has failed, if it has.
+async fn check_failure(own: &UserVersions, tree: &Path, scratch: &Path) -> Result<Option<String>, Problem> {
     let copy = scratch.join("tried");
     replace_with_copy(tree, &copy).await?;
     let mut check = Command::new("/bin/sh");
@@ -103,13 +103,13 @@ async fn try_check(own: &UserVersions, tree: &Path, scratch: &Path) -> Result<Re
     check.env_clear().envs(base_environment()).env("SWELL_SLOT", &copy);
     check.stdin(Stdio::null()).kill_on_drop(true);
     Ok(match timeout(CHECK_TIMEOUT, check.output()).await {
-        Err(_) => Err(format!("`{}` did not end within {} s", own.trial, CHECK_TIMEOUT.as_secs())),
-        Ok(Err(error)) => Err(format!("`{}` cannot be run: {error}", own.trial)),
-        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Err(_) => Some(format!("`{}` did not end within {} s", own.trial, CHECK_TIMEOUT.as_secs())),
+        Ok(Err(error)) => Some(format!("`{}` cannot be run: {error}", own.trial)),
+        Ok(Ok(output)) if output.status.success() => None,
         Ok(Ok(output)) => {
             let stderr = String::from_utf8_lossy(&output.stderr);
             let last = stderr.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
-            Err(format!("`{}` failed, {}{last}", own.trial, output.status))
+            Some(format!("`{}` failed, {}{last}", own.trial, output.status))
         }
     })
 }

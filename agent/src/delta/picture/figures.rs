@@ -1,7 +1,8 @@
 //! Draws the reference and container statistics, one line per kind.
 
+use groundswell_chart::canvas::{Bounds, Canvas};
+use groundswell_chart::ratio;
 use groundswell_delta::inspect::Inspection;
-use groundswell_operations::picture::canvas::{Bounds, Canvas, ratio};
 use groundswell_units::formatting::{bytes, count};
 
 use super::{MARGIN, WIDTH, percent};

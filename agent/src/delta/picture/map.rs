@@ -1,7 +1,8 @@
 //! Draws where the new file's bytes come from: a grid of equal ranges, in reading order.
 
+use groundswell_chart::canvas::{Bounds, Canvas};
+use groundswell_chart::ratio;
 use groundswell_delta::inspect::{Map, MapPart, Origin};
-use groundswell_operations::picture::canvas::{Bounds, Canvas, ratio};
 use groundswell_units::formatting::bytes;
 
 use super::style::{class_of, label_of};
@@ -28,7 +29,9 @@ pub(super) fn draw(canvas: &mut Canvas, map: &Map) {
     );
     for (row, parts) in map.parts().chunks(COLUMNS).enumerate() {
         for (column, part) in parts.iter().enumerate() {
-            draw_cell(canvas, map, row * COLUMNS + column, column, part);
+            canvas.group("", &tooltip(map, row * COLUMNS + column, part), |canvas| {
+                draw_cell(canvas, column, part)
+            });
         }
         canvas.down(ROW);
     }
@@ -36,11 +39,10 @@ pub(super) fn draw(canvas: &mut Canvas, map: &Map) {
     legend(canvas, map, whole);
 }
 
-fn draw_cell(canvas: &mut Canvas, map: &Map, number: usize, column: usize, part: &MapPart) {
+fn draw_cell(canvas: &mut Canvas, column: usize, part: &MapPart) {
     let width = f64::from(INNER) / COLUMNS as f64;
     let x = f64::from(MARGIN) + width * column as f64;
     let cell = Bounds { x, top: 0.0, width: width - 1.0, height: CELL_HEIGHT };
-    canvas.group(&tooltip(map, number, part));
     canvas.rectangle(class_of(Origin::Copied), cell, "");
     let mut bottom = CELL_HEIGHT;
     for origin in [Origin::Literal, Origin::Corrected, Origin::Predicted, Origin::Moved] {
@@ -56,7 +58,6 @@ fn draw_cell(canvas: &mut Canvas, map: &Map, number: usize, column: usize, part:
         let under = Bounds { top: CELL_HEIGHT + 1.0, height: OPENED_HEIGHT, ..cell };
         canvas.rectangle("opened", under, "");
     }
-    canvas.end_group();
 }
 
 fn tooltip(map: &Map, number: usize, part: &MapPart) -> String {

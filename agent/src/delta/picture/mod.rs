@@ -6,25 +6,25 @@ mod map;
 mod streams;
 mod style;
 
+use groundswell_chart::canvas::Canvas;
+use groundswell_chart::picture::{INNER, MARGIN, WIDTH};
 use groundswell_delta::inspect::Inspection;
-use groundswell_operations::picture::canvas::Canvas;
-use groundswell_operations::picture::{INNER, MARGIN, WIDTH};
 use groundswell_units::formatting::bytes;
 pub(super) use style::{class_of, label_of};
 
 pub(super) fn draw(name: &str, inspection: &Inspection) -> String {
-    let mut canvas = Canvas::new(&format!("What is in {name}"));
+    let mut canvas = Canvas::default();
     heading(&mut canvas, name, inspection);
     streams::draw(&mut canvas, inspection);
     if let Some(map) = &inspection.map {
         map::draw(&mut canvas, map);
     }
     figures::draw(&mut canvas, inspection);
-    canvas.finish(&style::style_sheet())
+    canvas.into_picture(&format!("What is in {name}"), &style::style_sheet())
 }
 
 fn heading(canvas: &mut Canvas, name: &str, inspection: &Inspection) {
-    canvas.down(30);
+    canvas.down(46);
     canvas.text(MARGIN, "title", name);
     canvas.down(24);
     let old = inspection.old_bytes.map_or_else(String::new, |old| format!("from {} ", bytes(old)));

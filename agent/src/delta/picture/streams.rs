@@ -1,7 +1,8 @@
 //! Draws the sizes of a delta's streams as a stacked bar with a legend.
 
+use groundswell_chart::canvas::{Bounds, Canvas};
+use groundswell_chart::ratio;
 use groundswell_delta::inspect::Inspection;
-use groundswell_operations::picture::canvas::{Bounds, Canvas, bar_width};
 use groundswell_units::formatting::{bytes, count};
 
 use super::style::{STREAM_COLOURS, stream_class};
@@ -41,7 +42,7 @@ fn draw_bar(canvas: &mut Canvas, inspection: &Inspection, rows: &[LegendRow]) {
     let track = Bounds { x, top: 0.0, width: f64::from(INNER), height: BAR_HEIGHT };
     canvas.rectangle("track", track, "");
     for (number, row) in rows.iter().enumerate() {
-        let width = bar_width(row.packed_bytes, inspection.delta_bytes);
+        let width = track.width * ratio(row.packed_bytes, inspection.delta_bytes);
         let title = format!(
             "{}: {}, {} of the delta",
             row.name,

@@ -1,6 +1,7 @@
 //! Agents that share a process and are linked in memory, as `tests/large` runs a thousand.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use groundswell_protocol::node::status::Signing;
@@ -17,9 +18,9 @@ fn an_agent_in_a_shared_process_is_killed_and_returns_at_its_address() {
              listen = ['/memory/{port}']\nbootstrap = ['/memory/1/p2p/{first}']"
         ));
     }
-    let mut command = Command::new(SWELL);
-    command.args(["bench", "agents", "--log", "error"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut host = command.spawn().unwrap();
+    let mut command = Command::new(Path::new(SWELL).with_file_name("swell-bench"));
+    command.args(["agents", "--log", "error"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut host = command.spawn().expect("`cargo test --workspace` builds swell-bench");
     let mut answers = BufReader::new(host.stdout.take().unwrap()).lines();
     let mut order = |verb: &str, index: usize| {
         let file = fleet.machine(index).config_path();

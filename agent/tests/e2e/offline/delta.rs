@@ -4,7 +4,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 
@@ -44,13 +44,7 @@ impl Fixture {
     }
 
     fn swell(&self, command_line: &str) -> Output {
-        self.swell_with(command_line, |_| {})
-    }
-
-    fn swell_with(&self, command_line: &str, change: impl FnOnce(&mut Command)) -> Output {
-        let mut command = self.0.command(&format!("delta {command_line}"));
-        change(&mut command);
-        command.output().expect("swell runs")
+        self.0.run(&format!("delta {command_line}"))
     }
 
     /// Runs a command that must succeed and returns its standard output.
@@ -259,42 +253,4 @@ fn a_delta_between_directories_is_explained_with_the_old_one() {
     let message = fixture.fails("inspect d", BAD_INPUT);
     assert!(message.contains("--old"), "{message}");
     fixture.fails("inspect d --old after", BAD_INPUT);
-}
-
-#[test]
-fn a_pair_is_measured_and_missing_peers_are_named() {
-    let fixture = Fixture::new();
-    let output = fixture.swell_with("bench --pair old new --runs 1 --cache cache --json", |command| {
-        command.env("PATH", fixture.path("nothing"));
-    });
-    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert_eq!(report["missing"].as_array().map(Vec::len), Some(4));
-    assert_eq!(report["missing"][0]["why"], "bsdiff is not installed");
-    let pair = &report["pairs"][0];
-    assert_eq!((&pair["name"], &pair["kind"]), (&"new".into(), &"other".into()));
-    for tool in pair["tools"].as_array().expect("tools") {
-        assert!(tool["figures"]["bytes"].as_u64().is_some_and(|bytes| bytes < 2_000), "{tool}");
-        assert!(tool["figures"]["apply_memory_bytes"].as_u64().is_some_and(|bytes| bytes > 1 << 20));
-    }
-    assert_eq!(fs::read_dir(fixture.path("cache")).expect("list").count(), 0, "nothing is left");
-
-    fixture.fails("bench", USAGE);
-    fixture.fails("bench --pair old nowhere", NOT_FOUND);
-    fixture.fails("bench --pair old .", BAD_INPUT);
-    let message = fixture.fails("bench --corpus --only rufff --cache cache", USAGE);
-    assert!(message.contains("did you mean `ruff`?"), "{message}");
-}
-
-#[test]
-fn unavailable_corpus_pairs_are_skipped_with_the_reason() {
-    let fixture = Fixture::new();
-    let output =
-        fixture.swell_with("bench --corpus --only libcrypto,minilm-bf16 --cache cache --json", |command| {
-            command.env("PATH", fixture.path("nothing"));
-        });
-    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let skipped = report["skipped"].as_array().expect("a list");
-    assert_eq!(skipped.len(), 2);
-    assert_eq!(skipped[0]["why"], "apt-get is not installed");
-    assert!(skipped[1]["why"].as_str().is_some_and(|why| why.contains("minilm-bf16.old")), "{skipped:?}");
 }

@@ -3,11 +3,11 @@
 //! Only lines and areas are SVG, stretched to the screen. Labels are HTML, and so stay readable on a phone.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::ops::Range;
 
 use groundswell_api::jury;
 use groundswell_api::timeline::{Change, Step};
+use groundswell_chart::path::Path;
 use groundswell_explain::Severity;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::record::Ending;
@@ -176,13 +176,14 @@ impl Grid {
     }
 
     /// Returns an SVG path for each state.
-    fn raster(&self) -> [String; LEGEND.len()] {
-        let mut paths: [String; LEGEND.len()] = Default::default();
+    fn raster(&self) -> [Path; LEGEND.len()] {
+        let mut paths: [Path; LEGEND.len()] = Default::default();
         for (y, row) in self.rows.iter().enumerate() {
             let states = row.each_ref().map(shown_state);
+            let middle = y as f64 + 0.5;
             let mut x = 0;
             for run in states.chunk_by(|state, next| state == next) {
-                let _ = write!(paths[run[0]], "M{x} {y}.5h{}", run.len());
+                paths[run[0]].add_line((x as f64, middle), ((x + run.len()) as f64, middle));
                 x += run.len();
             }
         }
@@ -237,16 +238,9 @@ fn shown_state(counts: &Counts) -> usize {
 }
 
 /// Returns an SVG path in steps, with 0 at the bottom of a box that is `top` high.
-fn line(top: u32, value: impl Fn(usize) -> i64) -> String {
-    let mut path = format!("M0 {top}");
-    let mut last = 0;
-    for at in 0..COLUMNS {
-        if value(at) != last {
-            last = value(at);
-            let _ = write!(path, "H{at}V{}", i64::from(top) - last);
-        }
-    }
-    format!("{path}H{COLUMNS}")
+fn line(top: u32, value: impl Fn(usize) -> i64) -> Path {
+    let top = f64::from(top);
+    Path::steps((0.0, top), (0..COLUMNS).map(|at| (at as f64, top - value(at) as f64)), COLUMNS as f64)
 }
 
 /// Draws the adoption curve, and the heat map of the machines with these `ranks`.
@@ -336,9 +330,9 @@ fn adoption_curve(rollout: &RolloutStatus, grid: &Grid, length_ms: u64) -> Html 
                 @for target in &rollout.targets {
                     path.target d={ "M0 " (top.saturating_sub(*target)) "H" (COLUMNS) } {}
                 }
-                path.fill.allowed d={ (open) "V" (top) } {}
+                path.fill.allowed d=(open.filled_to(top.into())) {}
                 path.line.allowed d=(open) {}
-                path.fill.goal d={ (running) "V" (top) } {}
+                path.fill.goal d=(running.filled_to(top.into())) {}
                 path.line.goal d=(running) {}
                 @if has_failures { path.line.failed d=(failed) {} }
             }

@@ -1,21 +1,25 @@
 //! Draws the latency histograms and the traffic table.
 
-use std::fmt::Write as _;
-
+use groundswell_chart::canvas::{Bounds, Canvas};
+use groundswell_chart::ratio;
 use groundswell_units::formatting::{self, bytes};
+use maud::{Html, html};
 
-use super::html::{count, px};
-use super::scale::{LEFT, WIDTH};
+use super::numbers::count;
+use super::scale::{FOOT, LEFT, WIDTH};
 use crate::report::trace::{FrameKind, Histogram, Trace};
 
 /// Height of one histogram.
-const ROW: u64 = 52;
-const TOP: u64 = 22;
+const ROW: u32 = 52;
+const TOP: u32 = 22;
+/// The baseline of a histogram, within its row.
+const BASE: f64 = 44.0;
+const BAR_MAX: f64 = 38.0;
 /// Where the columns of figures end.
-const COLUMNS: [(u64, &str); 4] =
-    [(860, "half within"), (950, "99 % within"), (1_040, "longest"), (1_150, "arrivals")];
+const COLUMNS: [(f64, &str); 4] =
+    [(860.0, "half within"), (950.0, "99 % within"), (1_040.0, "longest"), (1_150.0, "arrivals")];
 /// Where the histograms end.
-const PLOT: u64 = 760;
+const PLOT: f64 = 760.0;
 
 /// The lowest and highest power of ten, in microseconds, that enclose all latencies.
 fn decades(histograms: &[(&str, &Histogram)]) -> (u32, u32) {
@@ -28,29 +32,14 @@ fn decades(histograms: &[(&str, &Histogram)]) -> (u32, u32) {
     (low, (high.ilog10() + 1).max(low + 1))
 }
 
-/// The x position on the logarithmic axis: exact at powers of ten, taken from `LOG10` in between.
-fn log_x(micros: u64, (low, high): (u32, u32)) -> u64 {
-    // Integer log10, in thousandths of a decade.
-    let decade = micros.max(1).ilog10();
-    let base = 10_u64.pow(decade);
-    let tenths =
-        usize::try_from((u128::from(micros) * 10 / u128::from(base)).saturating_sub(10)).unwrap_or(0);
-    let within = LOG10[tenths.min(LOG10.len() - 1)];
-    let along = (u64::from(decade) * 1000 + within).saturating_sub(u64::from(low) * 1000);
-    let whole = u64::from(high - low) * 1000;
-    LEFT + along.min(whole) * (PLOT - LEFT) / whole
+/// The x position on the logarithmic axis.
+fn log_x(micros: u64, (low, high): (u32, u32)) -> f64 {
+    // Unlike the platform's, this logarithm is the same everywhere.
+    let along = (libm::log10(micros.max(1) as f64) - f64::from(low)) / f64::from(high - low);
+    LEFT + along.clamp(0.0, 1.0) * (PLOT - LEFT)
 }
 
-/// 1,000 x log10 of 1.0, 1.1, .. 9.9.
-const LOG10: [u64; 90] = [
-    0, 41, 79, 114, 146, 176, 204, 230, 255, 279, 301, 322, 342, 362, 380, 398, 415, 431, 447, 462, 477, 491,
-    505, 519, 531, 544, 556, 568, 580, 591, 602, 613, 623, 633, 643, 653, 663, 672, 681, 690, 699, 708, 716,
-    724, 732, 740, 748, 756, 763, 771, 778, 785, 792, 799, 806, 813, 820, 826, 833, 839, 845, 851, 857, 863,
-    869, 875, 881, 886, 892, 898, 903, 908, 914, 919, 924, 929, 934, 940, 944, 949, 954, 959, 964, 968, 973,
-    978, 982, 987, 991, 996,
-];
-
-pub(super) fn latency(out: &mut String, trace: &Trace) {
+pub(super) fn latency(trace: &Trace) -> Html {
     let latency = &trace.latency;
     let all = [
         ("documents", &latency.documents),
@@ -61,18 +50,13 @@ pub(super) fn latency(out: &mut String, trace: &Trace) {
     ];
     let shown: Vec<(&str, &Histogram)> = all.into_iter().filter(|(_, h)| h.total() > 0).collect();
     if shown.is_empty() {
-        out.push_str("<p class=\"empty\">No fact travelled from one machine to another.</p>");
-        return;
+        return html! { p.empty { "No fact travelled from one machine to another." } };
     }
     let decades = decades(&shown);
-    let bottom = TOP + ROW * shown.len() as u64;
-    let _ = write!(
-        out,
-        "<svg viewBox=\"0 0 {WIDTH} {}\" role=\"img\" aria-label=\"How long facts took to arrive\">",
-        bottom + 26
-    );
+    let bottom = f64::from(TOP) + f64::from(ROW) * shown.len() as f64;
+    let mut canvas = Canvas::default();
     for (x, text) in COLUMNS {
-        let _ = write!(out, "<text class=\"unit\" x=\"{x}\" y=\"14\" text-anchor=\"end\">{text}</text>");
+        canvas.text_at((x, 14.0), "unit end", text);
     }
     for decade in decades.0..=decades.1 {
         let micros = 10_u64.pow(decade);
@@ -82,39 +66,36 @@ pub(super) fn latency(out: &mut String, trace: &Trace) {
             1_000..1_000_000 => format!("{} ms", micros / 1_000),
             _ => format!("{} s", micros / 1_000_000),
         };
-        let _ = write!(
-            out,
-            "<path class=\"grid\" d=\"M{x} {TOP}V{bottom}\"/><text class=\"tick\" x=\"{x}\" y=\"{}\" text-anchor=\"middle\">{text}</text>",
-            bottom + 16
-        );
+        canvas.line("grid", (x, TOP.into()), (x, bottom));
+        canvas.text_at((x, bottom + 16.0), "tick middle", &text);
     }
-    for (row, (text, histogram)) in (0..).zip(&shown) {
-        draw_histogram(out, text, histogram, TOP + ROW * row, decades);
+
+    canvas.down(TOP);
+    for (text, histogram) in shown {
+        draw_histogram(&mut canvas, text, histogram, decades);
+        canvas.down(ROW);
     }
-    out.push_str("</svg>");
+    html! {
+        svg viewBox={ "0 0 " (WIDTH) " " (bottom + FOOT) } role="img" aria-label="How long facts took to arrive" { (canvas) }
+    }
 }
 
-fn draw_histogram(out: &mut String, text: &str, histogram: &Histogram, top: u64, decades: (u32, u32)) {
-    let base = top + ROW - 8;
+fn draw_histogram(canvas: &mut Canvas, text: &str, histogram: &Histogram, decades: (u32, u32)) {
+    canvas.text_at((LEFT - 8.0, BASE - 4.0), "lane end", text);
+    canvas.line("base", (LEFT, BASE), (PLOT, BASE));
     let most = histogram.filled().map(|(.., count)| count).max().unwrap_or(1);
-    let mut path = String::new();
     for (from, to, count) in histogram.filled() {
-        let tall = super::html::Tenths(count * (ROW - 14) * 10 / most).max(px(1));
-        let left = log_x(from, decades);
-        let right = log_x(to, decades);
-        let _ = write!(path, "M{left} {base}v-{tall}H{}v{tall}z", right.max(left + 2) - 1);
+        let height = (BAR_MAX * ratio(count, most)).max(1.0);
+        let x = log_x(from, decades);
+        let width = (log_x(to, decades) - x - 1.0).max(1.0);
+        canvas.rectangle("hist", Bounds { x, top: BASE - height, width, height }, "");
     }
-    let _ = write!(
-        out,
-        "<path class=\"base\" d=\"M{LEFT} {base}H{PLOT}\"/><path class=\"hist\" d=\"{path}\"/><text class=\"lane\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{text}</text>",
-        LEFT - 8,
-        base - 4
-    );
+
     let half = histogram.quantile_micros(500);
     let most_of = histogram.quantile_micros(990);
     for (micros, class) in [(half, "p50"), (most_of, "p99")] {
         let x = log_x(micros, decades);
-        let _ = write!(out, "<path class=\"{class}\" d=\"M{x} {}V{}\"/>", top + 4, base + 3);
+        canvas.line(class, (x, 4.0), (x, BASE + 3.0));
     }
     let figures = [
         formatting::micros(half),
@@ -123,16 +104,12 @@ fn draw_histogram(out: &mut String, text: &str, histogram: &Histogram, top: u64,
         count(histogram.total()),
     ];
     for ((x, _), figure) in COLUMNS.into_iter().zip(figures) {
-        let _ = write!(
-            out,
-            "<text class=\"figure\" x=\"{x}\" y=\"{}\" text-anchor=\"end\">{figure}</text>",
-            base - 4
-        );
+        canvas.text_at((x, BASE - 4.0), "figure end", &figure);
     }
 }
 
 /// The table of bytes by kind.
-pub(super) fn traffic(out: &mut String, trace: &Trace) {
+pub(super) fn traffic(trace: &Trace) -> Html {
     let traffic = &trace.traffic;
     let mut rows: Vec<(&str, &str, u64, u64)> = FrameKind::ALL
         .into_iter()
@@ -153,32 +130,39 @@ pub(super) fn traffic(out: &mut String, trace: &Trace) {
         .filter(|(_, _, count, _)| *count > 0)
         .collect();
     if rows.is_empty() {
-        out.push_str("<p class=\"empty\">Nothing was sent.</p>");
-        return;
+        return html! { p.empty { "Nothing was sent." } };
     }
     rows.sort_by_key(|(text, _, _, bytes)| (std::cmp::Reverse(*bytes), *text));
     let total: u64 = rows.iter().map(|row| row.3).sum();
     let most = rows.iter().map(|row| row.3).max().unwrap_or(1).max(1);
     let nodes = u64::from(trace.nodes.max(1));
-    out.push_str("<table class=\"bytes\"><thead><tr><th scope=\"col\">what</th><th scope=\"col\">sent</th><th scope=\"col\">bytes</th><th scope=\"col\">per machine</th><th scope=\"col\">share</th><th class=\"wide\" aria-hidden=\"true\"></th></tr></thead><tbody>");
-    for (text, class, number, amount) in rows {
-        let permille = u128::from(amount) * 1000 / u128::from(total.max(1));
-        let width = u128::from(amount) * 1000 / u128::from(most);
-        let _ = write!(
-            out,
-            "<tr><th scope=\"row\">{text}</th><td>{}</td><td>{}</td><td>{}</td><td>{}.{} %</td><td class=\"wide\"><svg viewBox=\"0 0 1000 10\" preserveAspectRatio=\"none\" aria-hidden=\"true\"><rect class=\"stack {class}\" width=\"{}\" height=\"10\"/></svg></td></tr>",
-            count(number),
-            bytes(amount),
-            bytes(amount / nodes),
-            permille / 10,
-            permille % 10,
-            width.max(2)
-        );
+    html! {
+        table.bytes {
+            thead {
+                tr {
+                    @for name in ["what", "sent", "bytes", "per machine", "share"] { th scope="col" { (name) } }
+                    th.wide aria-hidden="true" {}
+                }
+            }
+            tbody {
+                @for (text, class, number, amount) in rows {
+                    tr {
+                        th scope="row" { (text) }
+                        td { (count(number)) }
+                        td { (bytes(amount)) }
+                        td { (bytes(amount / nodes)) }
+                        td { (format!("{:.1} %", 100.0 * ratio(amount, total))) }
+                        td.wide {
+                            svg viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true" {
+                                rect.stack.(class) width=((1_000.0 * ratio(amount, most)).round().max(2.0)) height="10" {}
+                            }
+                        }
+                    }
+                }
+            }
+            tfoot {
+                tr { th scope="row" { "all" } td {} td { (bytes(total)) } td { (bytes(total / nodes)) } td {} td.wide {} }
+            }
+        }
     }
-    let _ = write!(
-        out,
-        "</tbody><tfoot><tr><th scope=\"row\">all</th><td></td><td>{}</td><td>{}</td><td></td><td class=\"wide\"></td></tr></tfoot></table>",
-        bytes(total),
-        bytes(total / nodes)
-    );
 }

@@ -1,20 +1,15 @@
 //! The causal chain of a failure, as a list that reads from top to bottom.
 
-use std::fmt::Write as _;
-
 use groundswell_units::formatting;
+use maud::{Html, html};
 
-use super::html::Escaped;
 use crate::report::trace::{Action, CausalLink, Causation, Chain};
 
-pub(super) fn draw(out: &mut String, chain: &Chain) {
+pub(super) fn draw(chain: &Chain) -> Html {
     if chain.failure {
-        let _ = write!(out, "<h3>{}</h3>", Escaped(&chain.title));
-        return list(out, chain);
+        return html! { h3 { (chain.title) } (list(chain)) };
     }
-    let _ = write!(out, "<details><summary>{}</summary>", Escaped(&chain.title));
-    list(out, chain);
-    out.push_str("</details>");
+    html! { details { summary { (chain.title) } (list(chain)) } }
 }
 
 /// Merges signing a fact and sending it once durable into a single link.
@@ -34,34 +29,37 @@ fn folded(links: &[CausalLink]) -> Vec<(CausalLink, Option<String>)> {
     folded
 }
 
-fn list(out: &mut String, chain: &Chain) {
+fn list(chain: &Chain) -> Html {
     if chain.links.is_empty() {
-        out.push_str("<p class=\"empty\">No earlier events were recorded.</p>");
-        return;
+        return html! { p.empty { "No earlier events were recorded." } };
     }
-    if chain.truncated {
-        out.push_str("<p class=\"empty\">Earlier events are omitted.</p>");
-    }
-    out.push_str("<ol class=\"chain\">");
     let links = folded(&chain.links);
-    for (index, (link, sent)) in links.iter().enumerate() {
-        let (class, cause) = match link.causation {
-            Causation::Beginning => ("start", String::new()),
-            Causation::Message(micros) => ("message", format!("↘ {} later", formatting::micros(micros))),
-            Causation::SameNode(micros) => ("memory", format!("↓ {} later", formatting::micros(micros))),
-        };
-        let last = if index + 1 == links.len() { " last" } else { "" };
-        let who = link.node.map_or("the world".to_owned(), |node| format!("machine {node}"));
-        let _ = write!(
-            out,
-            "<li class=\"{class}{last}\"><span class=\"way\">{cause}</span><span class=\"at\">{} s</span><span class=\"who\">{who}</span><span class=\"what\"><span class=\"heard\">{}</span>",
-            link.at.to_string().trim(),
-            Escaped(&link.trigger)
-        );
-        for action in link.actions.iter().map(ToString::to_string).chain(sent.clone()) {
-            let _ = write!(out, "<span class=\"deed\">{}</span>", Escaped(&action));
+    html! {
+        @if chain.truncated { p.empty { "Earlier events are omitted." } }
+        ol.chain {
+            @for (index, (link, sent)) in links.iter().enumerate() {
+                (item(link, sent.as_deref(), index + 1 == links.len()))
+            }
         }
-        out.push_str("</span></li>");
     }
-    out.push_str("</ol>");
+}
+
+fn item(link: &CausalLink, sent: Option<&str>, is_last: bool) -> Html {
+    let (class, cause) = match link.causation {
+        Causation::Beginning => ("start", String::new()),
+        Causation::Message(micros) => ("message", format!("↘ {} later", formatting::micros(micros))),
+        Causation::SameNode(micros) => ("memory", format!("↓ {} later", formatting::micros(micros))),
+    };
+    html! {
+        li.(class).last[is_last] {
+            span.way { (cause) }
+            span.at { (link.at.to_string().trim()) " s" }
+            span.who { (link.node.map_or("the world".to_owned(), |node| format!("machine {node}"))) }
+            span.what {
+                span.heard { (link.trigger) }
+                @for action in &link.actions { span.deed { (action.to_string()) } }
+                @if let Some(sent) = sent { span.deed { (sent) } }
+            }
+        }
+    }
 }

@@ -1,179 +1,162 @@
 //! Draws the time-series charts: version adoption, exposure against the plan, and traffic.
 
-use std::fmt::Write as _;
-
+use groundswell_chart::axis::{Steps, ValueAxis};
+use groundswell_chart::canvas::{Bounds, Canvas};
+use groundswell_chart::path::Path;
 use groundswell_units::formatting::bytes;
+use maud::Html;
 
-use super::html::{Escaped, Tenths, count, px};
-use super::scale::{CountAxis, LEFT, RIGHT, TimeAxis, WIDTH, clusters, label_width, spread};
-use crate::report::trace::{BucketScale, GOSSIP, PARTITION, PAYLOAD, RolloutHistory, SYNC, Series, Trace};
+use super::numbers::count;
+use super::scale::{LEFT, Period, RIGHT, clusters, label_width, spread};
+use crate::report::trace::{DisplayState, GOSSIP, PARTITION, PAYLOAD, RolloutHistory, SYNC, Series, Trace};
 use crate::time::Moment;
 
-const TOP: u64 = 40;
+const TOP: f64 = 40.0;
+/// One point for every four pixels is enough detail.
+const TRAFFIC_POINTS: u64 = 230;
 
-/// The SVG step path of a series across the whole time axis.
-fn steps(series: &Series, clock: &BucketScale, time: &TimeAxis, counts: &CountAxis) -> String {
-    let mut path = format!("M{LEFT} {}", counts.y(0));
-    for point in series.points() {
-        let at = clock.begins(point.bucket);
-        if !time.shows(at) {
-            break;
-        }
-        let _ = write!(path, "H{}", time.x(at));
-        if point.high != point.last {
-            let _ = write!(path, "V{}", counts.y(point.high));
-        }
-        let _ = write!(path, "V{}", counts.y(point.last));
+/// A chart of numbers of machines over time.
+struct Curves<'a> {
+    trace: &'a Trace,
+    time: &'a Period,
+    counts: ValueAxis,
+    bottom: f64,
+    canvas: Canvas,
+    /// The class, the text and the height of each line's label.
+    names: Vec<(&'static str, String, f64)>,
+}
+
+impl<'a> Curves<'a> {
+    fn new(trace: &'a Trace, time: &'a Period, highest: u64, bottom: f64) -> Self {
+        let counts = ValueAxis::around([highest], Steps::Decimal, TOP, bottom);
+        let mut curves = Self { trace, time, counts, bottom, canvas: Canvas::default(), names: Vec::new() };
+        curves.partitions();
+        counts.draw(&mut curves.canvas, LEFT, RIGHT, count);
+        curves.canvas.text_at((LEFT - 8.0, TOP - 12.0), "unit end", "machines");
+        curves
     }
-    let _ = write!(path, "H{RIGHT}");
-    path
-}
 
-/// The series' value at the end of the axis.
-fn at_end(series: &Series, clock: &BucketScale, time: &TimeAxis) -> u64 {
-    let shown = series.points().iter().take_while(|point| time.shows(clock.begins(point.bucket)));
-    shown.last().map_or(0, |point| point.last)
-}
-
-/// Writes the opening `<svg>` tag of a time chart.
-pub(super) fn open(out: &mut String, height: u64, text: &str, time: &TimeAxis) {
-    let _ = write!(
-        out,
-        "<svg class=\"time\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{}\" data-end=\"{}\">",
-        Escaped(text),
-        time.end_micros()
-    );
-}
-
-/// Draws each gate as a dashed line, labelled with the ranks it opens.
-fn gates(out: &mut String, history: &RolloutHistory, time: &TimeAxis, bottom: u64) {
-    let shown: Vec<_> =
-        history.gates.iter().filter(|gate| time.shows(gate.at) && gate.open <= history.members).collect();
-    let positions: Vec<Tenths> = shown.iter().map(|gate| time.x(gate.at)).collect();
-    for (gate, x) in shown.iter().zip(&positions) {
-        let _ = write!(
-            out,
-            "<path class=\"gate\" d=\"M{x} {}V{bottom}\"><title>{} s: open {}, first seen by machine {}</title></path>",
-            TOP - 20,
-            gate.at.to_string().trim(),
-            count(u64::from(gate.open)),
-            gate.node
-        );
+    /// Shades the periods of network partition.
+    fn partitions(&mut self) {
+        let Self { trace, time, bottom, .. } = *self;
+        let lasting = trace.faults.spans().iter().filter(|span| span.lane == PARTITION && !span.is_mark());
+        for span in lasting.filter(|span| time.shows(span.began)) {
+            let x = time.x(span.began);
+            let width = (time.x(span.ended.unwrap_or(trace.ended)) - x).max(1.0);
+            self.canvas.rectangle(
+                "band",
+                Bounds { x, top: TOP, width, height: bottom - TOP },
+                &span.description,
+            );
+        }
     }
-    let number = |index: usize| shown.get(index).map_or(0, |gate| u64::from(gate.open));
-    let label = |first: usize, last: usize| {
-        if first == last {
-            format!("open {}", count(number(first)))
+
+    /// Returns the path of a series, and its value at the end of the axis.
+    fn steps(&self, series: &Series) -> (Path, u64) {
+        let mut points = Vec::new();
+        let mut last = 0;
+        for point in series.points() {
+            let at = self.trace.clock.begins(point.bucket);
+            if !self.time.shows(at) {
+                break;
+            }
+            // A peak within one bucket shows too.
+            points.extend([point.high, point.last].map(|value| (self.time.x(at), self.counts.y(value))));
+            last = point.last;
+        }
+        (Path::steps((LEFT, self.bottom), points, RIGHT), last)
+    }
+
+    fn fill(&mut self, class: &str, series: &Series) {
+        let (path, _) = self.steps(series);
+        self.canvas.path(&format!("fill {class}"), &path.filled_to(self.bottom));
+    }
+
+    fn line(&mut self, class: &'static str, name: &str, series: &Series) {
+        let (path, last) = self.steps(series);
+        self.canvas.path(&format!("line {class}"), &path);
+        self.names.push((class, format!("{name} · {}", count(last)), self.counts.y(last)));
+    }
+
+    /// Draws each gate as a dashed line, labelled with the ranks it opens.
+    fn gates(&mut self, history: &RolloutHistory) {
+        let Self { time, bottom, .. } = *self;
+        let shown: Vec<_> =
+            history.gates.iter().filter(|gate| time.shows(gate.at) && gate.open <= history.members).collect();
+        let positions: Vec<f64> = shown.iter().map(|gate| time.x(gate.at)).collect();
+        let number = |index: usize| count(u64::from(shown[index].open));
+        for (index, (gate, &x)) in shown.iter().zip(&positions).enumerate() {
+            let at = gate.at.to_string();
+            let title =
+                format!("{} s: open {}, first seen by machine {}", at.trim(), number(index), gate.node);
+            self.canvas.group("", &title, |canvas| canvas.line("gate", (x, TOP - 20.0), (x, bottom)));
+        }
+
+        let label = |first: usize, last: usize| {
+            if first == last {
+                format!("open {}", number(first))
+            } else {
+                format!("open {} … {}", number(first), number(last))
+            }
+        };
+        for (first, last) in clusters(&positions, label) {
+            self.canvas.text_at((positions[last] + 4.0, TOP - 12.0), "gate", &label(first, last));
+        }
+        self.ending(history);
+    }
+
+    /// Marks the end of the rollout. The label is at the bottom, clear of the gate labels.
+    fn ending(&mut self, history: &RolloutHistory) {
+        let Some(end) = history.end.as_ref().filter(|end| self.time.shows(end.at)) else { return };
+        let x = self.time.x(end.at);
+        let (class, text) =
+            if end.stopped.is_some() { ("ending bad", "stopped") } else { ("ending good", "done") };
+        self.canvas.line(class, (x, TOP), (x, self.bottom));
+        if RIGHT - x > label_width(text) + 8.0 {
+            self.canvas.text_at((x + 5.0, self.bottom - 8.0), class, text);
         } else {
-            format!("open {} … {}", count(number(first)), count(number(last)))
+            self.canvas.text_at((x - 5.0, self.bottom - 8.0), &format!("{class} end"), text);
         }
-    };
-    for (first, last) in clusters(&positions, label) {
-        let text = label(first, last);
-        let _ = write!(
-            out,
-            "<text class=\"gate\" x=\"{}\" y=\"{}\">{text}</text>",
-            positions[last].plus(px(4)),
-            TOP - 12
-        );
     }
-    end(out, history, time, bottom);
-}
 
-/// Marks the end of the rollout. The label is at the bottom, clear of the gate labels.
-fn end(out: &mut String, history: &RolloutHistory, time: &TimeAxis, bottom: u64) {
-    let Some(end) = history.end.as_ref().filter(|end| time.shows(end.at)) else { return };
-    let x = time.x(end.at);
-    let (class, text) = if end.stopped.is_some() { ("bad", "stopped") } else { ("good", "done") };
-    let right = px(RIGHT).minus(x) > label_width(text).plus(px(8));
-    let (at, anchor) = if right { (x.plus(px(5)), "start") } else { (x.minus(px(5)), "end") };
-    let _ = write!(
-        out,
-        "<path class=\"end {class}\" d=\"M{x} {TOP}V{bottom}\"/><text class=\"end {class}\" x=\"{at}\" y=\"{}\" text-anchor=\"{anchor}\">{text}</text>",
-        bottom - 8
-    );
-}
-
-/// Shades the periods of network partition.
-fn bands(out: &mut String, trace: &Trace, time: &TimeAxis, bottom: u64) {
-    let lasting = trace.faults.spans().iter().filter(|span| span.lane == PARTITION && !span.is_mark());
-    for span in lasting.filter(|span| time.shows(span.began)) {
-        let from = time.x(span.began);
-        let to = time.x(span.ended.unwrap_or(trace.ended));
-        let _ = write!(
-            out,
-            "<rect class=\"band\" x=\"{from}\" y=\"{TOP}\" width=\"{}\" height=\"{}\"><title>{}</title></rect>",
-            to.minus(from).max(px(1)),
-            bottom - TOP,
-            Escaped(&span.description)
-        );
+    /// Labels each line at its right end, and returns the chart.
+    fn finish(mut self, label: &str) -> Html {
+        let heights: Vec<f64> = self.names.iter().map(|(.., y)| *y).collect();
+        for ((class, text, _), y) in self.names.iter().zip(spread(&heights, 15.0, self.bottom)) {
+            self.canvas.text_at((RIGHT + 8.0, y + 4.0), &format!("name {class}"), text);
+        }
+        self.time.chart(label, TOP, self.bottom, self.canvas)
     }
-}
-
-/// Labels each line at its right end.
-fn names(out: &mut String, lines: &[(String, String, Tenths)], bottom: u64) {
-    let positions: Vec<Tenths> = lines.iter().map(|(.., y)| *y).collect();
-    for ((class, text, _), y) in lines.iter().zip(spread(&positions, 15, bottom)) {
-        let _ = write!(
-            out,
-            "<text class=\"name {class}\" x=\"{}\" y=\"{}\">{}</text>",
-            RIGHT + 8,
-            y.plus(px(4)),
-            Escaped(text)
-        );
-    }
-}
-
-/// The CSS class for a release's colour; the goal release is highlighted.
-pub(super) fn release_class(trace: &Trace, release: usize) -> &'static str {
-    if release == trace.goal { "goal" } else { ["v0", "v1", "v2", "v3"][release % 4] }
 }
 
 /// Draws how many machines run each version.
-pub(super) fn adoption(out: &mut String, trace: &Trace, time: &TimeAxis) {
-    let bottom = TOP + 190;
-    let height = TOP + 190 + 26;
-    let counts = CountAxis::new(TOP, bottom, u64::from(trace.nodes));
-    open(out, height, "How many machines run which version, over time", time);
-    bands(out, trace, time, bottom);
-    time.grid(out, TOP, bottom, true);
-    counts.grid_of(out, "machines");
+pub(super) fn adoption(trace: &Trace, time: &Period) -> Html {
+    let mut curves = Curves::new(trace, time, trace.nodes.into(), TOP + 190.0);
     if let Some(history) = trace.rollouts.get(trace.goal) {
-        gates(out, history, time, bottom);
+        curves.gates(history);
     }
-    let mut lines = Vec::new();
-    let mut order: Vec<usize> = (0..trace.rollouts.len()).filter(|r| *r != trace.goal).collect();
-    order.extend((trace.goal < trace.rollouts.len()).then_some(trace.goal));
-    for release in order {
-        let history = &trace.rollouts[release];
-        if history.running.points().is_empty() {
-            continue;
+    let mut releases: Vec<_> = trace.rollouts.iter().enumerate().collect();
+    releases.retain(|(_, history)| !history.running.points().is_empty());
+    // The goal is drawn last, so that it lies on top.
+    releases.sort_by_key(|(release, _)| *release == trace.goal);
+    for (release, history) in releases {
+        let is_goal = release == trace.goal;
+        let class = if is_goal { "goal" } else { ["v0", "v1", "v2", "v3"][release % 4] };
+        if is_goal {
+            curves.fill(class, &history.running);
         }
-        let class = release_class(trace, release);
-        let path = steps(&history.running, &trace.clock, time, &counts);
-        if release == trace.goal {
-            let _ = write!(out, "<path class=\"fill {class}\" d=\"{path}V{}Z\"/>", counts.y(0));
-        }
-        let _ = write!(out, "<path class=\"line {class}\" d=\"{path}\"/>");
-        let last = at_end(&history.running, &trace.clock, time);
-        lines.push((
-            class.to_owned(),
-            format!("{} · {}", clip(&history.version), count(last)),
-            counts.y(last),
-        ));
+        curves.line(class, &clip(&history.version), &history.running);
     }
-    let off = &trace.state_counts[crate::report::trace::DisplayState::Off as usize];
+
+    let off = &trace.state_counts[DisplayState::Off as usize];
     if off
         .points()
         .iter()
         .any(|point| point.last > 0 && trace.clock.begins(point.bucket) > Moment::seconds(1))
     {
-        let _ = write!(out, "<path class=\"line off\" d=\"{}\"/>", steps(off, &trace.clock, time, &counts));
-        let last = at_end(off, &trace.clock, time);
-        lines.push(("off".to_owned(), format!("off · {}", count(last)), counts.y(last)));
+        curves.line("off", "off", off);
     }
-    names(out, &lines, bottom);
-    out.push_str("</svg>");
+    curves.finish("How many machines run which version, over time")
 }
 
 /// Truncates a version to fit the margin.
@@ -185,97 +168,66 @@ fn clip(version: &str) -> String {
 }
 
 /// Draws how many machines ran the release against how many ranks were open.
-pub(super) fn exposure(out: &mut String, trace: &Trace, history: &RolloutHistory, time: &TimeAxis) {
-    let bottom = TOP + 170;
-    let height = TOP + 170 + 26;
+pub(super) fn exposure(trace: &Trace, history: &RolloutHistory, time: &Period) -> Html {
     let reached = history.open.highest().max(history.exposed.highest());
     let next = history.targets.iter().copied().map(u64::from).find(|target| *target >= reached);
-    let highest = next.unwrap_or(reached).max(reached).max(2);
-    let counts = CountAxis::new(TOP, bottom, highest);
-    open(out, height, "How many machines have run the release, and how many the plan allowed", time);
-    bands(out, trace, time, bottom);
-    time.grid(out, TOP, bottom, true);
-    counts.grid_of(out, "machines");
-    for target in history.targets.iter().copied().map(u64::from).filter(|target| *target <= highest) {
-        let y = counts.y(target);
-        let _ = write!(out, "<path class=\"target\" d=\"M{LEFT} {y}H{RIGHT}\"/>");
-    }
-    let clock = &trace.clock;
-    let allowed = steps(&history.open, clock, time, &counts);
-    let exposed = steps(&history.exposed, clock, time, &counts);
-    let _ = write!(out, "<path class=\"fill allowed\" d=\"{allowed}V{}Z\"/>", counts.y(0));
-    let _ = write!(out, "<path class=\"fill goal\" d=\"{exposed}V{}Z\"/>", counts.y(0));
-    let _ = write!(out, "<path class=\"line allowed\" d=\"{allowed}\"/>");
-    let _ = write!(out, "<path class=\"line goal\" d=\"{exposed}\"/>");
-    let mut lines = Vec::new();
-    for (class, text, series) in [
-        ("allowed", "allowed", &history.open),
-        ("goal", "ran it", &history.exposed),
-        ("bad", "failed", &history.failed),
-    ] {
-        let last = at_end(series, clock, time);
-        if class == "bad" {
-            if last == 0 {
-                continue;
-            }
-            let _ = write!(out, "<path class=\"line bad\" d=\"{}\"/>", steps(series, clock, time, &counts));
+    let mut curves = Curves::new(trace, time, next.unwrap_or(reached).max(2), TOP + 170.0);
+    for &target in &history.targets {
+        if curves.counts.contains(target) {
+            let y = curves.counts.y(target);
+            curves.canvas.line("target", (LEFT, y), (RIGHT, y));
         }
-        lines.push((class.to_owned(), format!("{text} · {}", count(last)), counts.y(last)));
     }
-    gates(out, history, time, bottom);
-    names(out, &lines, bottom);
-    out.push_str("</svg>");
+
+    curves.fill("allowed", &history.open);
+    curves.fill("goal", &history.exposed);
+    curves.line("allowed", "allowed", &history.open);
+    curves.line("goal", "ran it", &history.exposed);
+    let (_, failed) = curves.steps(&history.failed);
+    if failed > 0 {
+        curves.line("bad", "failed", &history.failed);
+    }
+    curves.gates(history);
+    curves.finish("How many machines have run the release, and how many the plan allowed")
 }
 
 /// Draws bytes per second, stacked by stream.
-pub(super) fn bytes_over_time(out: &mut String, trace: &Trace, time: &TimeAxis) {
-    let top = 32;
-    let bottom = 172;
-    let height = 198;
-    let buckets = trace.traffic.streams.buckets();
-    let width = trace.clock.width_micros();
-    // One point per 4 pixels is enough detail; each point's sum stays exact.
-    let points = (RIGHT - LEFT) / 4;
-    let each = (time.end_micros() / width.max(1)).div_ceil(points).max(1);
-    let each = usize::try_from(each).unwrap_or(1);
+pub(super) fn bytes_over_time(trace: &Trace, time: &Period) -> Html {
+    const BOTTOM: f64 = TOP + 140.0;
+
+    let bucket_micros = trace.clock.width_micros().max(1);
+    let each = (time.end.0 / bucket_micros).div_ceil(TRAFFIC_POINTS).max(1);
+    let point_micros = bucket_micros.saturating_mul(each);
     let per_second = |amount: u64| {
-        let micros = u128::from(width) * each as u128;
-        u64::try_from(u128::from(amount) * 1_000_000 / micros.max(1)).unwrap_or(u64::MAX)
+        u64::try_from(u128::from(amount) * 1_000_000 / u128::from(point_micros)).unwrap_or(u64::MAX)
     };
-    let sums: Vec<[u64; 3]> = buckets
-        .chunks(each)
-        .map(|chunk| [SYNC, GOSSIP, PAYLOAD].map(|kind| per_second(chunk.iter().map(|b| b[kind]).sum())))
+    let points = trace.traffic.streams.buckets().chunks(usize::try_from(each).unwrap_or(1));
+    let sums: Vec<[u64; 3]> = points
+        .map(|point| {
+            [SYNC, GOSSIP, PAYLOAD].map(|kind| per_second(point.iter().map(|bucket| bucket[kind]).sum()))
+        })
         .collect();
-    let highest = sums.iter().map(|sum| sum.iter().sum()).max().unwrap_or(0);
-    let counts = CountAxis::new(top, bottom, highest);
-    open(out, height, "Bytes sent in each second by the whole fleet, over time", time);
-    time.grid(out, top, bottom, true);
-    counts.grid(out, "bytes a second", bytes);
-    for layer in (0..3).rev() {
-        let mut path = format!("M{LEFT} {bottom}");
-        for (index, sum) in sums.iter().enumerate() {
-            let begins = Moment(index as u64 * each as u64 * width);
-            if !time.shows(begins) {
-                break;
-            }
-            let y = counts.y(sum[..=layer].iter().sum());
-            let end = Moment(begins.0.saturating_add(each as u64 * width));
-            let _ = write!(path, "V{y}H{}", time.x(end));
-        }
-        let class = ["sync", "gossip", "payload"][layer];
-        let _ = write!(out, "<path class=\"stack {class}\" d=\"{path}V{bottom}Z\"/>");
-    }
-    for (position, (class, label)) in
-        [("payload", "releases"), ("gossip", "gossip"), ("sync", "sync")].into_iter().enumerate()
+
+    let mut canvas = Canvas::default();
+    let totals = sums.iter().map(|sum| sum.iter().sum::<u64>());
+    let rates = ValueAxis::around(totals, Steps::Binary { one: 1 }, TOP, BOTTOM);
+    rates.draw(&mut canvas, LEFT, RIGHT, |rate: u64| bytes(rate));
+    canvas.text_at((LEFT - 8.0, TOP - 12.0), "unit end", "bytes a second");
+    let x = |index: usize| time.x(Moment(point_micros.saturating_mul(index as u64)));
+    let mut legend_y = TOP;
+    for (layer, class, label) in
+        [(2, "stack payload", "releases"), (1, "stack gossip", "gossip"), (0, "stack sync", "sync")]
     {
-        let y = top + 12 + 18 * position as u64;
-        let _ = write!(
-            out,
-            "<rect class=\"stack {class}\" x=\"{}\" y=\"{}\" width=\"10\" height=\"10\"/><text class=\"name\" x=\"{}\" y=\"{y}\">{label}</text>",
-            RIGHT + 8,
-            y - 9,
-            RIGHT + 24
+        let heights = sums.iter().map(|sum| rates.y(sum[..=layer].iter().sum::<u64>()));
+        let points = heights.enumerate().map(|(index, y)| (x(index), y)).take_while(|(x, _)| *x < RIGHT);
+        canvas.path(class, &Path::steps((LEFT, BOTTOM), points, x(sums.len())).filled_to(BOTTOM));
+        canvas.rectangle(
+            class,
+            Bounds { x: RIGHT + 8.0, top: legend_y + 3.0, width: 10.0, height: 10.0 },
+            "",
         );
+        canvas.text_at((RIGHT + 24.0, legend_y + 12.0), "name", label);
+        legend_y += 18.0;
     }
-    out.push_str("</svg>");
+    time.chart("Bytes sent in each second by the whole fleet, over time", TOP, BOTTOM, canvas)
 }

@@ -1,33 +1,34 @@
 //! Draws the timeline lanes: leaders, proposals, openings, holds, trial results, stops and faults.
 
-use std::fmt::Write as _;
-
+use groundswell_chart::canvas::{Bounds, Canvas};
+use groundswell_chart::path::Path;
+use groundswell_chart::ratio;
 use groundswell_protocol::facts::StopReason;
 use groundswell_protocol::node::event::Hold;
+use maud::Html;
 
-use super::curves::open;
-use super::html::{Escaped, Tenths, count, pluralise, px};
-use super::scale::{LEFT, RIGHT, TimeAxis, WIDTH, clusters, label_width, rows_for};
+use super::numbers::{count, pluralise};
+use super::scale::{LEFT, Period, RIGHT, WIDTH, clusters, label_width, rows_for};
 use crate::report::trace::{
     FAILED, FaultSpan, HEALTHY, HOLDS, OPERATOR, RolloutHistory, Trace, describe_hold,
 };
 use crate::time::Moment;
 
-const TOP: u64 = 8;
+const TOP: u32 = 8;
 /// Height of a row, and of the bar in it.
-const ROW: u64 = 20;
-const BAR: u64 = 14;
+const ROW: u32 = 20;
+const BAR: f64 = 14.0;
 /// Maximum rows per lane.
 const ROWS_MAX: usize = 6;
 /// A lane with more faults than this is shown as a count.
 const BARS_MAX: usize = 60;
-/// Width in pixels of one cell in a lane of counts.
-const CELL: u64 = 4;
+/// How many cells a lane of counts has, each of about four pixels.
+const CELLS: usize = 230;
 
 /// A bar or tick that has not been assigned a row yet.
 struct Item {
-    from: Tenths,
-    to: Tenths,
+    from: f64,
+    to: f64,
     class: &'static str,
     label: String,
     title: String,
@@ -35,131 +36,96 @@ struct Item {
     tick: bool,
 }
 
-/// A drawing that grows downwards.
+/// A drawing that grows downwards. Its cursor is at the top of the current lane.
 struct Lanes<'a> {
-    time: &'a TimeAxis,
-    body: String,
-    y: u64,
+    time: &'a Period,
+    canvas: Canvas,
 }
 
 impl Lanes<'_> {
-    fn title(&mut self, text: &str) {
-        let _ = write!(
-            self.body,
-            "<text class=\"lane\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{}</text>",
-            LEFT - 8,
-            self.y + 14,
-            Escaped(text)
-        );
-    }
-
-    fn line(&mut self) {
-        let _ = write!(self.body, "<path class=\"sep\" d=\"M0 {}H{WIDTH}\"/>", self.y);
+    /// Names the current lane, and moves below it.
+    fn finish_lane(&mut self, name: &str, height: u32) {
+        self.canvas.text_at((LEFT - 8.0, 14.0), "lane end", name);
+        self.canvas.down(height);
+        self.canvas.line("sep", (0.0, 0.0), (WIDTH, 0.0));
     }
 
     /// Draws a lane, using enough rows to keep its items from overlapping.
-    fn lane(&mut self, text: &str, items: &[Item]) {
+    fn lane(&mut self, name: &str, items: &[Item]) {
         if items.is_empty() {
             return;
         }
-        self.title(text);
-        let spans: Vec<(Tenths, Tenths)> = items
-            .iter()
-            .map(|item| {
-                let label = label_width(&item.label).plus(px(8));
-                (
-                    item.from,
-                    if item.tick { item.from.plus(label) } else { item.to.max(item.from.plus(px(2))) },
-                )
-            })
-            .collect();
-        let mut rows = rows_for(&spans, ROWS_MAX);
-        let used = rows.iter().flatten().max().map_or(1, |most| most + 1);
-        // Items that do not fit go in the last row, where ticks lose their label.
-        let crowded: Vec<bool> = rows.iter().map(Option::is_none).collect();
-        rows.iter_mut().for_each(|row| *row = Some(row.unwrap_or(used - 1)));
-        for ((item, row), crowded) in items.iter().zip(rows).zip(crowded) {
-            let y = self.y + 3 + ROW * row.unwrap_or(0) as u64;
-            if item.tick { self.tick(item, y, crowded) } else { self.bar(item, y) }
+        let end = |item: &Item| {
+            if item.tick { item.from + label_width(&item.label) + 8.0 } else { item.to.max(item.from + 2.0) }
+        };
+        let spans: Vec<(f64, f64)> = items.iter().map(|item| (item.from, end(item))).collect();
+        let rows = rows_for(&spans, ROWS_MAX);
+        let last_row = rows.iter().flatten().copied().max().unwrap_or(0);
+        for (item, row) in items.iter().zip(rows) {
+            // Items that do not fit go in the last row, where ticks lose their label.
+            self.item(item, row.unwrap_or(last_row), row.is_some());
         }
-        self.y += ROW * used as u64;
-        self.line();
+        self.finish_lane(name, ROW * u32::try_from(last_row + 1).unwrap_or(1));
     }
 
-    fn tick(&mut self, item: &Item, y: u64, crowded: bool) {
-        let _ = write!(
-            self.body,
-            "<g class=\"{}\"><path class=\"tickmark\" d=\"M{} {y}v{BAR}\"/><title>{}</title>",
-            item.class,
-            item.from,
-            Escaped(&item.title)
-        );
-        if !crowded && !item.label.is_empty() {
-            let fits = px(WIDTH).minus(item.from).minus(px(6)) >= label_width(&item.label);
-            let (x, anchor) =
-                if fits { (item.from.plus(px(5)), "start") } else { (item.from.minus(px(5)), "end") };
-            let _ = write!(
-                self.body,
-                "<text class=\"mark\" x=\"{x}\" y=\"{}\" text-anchor=\"{anchor}\">{}</text>",
-                y + 11,
-                Escaped(&item.label)
-            );
+    /// Draws a lane whose items are known not to overlap.
+    fn single_row(&mut self, name: &str, items: &[Item]) {
+        if items.is_empty() {
+            return;
         }
-        self.body.push_str("</g>");
+        for item in items {
+            self.item(item, 0, true);
+        }
+        self.finish_lane(name, ROW);
     }
 
-    fn bar(&mut self, item: &Item, y: u64) {
-        let width = item.to.minus(item.from).max(px(2));
-        let _ = write!(
-            self.body,
-            "<g class=\"{}\"><rect class=\"bar\" x=\"{}\" y=\"{y}\" width=\"{width}\" height=\"{BAR}\" rx=\"2\"/><title>{}</title>",
-            item.class,
-            item.from,
-            Escaped(&item.title)
-        );
-        if label_width(&item.label).plus(px(8)) <= width {
-            let _ = write!(
-                self.body,
-                "<text class=\"inbar\" x=\"{}\" y=\"{}\">{}</text>",
-                item.from.plus(px(5)),
-                y + 11,
-                Escaped(&item.label)
-            );
-        }
-        self.body.push_str("</g>");
+    fn item(&mut self, item: &Item, row: usize, has_room: bool) {
+        let top = 3.0 + f64::from(ROW) * row as f64;
+        let x = item.from;
+        let needed = label_width(&item.label) + 8.0;
+        self.canvas.group(item.class, &item.title, |canvas| {
+            if !item.tick {
+                let width = (item.to - x).max(2.0);
+                canvas.rectangle("bar", Bounds { x, top, width, height: BAR }, "");
+                if needed <= width {
+                    canvas.text_at((x + 5.0, top + 11.0), "inbar", &item.label);
+                }
+                return;
+            }
+            canvas.line("tickmark", (x, top), (x, top + BAR));
+            if has_room && !item.label.is_empty() {
+                let (x, class) = if x + needed <= WIDTH { (x + 5.0, "mark") } else { (x - 5.0, "mark end") };
+                canvas.text_at((x, top + 11.0), class, &item.label);
+            }
+        });
+    }
+
+    /// Returns the cell of a moment in a lane of counts.
+    fn cell(&self, at: Moment) -> usize {
+        let cell = u128::from(at.0) * CELLS as u128 / u128::from(self.time.end.0);
+        usize::try_from(cell).unwrap_or(CELLS).min(CELLS - 1)
     }
 
     /// Draws a lane as a bar chart of counts over time.
-    fn counts(&mut self, text: &str, class: &str, cells: &[u64], about: &str) {
+    fn counts(&mut self, name: &str, class: &str, cells: &[u64; CELLS], about: &str) {
         let highest = cells.iter().copied().max().unwrap_or(0);
         if highest == 0 {
             return;
         }
-        self.title(text);
-        let base = self.y + 24;
-        let height = 20;
-        let _ = write!(self.body, "<g class=\"{class}\"><title>{}</title>", Escaped(about));
-        let mut path = String::new();
+        let mut path = Path::default();
         for (index, cell) in cells.iter().enumerate().filter(|(_, cell)| **cell > 0) {
-            let tall = Tenths(cell * height * 10 / highest).max(px(2));
-            let _ = write!(path, "M{} {base}v-{tall}", LEFT + CELL * index as u64 + CELL / 2);
+            let x = LEFT + (RIGHT - LEFT) * (index as f64 + 0.5) / CELLS as f64;
+            path.add_line((x, 24.0), (x, 24.0 - (20.0 * ratio(*cell, highest)).max(2.0)));
         }
-        let _ = write!(self.body, "<path class=\"count\" d=\"{path}\"/></g>");
-        let _ = write!(
-            self.body,
-            "<text class=\"mark\" x=\"{}\" y=\"{}\">{}</text>",
-            RIGHT + 8,
-            self.y + 16,
-            Escaped(about)
-        );
-        self.y += 28;
-        self.line();
+        self.canvas.group(class, about, |canvas| canvas.path("count", &path));
+        self.canvas.text_at((RIGHT + 8.0, 16.0), "mark", about);
+        self.finish_lane(name, 28);
     }
 }
 
-pub(super) fn draw(out: &mut String, trace: &Trace, history: &RolloutHistory, time: &TimeAxis) {
-    let mut lanes = Lanes { time, body: String::new(), y: TOP };
-    lanes.line();
+pub(super) fn draw(trace: &Trace, history: &RolloutHistory, time: &Period) -> Html {
+    let mut lanes = Lanes { time, canvas: Canvas::default() };
+    lanes.finish_lane("", TOP);
     leaders(&mut lanes, trace, history);
     proposals(&mut lanes, history);
     openings(&mut lanes, history);
@@ -167,11 +133,8 @@ pub(super) fn draw(out: &mut String, trace: &Trace, history: &RolloutHistory, ti
     trial_results(&mut lanes, trace, history);
     stops(&mut lanes, history);
     faults(&mut lanes, trace);
-    let bottom = lanes.y;
-    open(out, bottom + 26, "Leaders, openings, verdicts and faults, over time", time);
-    time.grid(out, TOP, bottom, true);
-    out.push_str(&lanes.body);
-    out.push_str("</svg>");
+    let bottom = lanes.canvas.cursor();
+    time.chart("Leaders, openings, verdicts and faults, over time", TOP.into(), bottom.into(), lanes.canvas)
 }
 
 fn tick(lanes: &Lanes<'_>, at: Moment, class: &'static str, text: String, title: String) -> Option<Item> {
@@ -227,12 +190,7 @@ fn opened(history: &RolloutHistory, open: u32) -> String {
 /// Draws a tick for each increase of a number. Close ticks share a label.
 fn rising(lanes: &mut Lanes<'_>, text: &str, class: &'static str, steps: &[(Moment, String, String)]) {
     let shown: Vec<_> = steps.iter().filter(|(at, ..)| lanes.time.shows(*at)).collect();
-    if shown.is_empty() {
-        return;
-    }
-    lanes.title(text);
-    let y = lanes.y + 3;
-    let positions: Vec<Tenths> = shown.iter().map(|(at, ..)| lanes.time.x(*at)).collect();
+    let positions: Vec<f64> = shown.iter().map(|(at, ..)| lanes.time.x(*at)).collect();
     let label = |first: usize, last: usize| {
         if first == last {
             shown[first].1.clone()
@@ -240,17 +198,15 @@ fn rising(lanes: &mut Lanes<'_>, text: &str, class: &'static str, steps: &[(Mome
             format!("{} … {}", shown[first].1, shown[last].1)
         }
     };
+    let mut items = Vec::new();
     for (first, last) in clusters(&positions, label) {
         // Label the group's last tick, so that no other tick covers the text.
         for (index, (at, _, title)) in shown.iter().enumerate().take(last + 1).skip(first) {
             let text = if index == last { label(first, last) } else { String::new() };
-            if let Some(item) = tick(lanes, *at, class, text, title.clone()) {
-                lanes.tick(&item, y, false);
-            }
+            items.extend(tick(lanes, *at, class, text, title.clone()));
         }
     }
-    lanes.y += ROW;
-    lanes.line();
+    lanes.single_row(text, &items);
 }
 
 fn proposals(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
@@ -313,33 +269,19 @@ fn holds(lanes: &mut Lanes<'_>, trace: &Trace, history: &RolloutHistory) {
         let title = format!("from {begin} s most jurors say: {text}");
         items.extend(bar(lanes, (begin, end), class, text.to_owned(), title));
     }
-    // Holds are consecutive, so one row is enough.
-    if !items.is_empty() {
-        lanes.title("jury says");
-        let y = lanes.y + 3;
-        items.iter().for_each(|item| lanes.bar(item, y));
-        lanes.y += ROW;
-        lanes.line();
-    }
-}
-
-fn cells(trace: &Trace, time: &TimeAxis, at: impl Iterator<Item = (Moment, u64)>) -> Vec<u64> {
-    let mut cells = vec![0_u64; usize::try_from((RIGHT - LEFT).div_ceil(CELL)).unwrap_or(1)];
-    for (at, amount) in at.filter(|(at, _)| time.shows(*at) && *at <= trace.ended) {
-        let index = time.x(at).minus(px(LEFT)).0 / (CELL * 10);
-        if let Some(cell) = usize::try_from(index).ok().and_then(|index| cells.get_mut(index)) {
-            *cell += amount;
-        }
-    }
-    cells
+    lanes.single_row("jury says", &items);
 }
 
 fn trial_results(lanes: &mut Lanes<'_>, trace: &Trace, history: &RolloutHistory) {
     for (verdict, text, class) in [(HEALTHY, "passed trial", "good"), (FAILED, "failed trial", "bad")] {
-        let buckets = history.trial_results.buckets().iter().zip(0..);
         let total: u64 = history.trial_results.buckets().iter().map(|bucket| bucket[verdict]).sum();
-        let moments = buckets.map(|(bucket, index)| (trace.clock.begins(index), bucket[verdict]));
-        let cells = cells(trace, lanes.time, moments);
+        let mut cells = [0; CELLS];
+        for (bucket, index) in history.trial_results.buckets().iter().zip(0..) {
+            let at = trace.clock.begins(index);
+            if lanes.time.shows(at) {
+                cells[lanes.cell(at)] += bucket[verdict];
+            }
+        }
         lanes.counts(text, class, &cells, &count(total));
     }
 }
@@ -348,8 +290,6 @@ fn trial_results(lanes: &mut Lanes<'_>, trace: &Trace, history: &RolloutHistory)
 fn stops(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
     let shown: Vec<_> = history.stops.iter().filter(|ballot| lanes.time.shows(ballot.at)).collect();
     if let Some(first) = shown.first() {
-        lanes.title("says stop");
-        let y = lanes.y + 3;
         let who: Vec<String> = shown.iter().take(3).map(|ballot| ballot.node.to_string()).collect();
         let more = if shown.len() > who.len() { " …" } else { "" };
         let text = format!(
@@ -359,6 +299,7 @@ fn stops(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
             history.stoppers
         );
         let label_at = shown.last().map_or(first.at, |last| last.at);
+        let mut items = Vec::new();
         for ballot in &shown {
             let why = match ballot.reason {
                 StopReason::Evidence => "enough nodes failed",
@@ -368,12 +309,9 @@ fn stops(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
             };
             let title = format!("{} s: juror {} says stop: {why}", ballot.at, ballot.node);
             let text = if ballot.at == label_at { text.clone() } else { String::new() };
-            if let Some(item) = tick(lanes, ballot.at, "bad", text, title) {
-                lanes.tick(&item, y, false);
-            }
+            items.extend(tick(lanes, ballot.at, "bad", text, title));
         }
-        lanes.y += ROW;
-        lanes.line();
+        lanes.single_row("says stop", &items);
     }
     if let Some(end) = &history.end {
         let (text, class) = match &end.stopped {
@@ -417,12 +355,10 @@ fn faults(lanes: &mut Lanes<'_>, trace: &Trace) {
 
 /// Draws the number of concurrent faults, for a lane with too many to show singly.
 fn fault_density(lanes: &mut Lanes<'_>, trace: &Trace, kind: &str, spans: &[&FaultSpan]) {
-    let mut at_once = vec![0_u64; usize::try_from((RIGHT - LEFT).div_ceil(CELL)).unwrap_or(1)];
+    let mut at_once = [0; CELLS];
     for span in spans.iter().filter(|span| lanes.time.shows(span.began)) {
-        let index =
-            |at: Moment| usize::try_from(lanes.time.x(at).minus(px(LEFT)).0 / (CELL * 10)).unwrap_or(0);
-        let from = index(span.began);
-        let to = index(span.ended.unwrap_or(trace.ended));
+        let from = lanes.cell(span.began);
+        let to = lanes.cell(span.ended.unwrap_or(trace.ended));
         at_once.iter_mut().take(to + 1).skip(from).for_each(|cell| *cell += 1);
     }
     let most = at_once.iter().copied().max().unwrap_or(0);

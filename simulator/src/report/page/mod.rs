@@ -1,13 +1,13 @@
 //! Renders a run as one self-contained HTML page, readable offline and without scripts.
 //!
 //! The page depends only on the outcome and the trace, so equal runs give equal bytes. Text from the scenario (names,
-//! versions, notes) is untrusted and is escaped where it is inserted.
+//! versions, notes) is untrusted, and the templates escape it.
 
 mod bars;
 mod chain;
 mod curves;
-mod html;
 mod lanes;
+mod numbers;
 mod raster;
 mod scale;
 mod summary;
@@ -15,19 +15,22 @@ mod summary;
 mod tests;
 
 use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use self::html::{Escaped, count};
-use self::scale::TimeAxis;
+use groundswell_chart::text::visible;
+use maud::{DOCTYPE, Html, html};
+
+use self::numbers::count;
+use self::scale::Period;
 use super::Outcome;
 use super::trace::Trace;
 use crate::time::Moment;
 
-const STYLE: &str = include_str!("style.css");
-const SCRIPT: &str = include_str!("page.js");
+const STYLE: Html = Html::from_already_escaped_const(include_str!("style.css"));
+const SCRIPT: Html = Html::from_already_escaped_const(include_str!("page.js"));
+const CONTENT_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; base-uri 'none'; form-action 'none'";
 
 /// Charts continue past settling for a twelfth of the run, and at least this long.
 const AFTERMATH_MILLISECONDS: u64 = 3_000;
@@ -80,39 +83,44 @@ fn shown_until(outcome: &Outcome, trace: &Trace) -> Moment {
 }
 
 pub fn render(outcome: &Outcome, trace: &Trace) -> String {
-    let time = TimeAxis::to(shown_until(outcome, trace));
-    let mut page = String::new();
-    let title = format!("{} · {} machines · seed {}", outcome.scenario, outcome.nodes, outcome.seed);
-    let _ = write!(
-        page,
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\"/>\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"/>\n<meta name=\"color-scheme\" content=\"light dark\"/>\n<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\"/>\n<title>{}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n",
-        Escaped(&title)
-    );
-    summary::head(&mut page, outcome, trace);
-    charts(&mut page, trace, &time);
-    causes(&mut page, outcome, trace);
-    section(&mut page, "How long facts took to arrive", LATENCY, |out| bars::latency(out, trace));
-    section(
-        &mut page,
-        "What was sent",
-        "Every copy on every link is counted, also those that were lost.",
-        |out| {
-            curves::bytes_over_time(out, trace, &time);
-            bars::traffic(out, trace);
-        },
-    );
-    summary::foot(&mut page, outcome, trace);
-    let _ = write!(page, "</main>\n<script>\n{SCRIPT}</script>\n</body>\n</html>\n");
-    page
+    let time = Period::to(shown_until(outcome, trace));
+    let sent = html! { (curves::bytes_over_time(trace, &time)) (bars::traffic(trace)) };
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                meta http-equiv="Content-Security-Policy" content=(CONTENT_POLICY);
+                title { (outcome.scenario) " · " (outcome.nodes) " machines · seed " (outcome.seed) }
+                style { (STYLE) }
+            }
+            body {
+                main {
+                    (summary::head(outcome, trace))
+                    (charts(trace, &time))
+                    (section("The chain of causes", CAUSES, &causes(outcome, trace)))
+                    (section("How long facts took to arrive", LATENCY, &bars::latency(trace)))
+                    (section("What was sent", SENT, &sent))
+                    (summary::foot(outcome, trace))
+                }
+                script { (SCRIPT) }
+            }
+        }
+    };
+    visible(&page.into_string()) + "\n"
 }
 
+const CAUSES: &str = "Read downwards. ↘ a fact came from the machine above; ↓ the same machine, later.";
+const SENT: &str = "Every copy on every link is counted, also those that were lost.";
 const LATENCY: &str = "From the first sending of a fact to each of its arrivals, on a logarithmic axis; each row has its own height. Solid line: half arrived by then. Dashed: 99 %.";
 const EXPOSURE: &str = "Line: ranks that a quorum of jurors had opened. Filled: machines that ran the release, once or longer. Dotted: the sizes of the plan’s waves. The filled part must never rise above the line.";
 const LANES: &str = "Leaders, opened ranks, the jury’s reasons for holding, trial results and faults.";
 
-fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
-    let Some(history) = trace.rollouts.get(trace.goal) else { return };
-    let about = if time.end_micros() < trace.ended.0 {
+fn charts(trace: &Trace, time: &Period) -> Html {
+    let Some(history) = trace.rollouts.get(trace.goal) else { return html! {} };
+    let about = if time.end < trace.ended {
         format!(
             "Machines by the version that runs on them. The run went on to {} s; nothing moved any more, and it is not shown.",
             trace.ended.to_string().trim()
@@ -120,14 +128,11 @@ fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
     } else {
         "Machines by the version that runs on them.".to_owned()
     };
-    section(page, "What runs where", &about, |out| curves::adoption(out, trace, time));
-    section(page, "Exposure against the plan", EXPOSURE, |out| {
-        if history.gates.is_empty() {
-            out.push_str("<p class=\"empty\">No gate opened: no machine was allowed to run the release.</p>");
-        } else {
-            curves::exposure(out, trace, history, time);
-        }
-    });
+    let exposure = if history.gates.is_empty() {
+        html! { p.empty { "No gate opened: no machine was allowed to run the release." } }
+    } else {
+        curves::exposure(trace, history, time)
+    };
     let rows = if trace.is_sampled() {
         format!(
             "One row per machine, by rank: {} of {}, the first ranks and an even sample of the rest.",
@@ -137,26 +142,22 @@ fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
     } else {
         "One row per machine, by rank.".to_owned()
     };
-    section(page, "Every machine", &rows, |out| {
-        raster::legend(out, trace);
-        raster::draw(out, trace, time);
-    });
-    section(page, "Leaders, verdicts and faults", LANES, |out| lanes::draw(out, trace, history, time));
+    html! {
+        (section("What runs where", &about, &curves::adoption(trace, time)))
+        (section("Exposure against the plan", EXPOSURE, &exposure))
+        (section("Every machine", &rows, &raster::draw(trace, time)))
+        (section("Leaders, verdicts and faults", LANES, &lanes::draw(trace, history, time)))
+    }
 }
 
-fn causes(page: &mut String, outcome: &Outcome, trace: &Trace) {
-    let about = "Read downwards. ↘ a fact came from the machine above; ↓ the same machine, later.";
-    section(page, "The chain of causes", about, |out| {
-        if trace.chains.is_empty() {
-            let text = if outcome.ending.is_none() { "The release has not ended" } else { "Nothing failed" };
-            let _ = write!(out, "<p class=\"empty\">{text}: there is no chain to show.</p>");
-        }
-        trace.chains.iter().for_each(|one| chain::draw(out, one));
-    });
+fn causes(outcome: &Outcome, trace: &Trace) -> Html {
+    let why_none = if outcome.ending.is_none() { "The release has not ended" } else { "Nothing failed" };
+    html! {
+        @if trace.chains.is_empty() { p.empty { (why_none) ": there is no chain to show." } }
+        @for links in &trace.chains { (chain::draw(links)) }
+    }
 }
 
-fn section(page: &mut String, title: &str, about: &str, body: impl FnOnce(&mut String)) {
-    let _ = writeln!(page, "<section><h2>{title}</h2><p class=\"about\">{}</p>", Escaped(about));
-    body(page);
-    page.push_str("</section>\n");
+fn section(title: &str, about: &str, body: &Html) -> Html {
+    html! { section { h2 { (title) } p.about { (about) } (body) } }
 }

@@ -36,7 +36,7 @@ for (const chart of charts) {
     const x = (event.clientX - box.left) * scale;
     if (x < LEFT || x > RIGHT) return hide();
     for (const other of charts) other.cursor.setAttribute('d', `M${x} 0V${other.viewBox.baseVal.height}`);
-    const seconds = (x - LEFT) / (RIGHT - LEFT) * chart.dataset.end / 1e6;
+    const seconds = (x - LEFT) / (RIGHT - LEFT) * chart.dataset.end / 1e3;
     const words = [`${seconds.toFixed(seconds < 100 ? 2 : 0)} s`];
     const raster = chart.querySelector('.raster');
     if (raster) {

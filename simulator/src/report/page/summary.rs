@@ -1,10 +1,9 @@
 //! Renders the page's header (result and key figures) and footer (properties, plan and scenario).
 
-use std::fmt::Write as _;
-
 use groundswell_units::formatting::{bytes, micros, span};
+use maud::{Html, html};
 
-use super::html::{Escaped, count, pluralise};
+use super::numbers::{count, pluralise};
 use crate::checkers::Property;
 use crate::report::trace::{RolloutHistory, Trace};
 use crate::report::{EXIT_OK, EXIT_UNSAFE, Outcome};
@@ -61,18 +60,9 @@ fn describe_rollout(outcome: &Outcome, history: Option<&RolloutHistory>) -> Stri
     )
 }
 
-pub(super) fn head(out: &mut String, outcome: &Outcome, trace: &Trace) {
+pub(super) fn head(outcome: &Outcome, trace: &Trace) -> Html {
     let history = trace.rollouts.get(trace.goal);
     let (class, mark, text) = verdict(outcome);
-    let _ = writeln!(
-        out,
-        "<header><p class=\"brand\">Groundswell simulator</p><h1>{}</h1><p class=\"lead\">{}</p><div class=\"verdict {class}\"><span class=\"mark\">{mark}</span><div><strong>{}</strong><p>{}</p></div></div>",
-        Escaped(&outcome.scenario),
-        Escaped(&outcome.about),
-        Escaped(&text),
-        Escaped(&describe_rollout(outcome, history))
-    );
-    violation_table(out, outcome);
     let nodes = u64::from(outcome.nodes.max(1));
     let counters = &outcome.counters;
     let settled = outcome.settled_ms.map_or("never".to_owned(), span);
@@ -90,69 +80,69 @@ pub(super) fn head(out: &mut String, outcome: &Outcome, trace: &Trace) {
         ("refusals", count(counters.refusals)),
         ("seed", outcome.seed.to_string()),
     ];
-    out.push_str("<dl class=\"cards\">");
-    for (name, value) in cards {
-        let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Escaped(&value));
-    }
-    let _ = writeln!(
-        out,
-        "</dl><div class=\"again\"><code id=\"again\">{}</code><button type=\"button\" data-copy=\"again\" hidden=\"hidden\">copy</button></div><p class=\"print\">fingerprint {}</p></header>",
-        Escaped(&outcome.again),
-        Escaped(&outcome.fingerprint)
-    );
-}
-
-fn violation_table(out: &mut String, outcome: &Outcome) {
-    if outcome.violations.is_empty() {
-        return;
-    }
-    out.push_str("<table class=\"breaches\"><thead><tr><th scope=\"col\">violation</th><th scope=\"col\">at</th><th scope=\"col\">machine</th><th scope=\"col\">what</th></tr></thead><tbody>");
-    for violation in &outcome.violations {
-        let machine = violation.machine.map_or("fleet".to_owned(), |node| node.to_string());
-        let _ = write!(
-            out,
-            "<tr><th scope=\"row\">{:?}</th><td>{}</td><td>{machine}</td><td>{}</td></tr>",
-            violation.property,
-            span(violation.at_ms),
-            Escaped(&violation.what)
-        );
-    }
-    out.push_str("</tbody></table>");
-}
-
-pub(super) fn foot(out: &mut String, outcome: &Outcome, trace: &Trace) {
-    out.push_str("<section><h2>Reference</h2><p class=\"about\">The properties that were checked throughout, the plan, and the scenario.</p><ul class=\"properties\">");
-    for property in Property::OF_SCENARIOS {
-        let violated = outcome.violations.iter().any(|violation| violation.property == property);
-        let (class, mark) = if violated { ("bad", "✗") } else { ("good", "✓") };
-        let _ = write!(out, "<li class=\"{class}\">{mark} {property:?}</li>");
-    }
-    out.push_str("</ul>");
-    if let Some(history) = trace.rollouts.get(trace.goal) {
-        let targets: Vec<String> = history.targets.iter().map(|target| count(u64::from(*target))).collect();
-        let jury = format!(
-            "{}; {} open, {} stop",
-            pluralise(u64::from(history.jurors), "juror", "jurors"),
-            history.quorum,
-            history.stoppers
-        );
-        out.push_str("<dl class=\"plan\">");
-        let fixed = [("waves", targets.join(" → ")), ("jury", jury)];
-        for (name, value) in trace.plan.iter().cloned().chain(fixed) {
-            let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Escaped(&value));
+    html! {
+        header {
+            p.brand { "Groundswell simulator" }
+            h1 { (outcome.scenario) }
+            p.lead { (outcome.about) }
+            div.verdict.(class) {
+                span.mark { (mark) }
+                div { strong { (text) } p { (describe_rollout(outcome, history)) } }
+            }
+            @if !outcome.violations.is_empty() { (violation_table(outcome)) }
+            dl.cards { @for (name, value) in cards { div { dt { (name) } dd { (value) } } } }
+            div.again {
+                code #again { (outcome.again) }
+                button type="button" data-copy="again" hidden { "copy" }
+            }
+            p.print { "fingerprint " (outcome.fingerprint) }
         }
-        out.push_str("</dl>");
     }
-    if trace.faults.left_out() > 0 {
-        let _ = write!(
-            out,
-            "<p class=\"about\">{} more faults are not drawn.</p>",
-            count(trace.faults.left_out())
-        );
+}
+
+fn violation_table(outcome: &Outcome) -> Html {
+    html! {
+        table.breaches {
+            thead { tr { @for name in ["violation", "at", "machine", "what"] { th scope="col" { (name) } } } }
+            tbody {
+                @for violation in &outcome.violations {
+                    tr {
+                        th scope="row" { (format!("{:?}", violation.property)) }
+                        td { (span(violation.at_ms)) }
+                        td { (violation.machine.map_or("fleet".to_owned(), |node| node.to_string())) }
+                        td { (violation.what) }
+                    }
+                }
+            }
+        }
     }
-    let _ = writeln!(
-        out,
-        "<details><summary>The scenario</summary><pre>{}</pre></details></section>",
-        Escaped(&trace.scenario_text)
-    );
+}
+
+pub(super) fn foot(outcome: &Outcome, trace: &Trace) -> Html {
+    html! {
+        section {
+            h2 { "Reference" }
+            p.about { "The properties that were checked throughout, the plan, and the scenario." }
+            ul.properties {
+                @for property in Property::OF_SCENARIOS {
+                    @let is_violated = outcome.violations.iter().any(|violation| violation.property == property);
+                    @let name = format!("{property:?}");
+                    @if is_violated { li.bad { "✗ " (name) } } @else { li.good { "✓ " (name) } }
+                }
+            }
+            @if let Some(history) = trace.rollouts.get(trace.goal) { (plan(trace, history)) }
+            @if trace.faults.left_out() > 0 {
+                p.about { (count(trace.faults.left_out())) " more faults are not drawn." }
+            }
+            details { summary { "The scenario" } pre { (trace.scenario_text) } }
+        }
+    }
+}
+
+fn plan(trace: &Trace, history: &RolloutHistory) -> Html {
+    let targets: Vec<String> = history.targets.iter().map(|target| count(u64::from(*target))).collect();
+    let jurors = pluralise(u64::from(history.jurors), "juror", "jurors");
+    let jury = format!("{jurors}; {} open, {} stop", history.quorum, history.stoppers);
+    let entries = trace.plan.iter().cloned().chain([("waves", targets.join(" → ")), ("jury", jury)]);
+    html! { dl.plan { @for (name, value) in entries { div { dt { (name) } dd { (value) } } } } }
 }

@@ -16,7 +16,7 @@ use crate::world::World;
 /// A page of the largest fleet stays below this.
 const PAGE_BYTES_MAX: usize = 2_000_000;
 /// Elements without a closing tag.
-const VOID: [&str; 2] = ["meta", "!doctype"];
+const VOID: [&str; 2] = ["meta", "!DOCTYPE"];
 
 fn shipped(name: &str, nodes: u32) -> Scenario {
     catalogue::named(name, nodes).expect("BUG: the scenario is shipped")
@@ -54,7 +54,7 @@ fn well_formed(page: &str) -> String {
     assert!(open.is_empty(), "left open: {open:?}");
     for (index, _) in text.match_indices('&') {
         let entity = text[index..].split_once(';').map(|(entity, _)| entity);
-        assert_matches!(entity, Some("&amp" | "&lt" | "&gt" | "&quot" | "&#39"));
+        assert_matches!(entity, Some("&amp" | "&lt" | "&gt" | "&quot"));
     }
     text
 }
@@ -90,7 +90,7 @@ fn hostile_names_are_escaped() {
     let page = render(&outcome, &trace);
     well_formed(&page);
     assert_eq!(page.matches("<script>").count(), 1, "the page's own");
-    assert!(!page.contains("<img") && !page.contains("onerror=\'"));
+    assert!(!page.contains("<img") && !page.contains('\u{202e}'));
     assert!(page.contains("Safety was violated: S4"));
 }
 

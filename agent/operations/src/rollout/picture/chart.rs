@@ -4,18 +4,19 @@
 
 use std::collections::BTreeMap;
 
+use groundswell_chart::axis::{Steps, TimeAxis, ValueAxis};
+use groundswell_chart::canvas::Canvas;
+use groundswell_chart::path::Path;
+use groundswell_chart::picture::{MARGIN, WIDTH};
+use groundswell_chart::text::wrap;
 use groundswell_protocol::measure::panel::{Group, Point, RuleSummary};
 use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::measure::{ONE, Test, Unit, Value};
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_release::joining::admitted::Admitted;
 
-use super::axis::{ValueAxis, time_marks};
-use crate::picture::canvas::{Canvas, ratio};
-use crate::picture::text::wrap;
-use crate::picture::{MARGIN, WIDTH};
-
 const HEIGHT: u32 = 130;
+const BOTTOM: f64 = HEIGHT as f64;
 const LEFT: f64 = MARGIN as f64 + 64.0;
 const RIGHT: f64 = (WIDTH - MARGIN) as f64;
 /// The width of each group's column of dots.
@@ -24,8 +25,10 @@ const TRAIL_RIGHT: f64 = RIGHT - 2.0 * COLUMN - 24.0;
 const WAVE_LABEL_WIDTH: f64 = 66.0;
 /// A limit or a machine that is this many times beyond the medians would flatten them, and is left off the scale.
 const FAR: Value = 5;
-/// Dots whose values are within one such part of the scale stand side by side.
-const DOT_ROWS: Value = 22;
+/// The top of the scale if all values are zero.
+const EMPTY_SCALE: Value = 10_000;
+/// Dots within a row of this height stand side by side.
+const DOT_ROW: f64 = 6.0;
 
 fn medians(summary: &RuleSummary) -> impl Iterator<Item = Value> {
     let trail = summary.trail.iter().flat_map(|point| [point.canaries, point.controls]);
@@ -65,8 +68,14 @@ fn value_axis(summary: &RuleSummary) -> ValueAxis {
 
     let controls = summary.trail.iter().map(|point| point.controls).chain([summary.controls.value]);
     let bounds = controls.filter_map(|controls| bound(rule.test, controls));
-    let within_reach = values(summary).chain(bounds).filter(|value| value.saturating_abs() <= reach);
-    ValueAxis::around(within_reach, rule.metric.unit())
+    let mut shown: Vec<Value> =
+        values(summary).chain(bounds).filter(|value| value.saturating_abs() <= reach).collect();
+    if shown.iter().all(|value| *value == 0) {
+        shown.push(EMPTY_SCALE);
+    }
+    let steps =
+        if rule.metric.unit() == Unit::Bytes { Steps::Binary { one: ONE.into() } } else { Steps::Decimal };
+    ValueAxis::around(shown, steps, 0.0, BOTTOM)
 }
 
 /// The column in which each machine of a group is a dot.
@@ -85,8 +94,7 @@ struct Chart<'a> {
     summary: &'a RuleSummary,
     unit: Unit,
     axis: ValueAxis,
-    from_ms: u64,
-    to_ms: u64,
+    time: TimeAxis,
 }
 
 pub(super) fn draw(
@@ -101,52 +109,35 @@ pub(super) fn draw(
     let from_ms = summary.trail.first().map_or(0, |point| point.at_ms);
     let last_ms = summary.trail.last().map_or(now_ms, |point| point.at_ms);
     let to_ms = last_ms.max(from_ms.saturating_add(1_000));
+    let time = TimeAxis { from_ms, to_ms, left: LEFT, right: TRAIL_RIGHT };
 
     canvas.down(16);
-    let mut chart = Chart { canvas, summary, unit, axis, from_ms, to_ms };
+    let mut chart = Chart { canvas, summary, unit, axis, time };
     chart.grid();
     chart.waves();
     chart.limit();
-    chart.series("control", |point| point.controls);
-    chart.series("canary", |point| point.canaries);
+    chart.trail("control-line", |point| point.controls);
+    chart.trail("canary-line", |point| point.canaries);
     chart.machines(&CONTROLS, &summary.controls, rollout, names);
     chart.machines(&CANARIES, &summary.canaries, rollout, names);
     canvas.down(HEIGHT + 22);
 }
 
+/// Formats a value, and cuts it short, since absurd values have many digits.
+fn label(value: Value, unit: Unit) -> String {
+    wrap(&amount(value, unit), 8.0, 1).concat()
+}
+
 impl Chart<'_> {
-    fn x(&self, at_ms: u64) -> f64 {
-        LEFT + (TRAIL_RIGHT - LEFT) * ratio(at_ms.saturating_sub(self.from_ms), self.to_ms - self.from_ms)
-    }
-
-    fn y(&self, value: Value) -> f64 {
-        f64::from(HEIGHT) * (1.0 - self.axis.share(value))
-    }
-
-    /// Formats a value, and cuts it short, since absurd values have many digits.
-    fn label(&self, value: Value) -> String {
-        wrap(&amount(value, self.unit), 8.0, 1).concat()
-    }
-
     fn grid(&mut self) {
-        for mark in self.axis.marks() {
-            let y = self.y(mark);
-            let label = self.label(mark);
-            self.canvas.line("line", &[(LEFT, y), (TRAIL_RIGHT, y)]);
-            self.canvas.line("line", &[(RIGHT - 2.0 * COLUMN, y), (RIGHT, y)]);
-            self.canvas.text_at((LEFT - 8.0, y + 4.0), "small faint end", &label);
-        }
+        let unit = self.unit;
+        self.axis.draw(self.canvas, LEFT, RIGHT, |mark| label(mark, unit));
         if self.summary.trail.is_empty() {
-            let middle = (LEFT.midpoint(TRAIL_RIGHT), f64::from(HEIGHT) + 17.0);
-            self.canvas.text_at(middle, "small faint middle", "no earlier values are known here");
+            let middle = (LEFT.midpoint(TRAIL_RIGHT), BOTTOM + 17.0);
+            self.canvas.text_at(middle, "tick middle", "no earlier values are known here");
             return;
         }
-        for (at_ms, label) in time_marks(self.from_ms, self.to_ms) {
-            let x = self.x(at_ms);
-            let y = f64::from(HEIGHT);
-            self.canvas.line("line", &[(x, y), (x, y + 5.0)]);
-            self.canvas.text_at((x, y + 17.0), "small faint middle", &label);
-        }
+        self.time.draw(self.canvas, BOTTOM, BOTTOM + 3.0);
     }
 
     /// Marks each time at which more machines were opened. A label that would overlap the one before is left out.
@@ -159,10 +150,10 @@ impl Chart<'_> {
             if !is_new_wave {
                 continue;
             }
-            let x = self.x(point.at_ms);
-            self.canvas.line("wave", &[(x, -16.0), (x, f64::from(HEIGHT))]);
+            let x = self.time.x(point.at_ms);
+            self.canvas.line("wave", (x, -16.0), (x, BOTTOM));
             if x >= free_from {
-                self.canvas.text_at((x + 4.0, -7.0), "small faint", &format!("{open} open"));
+                self.canvas.text_at((x + 4.0, -7.0), "tick", &format!("{open} open"));
                 free_from = x + WAVE_LABEL_WIDTH;
             }
         }
@@ -178,21 +169,21 @@ impl Chart<'_> {
 
     fn fixed_limit(&mut self, limit: Value) {
         if let Some(bound) = self.visible_bound(self.summary.controls.value) {
-            let y = self.y(bound);
-            self.canvas.line("limit", &[(LEFT, y), (RIGHT, y)]);
+            let y = self.axis.y(bound);
+            self.canvas.line("limit", (LEFT, y), (RIGHT, y));
         } else {
-            let note = format!("the limit, {}, is off the scale", self.label(limit));
-            self.canvas.text_at((RIGHT, -7.0), "small faint end", &note);
+            let note = format!("the limit, {}, is off the scale", label(limit, self.unit));
+            self.canvas.text_at((RIGHT, -7.0), "tick end", &note);
         }
     }
 
     fn tolerance(&mut self) {
-        for run in self.runs(|point| self.visible_bound(point.controls)) {
-            self.canvas.line("limit", &run);
-        }
+        let test = self.summary.rule.test;
+        let axis = self.axis;
+        self.trail("limit", |point| bound(test, point.controls).filter(|bound| axis.contains(*bound)));
         if let Some(bound) = self.visible_bound(self.summary.controls.value) {
-            let y = self.y(bound);
-            self.canvas.line("limit", &[(RIGHT - COLUMN, y), (RIGHT, y)]);
+            let y = self.axis.y(bound);
+            self.canvas.line("limit", (RIGHT - COLUMN, y), (RIGHT, y));
         }
     }
 
@@ -200,36 +191,27 @@ impl Chart<'_> {
         bound(self.summary.rule.test, controls).filter(|bound| self.axis.contains(*bound))
     }
 
-    /// Returns the stretches of the trail that have values, as points. A gap stays a gap.
-    fn runs(&self, value: impl Fn(&Point) -> Option<Value>) -> Vec<Vec<(f64, f64)>> {
-        let place = |point: &Point| Some((self.x(point.at_ms), self.y(value(point)?)));
-        let runs = self.summary.trail.split(|point| value(point).is_none()).filter(|run| !run.is_empty());
-        runs.map(|run| run.iter().filter_map(place).collect()).collect()
-    }
-
-    /// Draws one group's medians over time. A lone point becomes a short dash.
-    fn series(&mut self, class: &str, value: fn(&Point) -> Option<Value>) {
-        for run in self.runs(value) {
-            match run[..] {
-                [(x, y)] => self.canvas.line(&format!("{class}-line"), &[(x - 2.0, y), (x + 2.0, y)]),
-                _ => self.canvas.line(&format!("{class}-line"), &run),
-            }
-        }
+    /// Draws values over time. A gap stays a gap.
+    fn trail(&mut self, class: &str, value: impl Fn(&Point) -> Option<Value>) {
+        let place = |point: &Point| Some((self.time.x(point.at_ms), self.axis.y(value(point)?)));
+        let path = Path::through(self.summary.trail.iter().map(place));
+        self.canvas.path(class, &path);
     }
 
     /// Draws a group's median, a dot for each of its machines, and a caption.
     fn machines(&mut self, column: &Column, group: &Group, rollout: &RolloutStatus, names: &Admitted) {
         let Column { middle, class, .. } = *column;
         // Machines with nearly the same value share a row, and are spread across it.
-        let mut rows: BTreeMap<Value, Vec<(u32, Value)>> = BTreeMap::new();
+        let mut rows: BTreeMap<u32, Vec<(u32, Value)>> = BTreeMap::new();
         for (rank, value) in &group.machines {
-            let row = (0..DOT_ROWS).find(|row| self.axis.share(*value) * DOT_ROWS as f64 <= (row + 1) as f64);
-            rows.entry(row.unwrap_or(DOT_ROWS)).or_default().push((*rank, *value));
+            #[expect(clippy::cast_possible_truncation, reason = "it is within the chart's height")]
+            let row = (self.axis.y(*value) / DOT_ROW) as u32;
+            rows.entry(row).or_default().push((*rank, *value));
         }
 
         let radius = if group.machines.len() > 24 { 2.5 } else { 3.5 };
-        if let Some(y) = group.value.map(|median| self.y(median)) {
-            self.canvas.line("median", &[(middle - COLUMN * 0.45, y), (middle + COLUMN * 0.45, y)]);
+        if let Some(y) = group.value.map(|median| self.axis.y(median)) {
+            self.canvas.line("median", (middle - COLUMN * 0.45, y), (middle + COLUMN * 0.45, y));
         }
 
         for row in rows.values() {
@@ -239,7 +221,7 @@ impl Chart<'_> {
                 let vote = rollout.votes.iter().find(|vote| vote.rank == *rank);
                 let name = vote.map(|vote| format!("{}, ", names.describe(&vote.node))).unwrap_or_default();
                 let title = format!("{name}rank {rank}: {}", amount(*value, self.unit));
-                self.canvas.dot(class, (x, self.y(*value)), radius, &title);
+                self.canvas.dot(class, (x, self.axis.y(*value)), radius, &title);
             }
         }
         self.caption(column, group);
@@ -248,12 +230,15 @@ impl Chart<'_> {
     fn caption(&mut self, column: &Column, group: &Group) {
         let Column { middle, class, plural } = *column;
         let machines = group.machines.len();
-        let y = f64::from(HEIGHT);
         let label = format!("{machines} {}", if machines == 1 { class } else { plural });
-        self.canvas.text_at((middle, y + 17.0), "small faint middle", &label);
+        self.canvas.text_at((middle, BOTTOM + 17.0), "tick middle", &label);
         let far = group.machines.iter().filter(|(_, value)| !self.axis.contains(*value)).count();
         if far > 0 {
-            self.canvas.text_at((middle, y + 30.0), "small alarm middle", &format!("{far} off the scale"));
+            self.canvas.text_at(
+                (middle, BOTTOM + 30.0),
+                "tick alarm middle",
+                &format!("{far} off the scale"),
+            );
         }
     }
 }

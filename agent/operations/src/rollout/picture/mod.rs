@@ -1,10 +1,12 @@
 //! Draws a rollout's measurements as a self-contained SVG: for each rule, machines with the release and without.
 
-mod axis;
 mod chart;
 #[cfg(test)]
 mod tests;
 
+use groundswell_chart::canvas::Canvas;
+use groundswell_chart::picture::{INNER, MARGIN};
+use groundswell_chart::text::wrap;
 use groundswell_explain::describe::{CONCERN_SERIOUS, describe_ending, describe_hold, rule_concern};
 use groundswell_explain::rules::state;
 use groundswell_explain::stops;
@@ -16,9 +18,6 @@ use groundswell_units::formatting::count;
 use groundswell_units::formatting::literal;
 
 use super::rules::NOT_COUNTED_HERE;
-use crate::picture::canvas::Canvas;
-use crate::picture::text::wrap;
-use crate::picture::{INNER, MARGIN};
 
 /// Orange and blue stay distinct with colour blindness.
 const STYLE: &str = "\
@@ -26,7 +25,6 @@ const STYLE: &str = "\
     .canary-line{stroke:#d9730d;stroke-width:2.2}.control-line{stroke:#3f7cc0;stroke-width:1.6}\
     .limit{stroke:#c62f3e;stroke-width:1.2;stroke-dasharray:6 4}.alarm{fill:#c62f3e}\
     .wave{stroke:#8d99a6;stroke-dasharray:2 3}.median{stroke:#1d2329;stroke-width:1.5}\
-    .small{font-size:11px}.middle{text-anchor:middle}polyline{stroke-linejoin:round}\
     @media (prefers-color-scheme: dark){.canary{fill:#f2a03d}.canary-line{stroke:#f2a03d}\
     .control{fill:#6aa5e8}.control-line{stroke:#6aa5e8}.limit{stroke:#f0707c}.alarm{fill:#f0707c}\
     .median{stroke:#e6eaee}}";
@@ -45,7 +43,7 @@ const PROSE: Face = Face { size: 13, lines_max: 4 };
 
 pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary, names: &Admitted) -> String {
     let name = literal(&format!("{} {}", rollout.component, rollout.version));
-    let mut canvas = Canvas::new(&format!("Machines with and without {name}"));
+    let mut canvas = Canvas::default();
     heading(&mut canvas, &name, rollout, summary);
     let (mut charted, listed): (Vec<_>, Vec<_>) = summary.rules.iter().partition(|rule| deserves_chart(rule));
     charted.sort_by_key(|rule| std::cmp::Reverse(rule_concern(rule)));
@@ -69,7 +67,7 @@ pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary, names: &Admitted)
         let state = if summary.is_counted_here { format!(" · {}", state(rule)) } else { String::new() };
         paragraph(&mut canvas, "faint", PROSE, &format!("{}{state}", title(rule)));
     }
-    canvas.finish(STYLE)
+    canvas.into_picture(&format!("Machines with and without {name}"), STYLE)
 }
 
 fn deserves_chart(summary: &RuleSummary) -> bool {
@@ -84,7 +82,7 @@ fn title(summary: &RuleSummary) -> String {
 }
 
 fn heading(canvas: &mut Canvas, name: &str, rollout: &RolloutStatus, summary: &Summary) {
-    canvas.down(30);
+    canvas.down(46);
     paragraph(canvas, "title", TITLE, name);
     let state = match (rollout.ending, stops::reason(rollout)) {
         (Some(ending), Some(why)) => format!("{}: {why}", describe_ending(ending)),
@@ -110,7 +108,7 @@ fn legend(canvas: &mut Canvas) {
         (415, "limit", "limit or tolerance"),
     ] {
         let left = f64::from(MARGIN + x);
-        canvas.line(class, &[(left, -4.0), (left + 22.0, -4.0)]);
+        canvas.line(class, (left, -4.0), (left + 22.0, -4.0));
         canvas.text(MARGIN + x + 30, "faint", label);
     }
     canvas.text_end(MARGIN + INNER, "faint", "a line is the median, a dot one machine");

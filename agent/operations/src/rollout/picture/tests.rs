@@ -1,13 +1,13 @@
 //! Tests the picture with few and many machines, without data, and with hostile text. To look at the pictures, name a
 //! folder in `SWELL_TEST_PICTURES`.
 
+use groundswell_chart::picture::WIDTH;
 use groundswell_protocol::measure::panel::Group;
 use groundswell_protocol::measure::{Metric, Value};
 use groundswell_protocol::node::event::Hold;
 use groundswell_release::sample;
 
 use super::*;
-use crate::picture::WIDTH;
 
 fn drawn(name: &str, summary: &Summary) -> String {
     let mut rollout = sample::opened(sample::rollout("web", 2), 3, &[]);
@@ -17,7 +17,7 @@ fn drawn(name: &str, summary: &Summary) -> String {
         std::fs::write(std::path::Path::new(&folder).join(format!("{name}.svg")), &picture).unwrap();
     }
     assert!(!picture.contains("NaN") && !picture.contains("inf"), "{picture}");
-    for x in picture.split(" cx='").skip(1).map(|rest| rest.split('\'').next().unwrap()) {
+    for x in picture.split(" cx=\"").skip(1).map(|rest| rest.split('"').next().unwrap()) {
         assert!((0.0..f64::from(WIDTH)).contains(&x.parse().unwrap()), "a dot at {x}");
     }
     picture
@@ -30,7 +30,7 @@ fn each_machine_is_a_dot_and_the_verdict_is_written() {
     let picture = drawn("small", &summary);
     assert_eq!(picture.matches("<circle").count(), 3);
     for expected in
-        ["240:1", "1 canary<", "2 controls<", "1 open<", "00000000, rank 0: 55 ms", "class='limit'"]
+        ["240:1", "1 canary<", "2 controls<", "1 open<", "00000000, rank 0: 55 ms", "class=\"limit\""]
     {
         assert!(picture.contains(expected), "{expected} is missing in:\n{picture}");
     }
@@ -54,7 +54,9 @@ fn rules_without_data_are_listed() {
     summary.is_counted_here = false;
     let picture = drawn("empty", &summary);
     assert!(
-        picture.contains("voters alone") && picture.contains("latency_p95") && !picture.contains("<polyline")
+        picture.contains("voters alone")
+            && picture.contains("latency_p95")
+            && !picture.contains("<path class=\"canary-line")
     );
 }
 
