@@ -4,6 +4,7 @@ mod access;
 mod component;
 mod control_bridge;
 mod fleet;
+mod following;
 mod operate;
 pub mod options;
 mod release;

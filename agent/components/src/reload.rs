@@ -32,12 +32,11 @@ const WATCH_PERIOD_MS: u32 = 100;
 /// How long to wait beyond the definition's `watch` for a probe that has given no verdict yet.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Does one step of a handover. The error is for the fleet, so it has no program's output. That is in this
-/// component's history.
+/// Does one step of a handover, and notes a failure in this component's history.
 pub(crate) async fn answer(
     component: &mut Lifecycle,
     Handover { offer, step }: Handover,
-) -> Result<(), String> {
+) -> Result<(), WorkError> {
     let Some(tree) = component.installed().current() else { return Ok(()) };
     if component.installed().record().stopped == Some(StoppedBy::Operator) {
         return Ok(());
@@ -46,17 +45,17 @@ pub(crate) async fn answer(
     if let Err(error) = run_step(component, tree, &offer, step).await {
         let what = format!("it did not take {offer:?}: {error}");
         component.installed_mut().note(ServiceStep::Failure, what).await;
-        return Err(error.redacted_message());
+        return Err(error);
     }
     Ok(())
 }
 
-/// Restarts the service with the changed files of `source`. The error is like that of [`answer`].
+/// Restarts the service with the changed files of `source`.
 pub(crate) async fn take_files(
     component: &mut Lifecycle,
     source: &ComponentName,
     change: Change,
-) -> Result<(), String> {
+) -> Result<(), WorkError> {
     let Some(tree) = component.installed().current() else { return Ok(()) };
     if component.installed().record().stopped == Some(StoppedBy::Operator) {
         return Ok(());
@@ -71,7 +70,7 @@ pub(crate) async fn take_files(
         Err(error) => (ServiceStep::Failure, format!("it did not take the files of {source}: {error}")),
     };
     component.installed_mut().note(step, what).await;
-    outcome.map_err(|error| error.redacted_message())
+    outcome
 }
 
 async fn run_step(

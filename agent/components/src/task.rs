@@ -36,6 +36,7 @@ use crate::jobs::{BackupOutcome, BackupRequest, CheckRequest, Job, OneOffError, 
 use crate::lifecycle::Lifecycle;
 use crate::logs::{self, LogSources};
 use crate::measuring_task::MeasuringTask;
+use crate::offer::{Change, HandoverStep};
 use crate::one_offs::OneOffs;
 use crate::outbox::Outbox;
 use crate::probes::Probes;
@@ -156,6 +157,8 @@ struct Task {
     limits: watch::Receiver<ReleaseLimits>,
     /// When the switch to the latest version began, or 0 if that is not known. Earlier output is another version's.
     switch_began_unix_ms: u64,
+    /// When the running version began to take the latest settings or files that it has not refused.
+    handover_began_unix_ms: Option<u64>,
     /// A job that was taken from the queue to see what it is, and whose turn is next.
     postponed: Option<Job>,
 }
@@ -206,6 +209,7 @@ impl Task {
             demand,
             limits: host.limits,
             switch_began_unix_ms: 0,
+            handover_began_unix_ms: None,
             postponed: None,
         }
     }
@@ -289,14 +293,19 @@ impl Task {
                 reply(answer, saved.err().map(|error| error.redacted_message()));
             }
             Job::Settings(handover, answer) => {
+                let is_revert = matches!(handover.step, HandoverStep::Take { change: Change::Revert, .. });
+                let began_unix_ms = unix_ms();
                 let outcome = reload::answer(&mut self.component, handover).await;
+                self.keep_output_of_handover(&outcome, is_revert, began_unix_ms).await;
                 self.end_job();
-                reply(answer, outcome);
+                reply(answer, outcome.map_err(|error| error.redacted_message()));
             }
             Job::TakeFiles(source, change, answer) => {
+                let began_unix_ms = unix_ms();
                 let outcome = Box::pin(reload::take_files(&mut self.component, &source, change)).await;
+                self.keep_output_of_handover(&outcome, change == Change::Revert, began_unix_ms).await;
                 self.end_job();
-                reply(answer, outcome);
+                reply(answer, outcome.map_err(|error| error.redacted_message()));
             }
             Job::Confirm { tree, keep, listed_at } => {
                 if let Err(error) = self.component.confirm(tree, keep, listed_at).await {
@@ -329,8 +338,32 @@ impl Task {
         }
     }
 
+    /// Keeps what the service printed with settings or files that it has refused, or that are taken back. They have no
+    /// output of their own to explain their failure.
+    async fn keep_output_of_handover(
+        &mut self,
+        outcome: &Result<(), WorkError>,
+        is_revert: bool,
+        began_unix_ms: u64,
+    ) {
+        let earlier_unix_ms = self.handover_began_unix_ms.take();
+        let installed = self.component.installed();
+        let last_lines = if is_revert {
+            let Some(earlier_unix_ms) = earlier_unix_ms else { return };
+            logs::last_lines(log_sources(installed), earlier_unix_ms, began_unix_ms).await
+        } else if let Err(error) = outcome {
+            output_of_failure(installed, error, began_unix_ms).await
+        } else {
+            self.handover_began_unix_ms = Some(began_unix_ms);
+            return;
+        };
+        self.outbox.show(|status| &mut status.last_lines, last_lines);
+    }
+
     /// Tries a new release or resumes an installed one, and tells the core how that went.
     async fn activate(&mut self, release: &Release, queue: &mut mpsc::Receiver<Job>) {
+        // The settings of its bundle go back if it fails, and that must not replace its own output.
+        self.handover_began_unix_ms = None;
         let began_unix_ms = unix_ms();
         if self.component.installed().current() != Some(release.tree) {
             self.switch_began_unix_ms = began_unix_ms;

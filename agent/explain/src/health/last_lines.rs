@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::TroubleKind;
+use groundswell_application::{Fleet, Release, Role};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Installs, Settings};
 
 use super::attention::Item;
 use super::operation::Verb;
@@ -54,6 +57,12 @@ impl Source {
         Some(Self { component: item.component.clone()?, node, writer })
     }
 
+    /// Chooses the output that explains why a release of `component` has failed on a machine. `note` is that of its vote.
+    pub fn of_failure(component: &ComponentName, node: NodeId, note: &str, fleet: &Fleet) -> Self {
+        let writer = failed_reader(component, node, note, fleet).unwrap_or(component);
+        Self { component: writer.clone(), node, writer: Writer::FailedVersion }
+    }
+
     /// The machine that reports a run need not be the one that had it.
     fn of_failed_run(item: &Item, agent: &AgentStatus) -> Option<Self> {
         let component = item.component.clone()?;
@@ -68,6 +77,40 @@ impl Source {
             node: failed.failed_on?,
             writer: Writer::FailedTask(failed.task.name.clone()),
         })
+    }
+}
+
+/// Settings, variables and weights print nothing, so a service that reads them speaks for them.
+fn failed_reader<'a>(
+    component: &ComponentName,
+    node: NodeId,
+    note: &str,
+    fleet: &'a Fleet,
+) -> Option<&'a ComponentName> {
+    let newest = fleet.releases(component).first()?;
+    if newest.definition.has_process() {
+        return None;
+    }
+    let machine = fleet.machines(&Select::default()).find(|machine| machine.node == node)?;
+    let is_reader = |release: &Release| {
+        let has_variables =
+            release.application().is_some_and(|application| newest.role() == Role::VariablesOf(application));
+        let reads = has_variables || release.definition.config.contains(component);
+        reads && release.definition.has_process() && release.audience().selects(machine)
+    };
+    let readers =
+        Vec::from_iter(fleet.components().filter(|name| fleet.releases(name).iter().any(is_reader)));
+    let find = |name: &str| readers.iter().copied().find(|reader| reader.as_str() == name);
+
+    // A vote is signed, and has no field for the reader that has failed. Its note begins with that name.
+    if let Some(named) = note.split([' ', ':']).next().and_then(find) {
+        return Some(named);
+    }
+    // Otherwise a probe or a rule has failed, and those are aimed at one reader.
+    match &newest.definition.installs {
+        Installs::Settings(Settings { judged_by: Some(judge), .. }) => find(judge.as_str()),
+        Installs::Settings(_) => readers.first().copied(),
+        _ => None,
     }
 }
 
@@ -96,7 +139,45 @@ fn shorten(line: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use groundswell_application::Stage;
+    use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
+    use groundswell_release::rollback::PastRelease;
+    use groundswell_release::testing::{enrolment, released, small_fleet};
+
     use super::*;
+
+    #[test]
+    fn the_reader_that_has_failed_speaks_for_settings() {
+        let (keys, bundle) = small_fleet();
+        let release = |name: &str, kind, definition: &str| {
+            let past = PastRelease::of(released(&bundle, name, &keys.release).1, &bundle).unwrap();
+            let definition = Some(definition.to_owned());
+            let manifest = Manifest { kind, definition, ..Manifest::clone(&past.manifest) };
+            Release::new(past.rollout, Arc::new(manifest), Stage::Done)
+        };
+        let releases = [
+            release("blog", ComponentKind::Service, "run = ['blog']\nconfig = ['site']"),
+            release("shop", ComponentKind::Service, "run = ['web']\nconfig = ['site']"),
+            release("shop-mail", ComponentKind::Service, "run = ['mail']\napplication = 'shop'"),
+            release("shop.variables", ComponentKind::Config, "kind = 'config'"),
+            release("site", ComponentKind::Config, "kind = 'config'\njudged_by = 'shop'"),
+        ];
+        let fleet = Fleet::new(vec![enrolment(1)], releases);
+
+        for (component, note, writer) in [
+            ("shop", "blog is not running", "shop"),
+            ("shop.variables", "shop-mail did not take it: it exited", "shop-mail"),
+            ("shop.variables", "blog: it is no reader", "shop"),
+            ("site", "blog: its probe fails", "blog"),
+            ("site", "too many errors", "shop"),
+        ] {
+            let component = ComponentName::new(component).unwrap();
+            let source = Source::of_failure(&component, enrolment(1).node, note, &fleet);
+            assert_eq!(source.component.as_str(), writer, "{component}: {note}");
+        }
+    }
 
     #[test]
     fn a_crash_loop_is_told_once_and_a_long_line_keeps_its_end() {

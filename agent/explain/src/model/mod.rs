@@ -211,11 +211,7 @@ impl<'a> FleetModel<'a> {
         let failed_again: BTreeSet<NodeId> =
             later.flat_map(|(.., votes)| votes).filter(has_failed).map(|vote| vote.node).collect();
         let failures = votes.iter().filter(has_failed).filter(|vote| !failed_again.contains(&vote.node));
-        let source = |vote: &VoteStatus| Source {
-            component: component.clone(),
-            node: vote.node,
-            writer: Writer::FailedVersion,
-        };
+        let source = |vote: &VoteStatus| Source::of_failure(component, vote.node, &vote.note, &self.signed);
         failures.take(FAILURES_READ).map(source).collect()
     }
 

@@ -1,7 +1,8 @@
-//! Follows a rollout, or the parts of a bundle, and says how it went.
+//! Follows a rollout, or the parts of a bundle, and returns how it went.
 
 mod progress;
 mod report;
+mod transitional;
 mod verdict;
 
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ use self::progress::Progress;
 pub use self::report::{Followed, MACHINES_SHOWN};
 pub use self::verdict::{Outcome, has_only_failed, is_failing};
 use self::verdict::{Verdict, has_ended, has_version_before, judge};
-use crate::catalog::{application_of, tracked_rollout};
+use crate::catalog::{Agent, application_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 
@@ -63,22 +64,22 @@ pub fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate
 
 /// What a rollout's manifest adds to its status.
 #[derive(Default)]
-struct Outline {
+struct Expectation {
     estimate: Option<Estimate>,
     is_further_process: bool,
 }
 
-fn outline(daemon: &Daemon, rollout: RolloutId) -> Option<Outline> {
+fn expectation(daemon: &Daemon, rollout: RolloutId) -> Option<Expectation> {
     let fleet = daemon.bundle().ok()?;
     let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
     let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet))?;
-    Some(Outline {
+    Some(Expectation {
         estimate: estimate_for(&release.manifest, &fleet),
         is_further_process: application_of(&release.manifest).is_some(),
     })
 }
 
-/// Polls the agent and shows the progress, until there is an outcome. `rollouts` go live in this order.
+/// Polls the agent and tells the observer of the progress, until there is an outcome. `rollouts` go live in this order.
 pub fn follow(
     mut daemon: Daemon,
     rollouts: &[RolloutId],
@@ -86,13 +87,17 @@ pub fn follow(
     naming: Naming,
     context: &Context,
 ) -> Result<Followed, Problem> {
-    let outlines: Vec<_> = rollouts.iter().map(|id| outline(&daemon, *id).unwrap_or_default()).collect();
-    let main = outlines.iter().rposition(|part| !part.is_further_process);
+    let expected: Vec<_> = rollouts.iter().map(|id| expectation(&daemon, *id).unwrap_or_default()).collect();
+    let main = expected.iter().rposition(|part| !part.is_further_process);
     let further =
-        rollouts.iter().zip(&outlines).filter(|(_, part)| main.is_some() && part.is_further_process);
+        rollouts.iter().zip(&expected).filter(|(_, part)| main.is_some() && part.is_further_process);
     let further = further.map(|(id, _)| *id).collect();
-    let mut progress =
-        Progress::new(outlines.into_iter().map(|part| part.estimate), further, naming, context.screen);
+    let mut progress = Progress::new(
+        expected.into_iter().map(|part| part.estimate),
+        further,
+        naming,
+        context.observer.clone(),
+    );
     let mut debounce = Debounce { until, since: None };
     let mut names = None;
     let mut seen_at = Instant::now();
@@ -118,7 +123,7 @@ pub fn follow(
                     }
                     let mut followed = Followed::of(verdict, node, progress.seconds(), context);
                     drop(progress);
-                    followed.add_last_lines(&daemon, context);
+                    followed.add_last_lines(Agent { daemon: &daemon, node }, context);
                     return Ok(followed);
                 }
             } else if let Some(record) = ended_record(&daemon, rollouts) {

@@ -1,4 +1,4 @@
-//! Shows on standard error how a rollout advances, and when it should end.
+//! Tells an observer how a rollout advances, and when it should end.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +14,9 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::gate::Hold;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::observer::{SharedObserver, Spinner};
 use groundswell_release::plan_file::estimate::Estimate;
-use groundswell_terminal::progress::spinner;
-use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{bar, literal, span};
-use indicatif::ProgressBar;
 
 use super::verdict::passed;
 
@@ -52,9 +49,9 @@ impl Naming {
 
 /// The display of one rollout or bundle. It remembers what it has said, so that each change gets one line.
 pub(super) struct Progress {
-    screen: Screen,
+    observer: SharedObserver,
     naming: Naming,
-    bar: Option<ProgressBar>,
+    spinner: Option<Box<dyn Spinner>>,
     began: Instant,
     /// The start of the agent that is asked, and since when it has been asked.
     boot: u32,
@@ -88,12 +85,12 @@ impl Progress {
         estimates: impl Iterator<Item = Option<Estimate>>,
         further: BTreeSet<RolloutId>,
         naming: Naming,
-        screen: Screen,
+        observer: SharedObserver,
     ) -> Self {
         Self {
-            screen,
+            spinner: observer.spinner("rolling out"),
+            observer,
             naming,
-            bar: spinner("rolling out", screen),
             began: Instant::now(),
             boot: 0,
             listening_since: Instant::now(),
@@ -117,10 +114,9 @@ impl Progress {
     fn say(&mut self, what: &str) {
         self.last_line_at = Instant::now();
         let line = literal(&format!("{:>4}:{:02}  {what}", self.seconds() / 60, self.seconds() % 60));
-        match &self.bar {
-            Some(bar) => bar.println(line),
-            None if self.screen.json => {}
-            None => print_note(&line),
+        match &self.spinner {
+            Some(spinner) => spinner.say(&line),
+            None => self.observer.say(&line),
         }
     }
 
@@ -143,9 +139,9 @@ impl Progress {
         self.note_hold(parts);
         self.note_rest(parts);
 
-        if let Some(progress) = &self.bar {
+        if let Some(spinner) = &self.spinner {
             let total = last.members;
-            progress.set_message(format!("{} {done} of {total}{time_left}", bar(done, total, 20)));
+            spinner.set_label(&format!("{} {done} of {total}{time_left}", bar(done, total, 20)));
         }
     }
 

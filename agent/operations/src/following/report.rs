@@ -1,13 +1,11 @@
-//! What a command says of a rollout that it has followed, in words, as JSON and by its exit code.
-
-use std::fmt::Write;
-use std::process::ExitCode;
+//! How a rollout has gone, and what the programs that failed had printed.
 
 use groundswell_api::calls::permit::Order;
 use groundswell_api::output::OUTPUT_ELSEWHERE;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_hold;
 use groundswell_explain::gates::Gates;
+use groundswell_explain::health::last_lines::Source;
 use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
 use groundswell_explain::{environments, stops};
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
@@ -20,13 +18,12 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::{count, literal, span};
+use groundswell_units::formatting::literal;
 use serde::Serialize;
 
 use super::verdict::{Outcome, Verdict, awaits_retry, has_failed, has_version_before, passed};
+use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::daemon::Daemon;
 use crate::members::Machine;
 use crate::orders;
 
@@ -56,10 +53,10 @@ impl VoteNote {
 }
 
 /// A machine that does not run the release.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub struct Exception {
     pub machine: Machine,
-    has_failed: bool,
+    pub has_failed: bool,
     pub why: String,
     /// This takes the place of `why` once the program's output is shown too.
     #[serde(skip)]
@@ -112,31 +109,31 @@ fn is_stuck(vote: &VoteStatus) -> bool {
 }
 
 /// How a rollout has gone, up to the moment when the command stopped following it.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub struct Followed {
     pub outcome: Outcome,
     pub why: Option<String>,
-    rollout: RolloutId,
-    component: ComponentName,
-    version: String,
+    pub rollout: RolloutId,
+    pub component: ComponentName,
+    pub version: String,
     /// This follows its name, and is empty in a fleet with one environment.
     #[serde(skip)]
-    environments: String,
-    machines: u32,
-    passed: u32,
-    seconds: u64,
+    pub environments: String,
+    pub machines: u32,
+    pub passed: u32,
+    pub seconds: u64,
     pub exceptions: Vec<Exception>,
-    /// What the first machine that failed had printed.
-    last_lines: Vec<String>,
+    /// What the program had printed on the first machine that failed.
+    pub last_lines: Vec<String>,
     /// Why the last lines could not be read.
     #[serde(skip)]
     unread: Option<String>,
-    unwatched: Option<String>,
+    pub unwatched: Option<String>,
     #[serde(skip)]
-    has_probes: bool,
+    pub has_probes: bool,
     /// An earlier release is known to be done on its machines.
     #[serde(skip)]
-    has_version_before: bool,
+    pub has_version_before: bool,
     /// It will not go live, or no further.
     pub is_final: bool,
     /// The version before has failed too, and the release is tried again when that one is well.
@@ -216,12 +213,12 @@ impl Followed {
     }
 
     /// Adds what the first machine that failed had printed.
-    pub(super) fn add_last_lines(&mut self, daemon: &Daemon, context: &Context) {
+    pub(super) fn add_last_lines(&mut self, agent: Agent<'_>, context: &Context) {
         if self.component.is_os() {
             return;
         }
         let Some(failed) = self.exceptions.iter().find(|exception| exception.has_failed) else { return };
-        match self.fetch_last_lines(&failed.machine, daemon, context) {
+        match self.fetch_last_lines(failed, agent, context) {
             Ok(lines) => self.last_lines = lines,
             Err(error) => self.unread = Some(format!("its output cannot be shown: {}", error.why)),
         }
@@ -237,14 +234,18 @@ impl Followed {
 
     fn fetch_last_lines(
         &self,
-        machine: &Machine,
-        daemon: &Daemon,
+        failed: &Exception,
+        agent: Agent<'_>,
         context: &Context,
     ) -> Result<Vec<String>, Problem> {
+        let Exception { machine, why, .. } = failed;
+        let Source { component, .. } =
+            Source::of_failure(&self.component, machine.node, why, &model::read(agent)?);
+        let daemon = agent.daemon;
         let environment = daemon.bundle()?.environment_of(&machine.node);
         let key =
-            orders::reader_key(Subject::new(environment.as_slice(), Some(&self.component)), daemon, context)?;
-        let order = Order::LastLines { component: self.component.clone() };
+            orders::reader_key(Subject::new(environment.as_slice(), Some(&component)), daemon, context)?;
+        let order = Order::LastLines { component };
         let command = orders::Command { machine, order, reason: "", signers: vec![&key], what: "" };
         command.give(daemon, &format!("reading the output on {machine}"), &*context.observer)
     }
@@ -265,17 +266,7 @@ impl Followed {
         Self { unwatched: None, ..self }
     }
 
-    /// Prints the outcome after `text`, or `report` as JSON, and returns the exit code.
-    pub fn print(
-        &self,
-        text: String,
-        report: &impl Serialize,
-        context: &Context,
-    ) -> Result<ExitCode, Problem> {
-        context.screen.show(&CommandOutput::new(text + &self.describe(context), report))?;
-        Ok(self.failure().map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
-    }
-
+    /// Returns the kind of problem that the outcome is, unless it is a success.
     pub fn failure(&self) -> Option<ProblemKind> {
         match self.outcome {
             Outcome::Done if !self.leaves_machine_out => None,
@@ -284,93 +275,21 @@ impl Followed {
         }
     }
 
-    pub fn describe(&self, context: &Context) -> String {
-        let screen = context.screen;
-        let mut text = self.headline(screen) + &self.describe_exceptions(screen);
-        if let Some(unwatched) = &self.unwatched {
-            let instead = if self.has_probes { "; so the probes have decided" } else { "" };
-            let _ = writeln!(text, "{} {unwatched}{instead}", screen.warn("not watched:"));
-        }
-
-        let id = self.rollout.0.short();
-        match self.outcome {
-            Outcome::Done | Outcome::Superseded => text,
-            Outcome::Waiting => text + &context.next(&format!("rollout wait {id}")),
-            Outcome::Stopped | Outcome::Failed => text + &context.next(&format!("rollout explain {id}")),
-        }
+    /// Returns the program's last lines without escape codes, or else why they cannot be shown.
+    pub fn output(&self) -> Vec<String> {
+        let lines = self.last_lines.iter().chain(&self.unread);
+        lines.map(|line| literal(&console::strip_ansi_codes(line))).collect()
     }
 
-    fn headline(&self, screen: Screen) -> String {
-        let id = self.rollout.0.short();
-        let name = screen.strong(&format!("{} {}{}", self.component, self.version, self.environments));
-        let why = literal(self.why.as_deref().unwrap_or_default());
-        let machines = format!("{} of {}", self.passed, count(self.machines, "machine"));
-        let time =
-            if self.seconds > 0 { format!(" after {}", span(self.seconds * 1000)) } else { String::new() };
-        match self.outcome {
-            Outcome::Done => format!("{} {name} on {machines}{time}\n", screen.good("done   ")),
-            Outcome::Stopped => {
-                let kept = if self.has_version_before { "; machines keep the previous version" } else { "" };
-                format!("{} {name}{time}: {why}{kept}\n", screen.bad("stopped"))
-            }
-            Outcome::Superseded => {
-                format!("{} {name}: a later release has superseded it\n", screen.warn("ended  "))
-            }
-            Outcome::Failed if self.component.is_os() => {
-                let state = if self.is_final {
-                    "is stopped".to_owned()
-                } else {
-                    format!("waits until `swell rollout abort {id}`")
-                };
-                format!("{} {name} cannot go on, and {state}\n", screen.bad("failed "))
-            }
-            Outcome::Failed if self.is_final => {
-                format!("{} {name} runs on no machine, and is stopped\n", screen.bad("failed "))
-            }
-            Outcome::Failed => format!(
-                "{} {name} runs on no machine, but may still be tried again and go live; `swell rollout abort {id}` prevents that{}\n",
-                screen.bad("failed "),
-                if why.is_empty() { String::new() } else { format!(" ({why})") }
-            ),
-            Outcome::Waiting => format!("{} {name} on {machines}: {why}\n", screen.warn("waits  ")),
+    /// Says why the rollout got no further, with the words and the output of the first machine that lacks the release.
+    pub fn cause(&self) -> String {
+        let mut text = literal(self.why.as_deref().unwrap_or("no machine has taken it"));
+        if let Some(first) = self.exceptions.first() {
+            text += &format!(" ({}: {})", first.machine, literal(&first.why));
         }
-    }
-
-    fn describe_exceptions(&self, screen: Screen) -> String {
-        let mut text = String::new();
-        for (index, exception) in self.exceptions.iter().take(MACHINES_SHOWN).enumerate() {
-            let state = if exception.has_failed { "failed on" } else { "not on" };
-            let _ = writeln!(text, "        {state} {}: {}", exception.machine, literal(&exception.why));
-            if index == 0 {
-                for line in self.last_lines.iter().chain(&self.unread) {
-                    let line = literal(&console::strip_ansi_codes(line));
-                    let _ = writeln!(text, "        {} {line}", screen.faint("|"));
-                }
-            }
-        }
-        if self.exceptions.len() > MACHINES_SHOWN {
-            let _ = writeln!(text, "        and {} more", self.exceptions.len() - MACHINES_SHOWN);
+        for line in self.output() {
+            text += &format!("\n  | {line}");
         }
         text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use groundswell_explain::health::sample::fleet;
-    use groundswell_release::sample;
-
-    use super::*;
-
-    #[test]
-    fn the_outcome_names_the_environment_if_there_are_several() {
-        let mut status = fleet().node;
-        let mut rollout = sample::rollout("web", 1);
-        rollout.select = groundswell_application::environment("live");
-        let record = RolloutRecord::of(&rollout);
-        let headline = |status: &Status| Followed::of_record(&record, status).headline(Screen::new(true));
-        assert!(!headline(&status).contains("(live)"));
-        status.members[4].enrolment.ring = "staging".to_owned();
-        assert!(headline(&status).contains("web 1.1.0 (live)"));
     }
 }

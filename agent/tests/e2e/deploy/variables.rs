@@ -221,3 +221,25 @@ fn a_secret_that_was_unset_returns_only_on_request() {
     fleet.says("rollback web.variables --yes", 6, &["removed since: TOKEN"]);
     fleet.ok("rollback web.variables --yes --old-secrets");
 }
+
+#[test]
+fn a_change_that_fails_shows_what_the_program_has_printed() {
+    const FRAGILE: &str = "import os, sys, threading
+def collapse():
+    print('the pool has run dry', flush=True)
+    os._exit(1)
+if os.environ.get('POOL') == 'many':
+    sys.exit('POOL must be a number')
+if os.environ.get('POOL') == '0':
+    threading.Timer(6, collapse).start()
+";
+    let fleet = begin(1);
+    fleet.write("web/text", "");
+    fleet.write("web/server.py", format!("{FRAGILE}{}", include_str!("server.py")));
+    fleet.exits("env set web POOL=4", 0);
+    fleet.exits("deploy web --yes --plan quick.toml --release-version 1", 0);
+
+    fleet.says("env set web POOL=many --plan quick.toml", 1, &["| POOL must be a number"]);
+    let in_trial = fleet.says("env set web POOL=0", 1, &["| the pool has run dry"]);
+    assert!(!in_trial.contains("must be a number"), "{in_trial}");
+}
