@@ -13,6 +13,7 @@ usage: sh install.sh [--from RELEASE] [--to FOLDER]
 
 As root on Linux it installs the deb or the rpm, or else /usr/bin/swell and its systemd units, and nftables.
 Otherwise it installs only the program: into ~/.local/bin, or for root on macOS into /usr/local/bin. Run it again to upgrade.
+The simulator, swell-sim, goes beside swell.
 
   --from RELEASE   the https URL or the path of a folder with SHA256SUMS; default: $SWELL_INSTALL_FROM
   --to FOLDER      install only the program, into this folder
@@ -270,20 +271,33 @@ install_rpm() {
             "mend that and run this again, or install only the program with --to FOLDER"
 }
 
+# stage PROGRAM COPY: fetches the program, and tries it at COPY, which lies in its folder. Sets $version.
+stage() {
+    folder=${2%/*}
+    # The folder of a single build has plain names.
+    fetch_verified "program for $system on $architecture" "$1(-$system-$architecture)?"
+    why=$({ mkdir -p -- "$folder" && cp -- "$file" "$2" && chmod -- 755 "$2"; } 2>&1) ||
+        fail "cannot write into $folder" "$why" "make room if it is full, run this as root, or name another folder with --to"
+    [ -x "$2" ] ||
+        fail "no program can run from $folder" "its file system forbids that, as the mount option noexec does" \
+            "name another folder with --to; nothing was installed"
+    version=$("$2" --version 2>&1) ||
+        fail "$name does not run here" "$version" "name a release for this machine with --from; nothing was installed"
+    [ ! -d "$folder/$1" ] || fail "cannot write $folder/$1" "it is a folder" "name another folder with --to"
+}
+
 # install_program FOLDER
 install_program() {
-    # The folder of a single build has a plain `swell`.
-    fetch_verified "program for $system on $architecture" "swell(-$system-$architecture)?"
-    # Renaming replaces the program at once, also while it runs.
+    # `swell release plan --try` starts the simulator beside it.
+    if grep -Eq " [ *]swell-sim(-$system-$architecture)?\$" "$work/SHA256SUMS"; then
+        partial_simulator=$1/.swell-sim.$$
+        stage swell-sim "$partial_simulator"
+    fi
     partial=$1/.swell.$$
-    why=$({ mkdir -p -- "$1" && cp -- "$file" "$partial" && chmod -- 755 "$partial"; } 2>&1) ||
-        fail "cannot write into $1" "$why" "make room if it is full, run this as root, or name another folder with --to"
-    [ -x "$partial" ] ||
-        fail "no program can run from $1" "its file system forbids that, as the mount option noexec does" \
-            "name another folder with --to; nothing was installed"
-    version=$("$partial" --version 2>&1) ||
-        fail "$name does not run here" "$version" "name a release for this machine with --from; nothing was installed"
-    [ ! -d "$1/swell" ] || fail "cannot write $1/swell" "it is a folder" "name another folder with --to"
+    stage swell "$partial"
+
+    # Renaming replaces a program at once, also while it runs.
+    [ -z "$partial_simulator" ] || mv -f -- "$partial_simulator" "$1/swell-sim"
     mv -f -- "$partial" "$1/swell"
     echo "installed $version as $1/swell"
     first=$(command -v swell) || true
@@ -321,8 +335,8 @@ main() {
     find_platform
     check_source
     umask 022
-    temporary=${TMPDIR:-/tmp} work='' former='' partial=''
-    trap 'rm -rf -- ${work:+"$work"} ${former:+"$former"} ${partial:+"$partial"}' EXIT
+    temporary=${TMPDIR:-/tmp} work='' former='' partial='' partial_simulator=''
+    trap 'rm -rf -- ${work:+"$work"} ${former:+"$former"} ${partial:+"$partial"} ${partial_simulator:+"$partial_simulator"}' EXIT
     trap 'exit 1' HUP INT TERM
     make_work "$temporary" || move_work
     fetch SHA256SUMS

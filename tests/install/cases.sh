@@ -181,6 +181,17 @@ cmp "$own" "1/$program"
 refuses "cannot write into /usr/bin" as_guest --from $url/old --to /usr/bin
 nothing_is_left
 
+step "the simulator goes beside the program, unless either is damaged"
+small_release both "$program" "swell 1.0.0"
+cp "both/$program" "both/${program/swell/swell-sim}"
+(cd both && sha256sum swell* >SHA256SUMS)
+quietly install_sh --from $url/both --to /srv/bin
+[[ -x /srv/bin/swell && -x /srv/bin/swell-sim ]]
+rm -r /srv/bin
+echo damage >>"both/$program"
+refuses "is damaged" install_sh --from $url/both --to /srv/bin
+nothing_is_left
+
 step "macOS gets its own program, verified by shasum"
 small_release mac swell-macos-aarch64 "swell for a Mac"
 mac=$(pretend Darwin arm64 sha256sum)
