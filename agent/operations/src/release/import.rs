@@ -409,3 +409,31 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Problem {
     let why = format!("it cannot be read to its end ({error}); what has arrived is kept for the next try");
     damaged(path, why)
 }
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::rollback::PastRelease;
+    use groundswell_release::{sample, testing};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn only_a_later_release_with_its_files_is_imported(running in 1..4u64, offered in 1..4u64, has_files: bool) {
+            let (keys, fleet) = testing::small_fleet();
+            let release = PastRelease::of(testing::released(&fleet, "web", &keys.release).1, &fleet).unwrap();
+            let mut manifest = Manifest::clone(&release.manifest);
+            manifest.order.sequence = offered;
+            let mut status = sample::status(Vec::new());
+            status.components = vec![sample::component("web", "1.0")];
+            status.components[0].installed.active.as_mut().unwrap().order.sequence = running;
+            let in_file = BTreeSet::from_iter(has_files.then_some(manifest.tree));
+
+            let outcome = judge(release.rollout, &manifest, &status, "amd64", &in_file);
+            prop_assert_eq!(outcome == Outcome::Imported, offered > running && has_files);
+        }
+    }
+}

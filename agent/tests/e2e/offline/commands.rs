@@ -473,6 +473,26 @@ fn a_plan_is_checked_and_tried_on_the_fleets_census() {
 }
 
 #[test]
+fn trying_a_plan_takes_the_simulator_and_says_how_to_get_it() {
+    let workspace = Workspace::new();
+    workspace.write("plan.toml", "preset = 'immediate'");
+    let programs = Path::new(SWELL).parent().expect("a folder");
+    let alone = tempfile::tempdir_in(programs).expect("a folder");
+    fs::hard_link(SWELL, alone.path().join("swell")).expect("a link");
+    let try_with = |path: &Path| {
+        let mut command = Command::new(alone.path().join("swell"));
+        command.args("release plan --try plan.toml --machines 3 --runs 1".split(' '));
+        command.current_dir(workspace.path("")).env("PATH", path).output().expect("swell runs")
+    };
+
+    let missing = try_with(alone.path());
+    assert_eq!(missing.status.code(), Some(NOT_FOUND));
+    assert!(String::from_utf8_lossy(&missing.stderr).contains("--path simulator"), "{missing:?}");
+    let found = try_with(programs);
+    assert!(String::from_utf8_lossy(&found.stdout).contains("1 done, 0 stopped"), "{found:?}");
+}
+
+#[test]
 fn rules_need_no_newer_agent_and_are_shown_to_signers() {
     let workspace = Workspace::ready();
     let build = "release build --component web --tree one --release-version";

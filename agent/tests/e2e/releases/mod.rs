@@ -3,6 +3,9 @@
 mod contents;
 mod steps;
 
+use std::io::Write;
+use std::process::{Command, Stdio};
+
 use steps::{KEY, QUICK_PLAN, begin, building, offline, until_done, until_known};
 
 const USAGE: i32 = 2;
@@ -50,6 +53,31 @@ fn a_critical_release_needs_the_emergency_role_and_skips_the_policys_pace() {
     let plan = &back["review"]["manifest"]["plan"];
     assert_eq!((&plan["lane"], &plan["trial_s"]), (&"high".into(), &600.into()));
     fleet.says("release sign back.release --key fleet/keys/emergency.key", BAD_INPUT, &["is not critical"]);
+}
+
+#[test]
+fn a_deployment_that_is_overtaken_before_it_is_signed_stops_no_other() {
+    let fleet = begin();
+    let build = building(&fleet, "web", "1", "");
+    // The passphrase is read after the checks, so the command waits there for this pipe.
+    assert!(Command::new("mkfifo").arg(fleet.path("pipe")).status().expect("mkfifo runs").success());
+    let mut slow = fleet.command("deploy web --component web --plan plan.toml --yes --passphrase-file pipe");
+    let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("swell runs");
+    let mut pipe = crate::support::until("the passphrase to be read", || {
+        assert!(slow.try_wait().expect("a status").is_none(), "the deployment has ended");
+        let flags = rustix::fs::OFlags::WRONLY | rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::CLOEXEC;
+        rustix::fs::open(fleet.path("pipe"), flags, rustix::fs::Mode::empty()).ok().map(std::fs::File::from)
+    });
+
+    fleet.says(&build, 0, &[]);
+    fleet.sign_and_publish("web-1.release", "");
+    pipe.write_all(b"unused\n").expect("a pipe");
+    drop(pipe);
+
+    let refused = slow.wait_with_output().expect("an end");
+    assert_eq!(refused.status.code(), Some(REFUSED), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("arrived meanwhile"), "{refused:?}");
+    until_done(&fleet, "web", "1");
 }
 
 #[test]
