@@ -5,9 +5,14 @@ mod component;
 mod control_bridge;
 mod fleet;
 mod following;
+mod history;
+mod incident;
 mod operate;
 pub mod options;
+mod pin;
 mod release;
+mod rollback;
+mod rollout;
 pub mod status;
 
 use std::process::ExitCode;
@@ -46,18 +51,18 @@ pub enum Verb {
     #[command(subcommand)]
     Maintenance(groundswell_operations::maintenance::MaintenanceVerb),
     #[command(subcommand)]
-    Rollout(groundswell_operations::rollout::RolloutVerb),
-    Rollback(groundswell_operations::rollback::RollbackArgs),
-    Pin(groundswell_operations::pin::PinArgs),
-    Unpin(groundswell_operations::pin::UnpinArgs),
-    Pins(groundswell_operations::pin::list::PinsArgs),
+    Rollout(rollout::RolloutVerb),
+    Rollback(rollback::RollbackArgs),
+    Pin(pin::PinArgs),
+    Unpin(pin::UnpinArgs),
+    Pins(pin::list::PinsArgs),
     #[command(subcommand)]
     Snapshot(groundswell_operations::snapshot::SnapshotVerb),
     Console(groundswell_operations::console::ConsoleArgs),
     Web(groundswell_operations::web::WebArgs),
-    History(groundswell_operations::history::HistoryArgs),
+    History(history::HistoryArgs),
     Notifications(groundswell_operations::notifications::NotificationsArgs),
-    Incident(groundswell_operations::incident::IncidentArgs),
+    Incident(incident::IncidentArgs),
     /// Serves `--agent ssh://`, whose ssh starts it
     #[command(hide = true)]
     ControlBridge,
@@ -86,21 +91,21 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Release(verb) => release::run(verb, context, screen)?,
         Verb::Status(args) => status::run(&args, context, screen)?,
         Verb::Doctor(args) => groundswell_operations::doctor::run(&args, context)?,
-        Verb::Rollout(verb) => return groundswell_operations::rollout::run(verb, context),
-        Verb::Rollback(args) => groundswell_operations::rollback::run(&args, context)?,
-        Verb::Pin(args) => groundswell_operations::pin::pin(&args, context)?,
-        Verb::Unpin(args) => groundswell_operations::pin::unpin(&args, context)?,
-        Verb::Pins(args) => groundswell_operations::pin::list::run(&args, context)?,
+        Verb::Rollout(verb) => rollout::run(verb, context, screen)?,
+        Verb::Rollback(args) => rollback::run(args, context, screen)?,
+        Verb::Pin(args) => pin::pin(args, context, screen)?,
+        Verb::Unpin(args) => pin::unpin(args, context, screen)?,
+        Verb::Pins(args) => pin::list::run(&args, context, screen)?,
         Verb::Snapshot(verb) => groundswell_operations::snapshot::run(verb, context)?,
         Verb::Notifications(args) => groundswell_operations::notifications::run(&args, context)?,
-        Verb::Incident(args) => groundswell_operations::incident::run(&args, context)?,
+        Verb::Incident(args) => incident::run(args, context, screen)?,
         Verb::Logs(args) => return groundswell_operations::component::logs::run(&args, context),
         Verb::Run(args) => return access::run::run(&args, context),
         Verb::Forward(args) => return access::forward::run(&args, context, screen),
         Verb::ControlBridge => return control_bridge::run(context),
         Verb::Component(verb) => return component::run(verb, context, screen),
         Verb::Web(args) => return groundswell_operations::web::run(&args, context),
-        Verb::History(args) => return groundswell_operations::history::run(&args, context),
+        Verb::History(args) => return history::run(&args, context, screen),
         Verb::Console(args) => return groundswell_operations::console::run(&args, context),
     };
     screen.print(&answer)

@@ -11,7 +11,6 @@ use groundswell_explain::health::resources;
 use groundswell_explain::model::{ComponentDetail, FleetModel, MachineDetail};
 use groundswell_operations::context::Context;
 use groundswell_operations::orders::{find_member, no_such_component};
-use groundswell_operations::status::rollouts::rollout_line;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
@@ -20,6 +19,7 @@ use serde_json::json;
 
 use super::health::{add_items, fetch_last_lines, render_rows};
 use super::layout::Verbosity;
+use super::rollouts::rollout_line;
 use super::sheet::{Rank, Sheet};
 
 pub(super) fn of_component_or_machine(

@@ -6,12 +6,12 @@ use groundswell_explain::describe::gates::describe_wait;
 use groundswell_explain::describe::release_name;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency};
 use groundswell_explain::{Wording, conflicts};
-use groundswell_operations::status::rollouts::{by_hold, outlook, rollout_line};
 use groundswell_protocol::node::status::Status;
 use groundswell_release::audiences;
 use groundswell_terminal::screen::Screen;
 
 use super::layout::{more_line, paragraph, split_shown};
+use super::rollouts::{by_hold, outlook, rollout_line};
 
 pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
     let mut text = live_lines(status, wording, most, screen);

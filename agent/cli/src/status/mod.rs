@@ -19,6 +19,7 @@ mod membership;
 mod notices;
 mod pins;
 mod replicas;
+pub(crate) mod rollouts;
 mod schedules;
 mod sheet;
 mod state;

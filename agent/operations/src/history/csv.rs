@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use groundswell_history::audit::Entry;
 
+use super::entry_time;
 use super::log::Log;
-use super::time::entry_time;
 
 /// A CSV file that is being written.
 pub struct Sheet<W: Write>(::csv::Writer<W>);

@@ -1,53 +1,67 @@
 //! An audit log as a file, which is read line by line whatever its size.
 
 use std::fs::File;
-use std::io::{self, BufReader, Seek, Write};
+use std::io::{self, BufReader, Seek};
 use std::path::{Path, PathBuf};
 
+use groundswell_history::audit::dora::{Dora, Figures};
 use groundswell_history::audit::line::{self, Line};
+use groundswell_history::audit::verify::{Verification, Verifier};
 use groundswell_history::audit::{self, Entry};
+use groundswell_protocol::digest::Digest;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::open_regular;
+use groundswell_release::observer::SharedObserver;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::Screen;
 
+use crate::context::Context;
 use crate::daemon::Daemon;
 
 pub struct Log {
     file: File,
-    /// What errors call the log.
-    name: PathBuf,
-    screen: Screen,
+    /// An agent's log has none.
+    path: Option<PathBuf>,
+    observer: SharedObserver,
     has_warned: bool,
 }
 
 impl Log {
     /// Opens a log's file, or the log in an agent's data folder.
-    pub fn open(path: &Path, screen: Screen) -> Result<Self, Problem> {
-        let name = if path.is_dir() { path.join(audit::FILE) } else { path.to_owned() };
-        Ok(Self { file: open_regular(&name)?, name, screen, has_warned: false })
+    pub fn open(path: &Path, context: &Context) -> Result<Self, Problem> {
+        let path = if path.is_dir() { path.join(audit::FILE) } else { path.to_owned() };
+        Ok(Self {
+            file: open_regular(&path)?,
+            path: Some(path),
+            observer: context.observer.clone(),
+            has_warned: false,
+        })
     }
 
     /// Downloads the agent's log into a temporary file.
-    pub fn fetch(daemon: &Daemon, screen: Screen) -> Result<Self, Problem> {
+    pub fn fetch(daemon: &Daemon, context: &Context) -> Result<Self, Problem> {
         let mut file =
             tempfile::tempfile().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         daemon.request(async |client| client.copy_audit_log(&mut file).await)?;
         if let Some(warning) = daemon.status()?.history.warning() {
-            let _ = writeln!(io::stderr(), "note: {warning}");
+            context.observer.alert(&format!("note: {warning}"));
         }
-        Ok(Self { file, name: "the agent's history".into(), screen, has_warned: false })
+        Ok(Self { file, path: None, observer: context.observer.clone(), has_warned: false })
+    }
+
+    pub(super) fn is_from_agent(&self) -> bool {
+        self.path.is_none()
     }
 
     /// Explains an error in reading this log.
-    pub fn unreadable(&self, error: &io::Error) -> Problem {
+    fn unreadable(&self, error: &io::Error) -> Problem {
+        let name = self.path.as_deref().unwrap_or(Path::new("the agent's history"));
         match error.kind() {
             io::ErrorKind::InvalidData => {
                 let todo =
                     "name the file audit.jsonl of an agent, or what `swell history export --json` wrote";
-                Problem::bad_input(format!("cannot read {}", self.name.display()), error.to_string(), todo)
+                Problem::bad_input(format!("cannot read {}", name.display()), error.to_string(), todo)
             }
-            _ => Problem::reading(&self.name, error),
+            _ => Problem::reading(name, error),
         }
     }
 
@@ -58,7 +72,7 @@ impl Log {
         mut visit: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         self.file.rewind()?;
-        let progress = ProgressDisplay::new(self.screen);
+        let progress = self.observer.meter();
         let bytes = self.file.metadata()?.len();
         let mut reader = BufReader::new(&self.file);
         let mut text = Vec::new();
@@ -100,10 +114,8 @@ impl Log {
         let is_damaged = first_error.is_some() || has_gaps;
         if is_damaged && !self.has_warned {
             self.has_warned = true;
-            let _ = writeln!(
-                io::stderr(),
-                "note: entries are missing or damaged; `swell history verify` finds the first"
-            );
+            self.observer
+                .alert("note: entries are missing or damaged; `swell history verify` finds the first");
         }
         Ok(())
     }
@@ -114,5 +126,23 @@ impl Log {
             Ok(())
         });
         read.map_err(|error| self.unreadable(&error))
+    }
+
+    /// `head` is a hash from an earlier verification, which must still be in the chain.
+    pub fn verify(&mut self, bundle: &FleetBundle, head: Option<Digest>) -> Result<Verification, Problem> {
+        let mut verifier = Verifier::new(bundle.clone(), head);
+        let read = self.try_for_each_line("verifying", |line| {
+            verifier.add(line);
+            Ok(())
+        });
+        read.map_err(|error| self.unreadable(&error))?;
+        Ok(verifier.finish())
+    }
+
+    /// Returns the figures of all months. A rollback can come months after its release, so all entries count.
+    pub fn dora(&mut self) -> Result<Vec<Figures>, Problem> {
+        let mut dora = Dora::default();
+        self.for_each_entry(|entry| dora.add(&entry))?;
+        Ok(dora.finish())
     }
 }

@@ -1,375 +1,46 @@
-//! `swell history`: shows, verifies and exports an agent's audit log.
+//! Reads, verifies and exports an agent's audit log.
 
 pub mod csv;
-mod filter;
 pub mod log;
-mod time;
 
-use std::collections::VecDeque;
-use std::fmt::Write as _;
-use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
-
-use clap::{Args, Subcommand};
-use groundswell_explain::describe::describe_signers;
-use groundswell_history::audit::dora::{Dora, Figures};
-use groundswell_history::audit::verify::{Verification, Verifier};
-use groundswell_history::audit::{Entry, Kind};
-use groundswell_protocol::digest::Digest;
+use groundswell_explain::describe::gates::utc;
+use groundswell_history::audit::Entry;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::{CommandOutput, table};
-use groundswell_units::clock::unix_seconds;
-use groundswell_units::formatting::{count, literal};
-use groundswell_web::page::report::Report;
+use jiff::Timestamp;
 
-use self::filter::Filter;
 use self::log::Log;
-use self::time::entry_time;
 use crate::context::Context;
-use crate::new_file::NewFile;
-
-const SHOWN: usize = 50;
-
-/// Shows an agent's audit log: releases, signers, commands, verdicts and switches
-#[derive(Args, Debug)]
-#[command(after_help = "Times are UTC.
-
-EXAMPLES:
-  swell history
-  swell history --component web --since 2027-01 -n 1000
-  swell history verify")]
-pub struct HistoryArgs {
-    #[command(subcommand)]
-    verb: Option<Verb>,
-    /// How many of the latest entries to show
-    #[arg(short = 'n', long = "lines", value_name = "N", default_value_t = SHOWN)]
-    entries: usize,
-    /// Read this instead of asking an agent: an export, an agent's audit.jsonl, or its data directory
-    #[arg(long, value_name = "FILE", global = true, conflicts_with = "socket")]
-    file: Option<PathBuf>,
-    #[command(flatten)]
-    filter: Filter,
-}
-
-#[derive(Subcommand, Debug)]
-enum Verb {
-    /// Verifies the hash chain and all signatures. It needs only the fleet bundle
-    #[command(
-        after_help = "Exits with 1 if anything was changed. To also detect truncation, note the head hash and pass \
-            it to --head next time.
-
-EXAMPLES:
-  swell history verify --agent ssh://web-1
-  swell history verify web-1.jsonl --dir /etc/groundswell
-  swell history verify web-1.jsonl --head 3b1f..."
-    )]
-    Verify {
-        /// The same as --file
-        #[arg(value_name = "FILE")]
-        path: Option<PathBuf>,
-        #[command(flatten)]
-        trust: TrustArgs,
-    },
-    /// Writes the entries as CSV, or with --json as the signed lines that `verify` takes
-    #[command(after_help = "EXAMPLES:
-  swell history export --json --out web-1.jsonl
-  swell history export --csv --since 2027-01 --until 2027-03 > q1.csv")]
-    Export {
-        /// Write CSV, for spreadsheets
-        #[arg(long)]
-        csv: bool,
-        #[command(flatten)]
-        out: OutArgs,
-    },
-    /// Writes a compliance report as one HTML page
-    #[command(after_help = "Exits with 1 if the history does not verify; the page says so too.
-
-EXAMPLES:
-  swell history report --out report.html
-  swell history report --file web-1.jsonl --since 2027 --until 2027 > 2027.html")]
-    Report {
-        #[command(flatten)]
-        trust: TrustArgs,
-        #[command(flatten)]
-        out: OutArgs,
-    },
-    /// Shows the four DORA figures by component and month
-    #[command(
-        after_help = "Lead time is measured from publishing to completion, since the fleet does not know about commits.
-
-EXAMPLES:
-  swell history dora
-  swell history dora --component web --since 2027-01 --json"
-    )]
-    Dora,
-}
-
-#[derive(Args, Debug)]
-struct TrustArgs {
-    /// A hash from an earlier verification, which must still be in the chain
-    #[arg(long, value_name = "HASH", value_parser = |text: &str| text.trim().to_lowercase().parse::<Digest>())]
-    head: Option<Digest>,
-}
-
-#[derive(Args, Debug)]
-struct OutArgs {
-    /// Write to this file instead of standard output
-    #[arg(long, short, value_name = "FILE")]
-    out: Option<PathBuf>,
-    /// Replace an existing file
-    #[arg(long, requires = "out")]
-    force: bool,
-}
-
-impl OutArgs {
-    /// Returns the file to write, or `None` for standard output.
-    fn path(&self) -> Option<&Path> {
-        self.out.as_deref().filter(|path| *path != Path::new("-"))
-    }
-
-    /// Lets `fill` write the output. A file appears whole or not at all.
-    fn write(&self, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Problem> {
-        let Some(path) = self.path() else { return write_to_stdout(fill) };
-        let mut file = NewFile::begin(path, self.force, 0o644)?;
-        fill(&mut file).map_err(|error| Problem::writing(path, &error))?;
-        file.finish()
-    }
-}
-
-/// Lets `fill` write to standard output. A closed pipe is no error.
-fn write_to_stdout(fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Problem> {
-    let mut out = BufWriter::new(io::stdout().lock());
-    match fill(&mut out).and_then(|()| out.flush()) {
-        Ok(()) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        Err(error) => Err(Problem::writing(Path::new("standard output"), &error)),
-    }
-}
 
 /// The fleet's bundle that a log is verified against.
-struct TrustedBundle {
-    bundle: FleetBundle,
+pub struct TrustedBundle {
+    pub bundle: FleetBundle,
     /// Where the bundle is from, in words.
-    source: String,
+    pub source: String,
 }
 
-impl HistoryArgs {
-    /// Returns the file to read, or `None` if an agent is to be asked.
-    fn path(&self) -> Option<&Path> {
-        match &self.verb {
-            Some(Verb::Verify { path: Some(path), .. }) => Some(path),
-            _ => self.file.as_deref(),
-        }
-    }
-
-    fn log(&self, context: &Context) -> Result<Log, Problem> {
-        match self.path() {
-            Some(path) => Ok(Log::open(path, context.screen)?),
-            None => Log::fetch(&context.daemon()?, context.screen),
-        }
-    }
-
+impl TrustedBundle {
     /// Reads the operator's own bundle. Without one, an agent's log is verified against that agent's bundle.
-    fn trusted_bundle(&self, context: &Context) -> Result<TrustedBundle, Problem> {
+    pub fn for_log(log: &Log, context: &Context) -> Result<Self, Problem> {
         if context.has_directory() {
             let path = context.directory.bundle_path();
-            return Ok(TrustedBundle {
-                bundle: FleetBundle::read(&path)?,
-                source: path.display().to_string(),
-            });
+            return Ok(Self { bundle: FleetBundle::read(&path)?, source: path.display().to_string() });
         }
-        if self.path().is_some() {
+        if !log.is_from_agent() {
             let why = "there is no fleet/fleet.bundle here";
             let todo = "name the directory with the fleet's bundle with --dir";
-            return Err(Problem::not_found("cannot verify the history", why, todo).into());
+            return Err(Problem::not_found("cannot verify the history", why, todo));
         }
-        Ok(TrustedBundle { bundle: context.daemon()?.bundle()?, source: "the agent's own bundle".to_owned() })
-    }
-
-    /// Returns the figures of the chosen months. A rollback can come months after its release, so all entries count.
-    fn dora_figures(&self, log: &mut Log) -> Result<Vec<Figures>, Problem> {
-        let mut dora = Dora::default();
-        log.for_each_entry(|entry| dora.add(&entry))?;
-        Ok(dora.finish().into_iter().filter(|figures| self.filter.matches_month(figures)).collect())
+        Ok(Self { bundle: context.daemon()?.bundle()?, source: "the agent's own bundle".to_owned() })
     }
 }
 
-pub fn run(args: &HistoryArgs, context: &Context) -> Result<ExitCode, Problem> {
-    let screen = context.screen;
-    args.filter.check()?;
-    match &args.verb {
-        None => screen.print(&list(args, context)?),
-        Some(Verb::Verify { trust, .. }) => screen.print(&verify(args, trust, context)?),
-        Some(Verb::Export { csv, .. }) if *csv == screen.json => {
-            let todo = "--csv is for spreadsheets, --json for programs and for `swell history verify`";
-            Err(Problem::usage("cannot export the history", "it needs either --csv or --json", todo).into())
-        }
-        Some(Verb::Export { csv: true, out }) => export_csv(args, out, context),
-        Some(Verb::Export { csv: false, out }) => export_json(args, out, context),
-        Some(Verb::Report { trust, out }) => report(args, trust, out, context),
-        Some(Verb::Dora) => screen.print(&dora(args, context)?),
+/// Returns the time in UTC as `2027-01-04 09:00:00`, followed by `suffix`.
+pub fn entry_time(entry: &Entry, suffix: &str) -> String {
+    let unix_s = entry.unix_ms / 1000;
+    match Timestamp::from_second(unix_s.try_into().unwrap_or(i64::MAX)) {
+        Ok(time) => format!("{}{suffix}", time.strftime("%F %T")),
+        // `utc` has words for a time beyond the calendar.
+        Err(_) => utc(unix_s),
     }
-}
-
-fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let mut latest = VecDeque::new();
-    let mut total = 0;
-    args.log(context)?.for_each_entry(|entry| {
-        if args.filter.matches(&entry) {
-            total += 1;
-            latest.push_back(entry);
-            if latest.len() > args.entries {
-                latest.pop_front();
-            }
-        }
-    })?;
-
-    let names = context.names();
-    let rows: Vec<_> = latest.iter().map(|entry| entry_row(entry, &names)).collect();
-    let mut text = if total == 0 {
-        "there is no such entry; `swell history` without filters shows what there is\n".to_owned()
-    } else {
-        table(context.screen, ["ENTRY", "TIME (UTC)", "KIND", "RELEASE", "WHAT"], &rows)
-    };
-    if total > latest.len() {
-        let hint = format!("and {} earlier: -n {total} shows them", total - latest.len());
-        let _ = writeln!(text, "{}", context.screen.faint(&hint));
-    }
-    Ok(CommandOutput::new(text, &serde_json::json!({ "entries": latest })))
-}
-
-fn entry_row(entry: &Entry, names: &Admitted) -> [String; 5] {
-    let time = entry_time(entry, if entry.late { " or earlier" } else { "" });
-    let mut what = literal(&names.add_names(&entry.what));
-    if !entry.signed_by.is_empty() {
-        let _ = write!(what, " Signed by {}.", describe_signers(&entry.signed_by));
-    }
-    [entry.number.to_string(), time, entry.kind.as_str().to_owned(), literal(&entry.subject()), what]
-}
-
-fn export_csv(args: &HistoryArgs, out: &OutArgs, context: &Context) -> Result<ExitCode, Problem> {
-    let mut log = args.log(context)?;
-    out.write(|writer| csv::write_entries(&mut log, |entry| args.filter.matches(entry), writer))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-fn export_json(args: &HistoryArgs, out: &OutArgs, context: &Context) -> Result<ExitCode, Problem> {
-    let mut log = args.log(context)?;
-    if args.filter.is_empty() {
-        out.write(|writer| log.try_for_each_line("exporting", |line| writer.write_all(line)))?;
-        return Ok(ExitCode::SUCCESS);
-    }
-
-    out.write(|writer| {
-        log.try_for_each_entry(|entry, line| {
-            if args.filter.matches(&entry) {
-                writer.write_all(line)?;
-            }
-            Ok(())
-        })
-    })?;
-    let _ = writeln!(io::stderr(), "note: only an export without filters can be verified");
-    Ok(ExitCode::SUCCESS)
-}
-
-fn dora(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let figures = args.dora_figures(&mut args.log(context)?)?;
-    let text = if figures.is_empty() {
-        "no rollout has finished in this part of the history\n".to_owned()
-    } else {
-        let headings = Figures::HEADINGS.map(str::to_uppercase);
-        let rows: Vec<_> = figures.iter().map(Figures::cells).collect();
-        table(context.screen, headings.each_ref().map(String::as_str), &rows)
-    };
-    Ok(CommandOutput::new(text, &serde_json::json!({ "figures": figures })))
-}
-
-fn verify(args: &HistoryArgs, trust: &TrustArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    if !args.filter.is_empty() {
-        let todo = "leave out --component, --since and --until";
-        return Err(Problem::usage(
-            "cannot verify a part",
-            "only a complete hash chain can be verified",
-            todo,
-        )
-        .into());
-    }
-
-    let mut log = args.log(context)?;
-    let TrustedBundle { bundle, source } = args.trusted_bundle(context)?;
-    let verification = verify_log(&mut log, &bundle, trust.head)?;
-    let text = verdict(&verification, &source, context);
-    Ok(CommandOutput::new(text, &verification).with_success(verification.ok))
-}
-
-fn verify_log(log: &mut Log, bundle: &FleetBundle, head: Option<Digest>) -> Result<Verification, Problem> {
-    let mut verifier = Verifier::new(bundle.clone(), head);
-    let read = log.try_for_each_line("verifying", |line| {
-        verifier.add(line);
-        Ok(())
-    });
-    read.map_err(|error| log.unreadable(&error))?;
-    Ok(verifier.finish())
-}
-
-fn verdict(verification: &Verification, source: &str, context: &Context) -> String {
-    let screen = context.screen;
-    let names = context.names();
-    let Verification { entries, documents, head, machines, fault, notes, .. } = verification;
-    let mut text = match fault {
-        Some(fault) => format!("{} line {}: {}\n", screen.bad("NOT INTACT"), fault.line, fault.why),
-        None => format!(
-            "{} {entries} {} by {}, with {} verified against {source}\nhead   {}\n",
-            screen.good("intact"),
-            if *entries == 1 { "entry" } else { "entries" },
-            machines.iter().map(|node| names.describe(node)).collect::<Vec<_>>().join(", "),
-            count(*documents, "signed document"),
-            head.map(|head| head.to_string()).unwrap_or_default()
-        ),
-    };
-    text.extend(notes.iter().map(|note| format!("note   {}\n", screen.warn(&literal(note)))));
-    text
-}
-
-fn report(
-    args: &HistoryArgs,
-    trust: &TrustArgs,
-    out: &OutArgs,
-    context: &Context,
-) -> Result<ExitCode, Problem> {
-    let screen = context.screen;
-    if screen.json && out.out.is_none() {
-        let why = "it is HTML, and --json needs standard output";
-        return Err(Problem::usage("cannot write the report", why, "add --out FILE").into());
-    }
-
-    let mut log = args.log(context)?;
-    let TrustedBundle { bundle, source } = args.trusted_bundle(context)?;
-    let verification = verify_log(&mut log, &bundle, trust.head)?;
-    let mut entries = Vec::new();
-    log.for_each_entry(|entry| {
-        let is_routine = matches!(entry.kind, Kind::Wave | Kind::Vote | Kind::Service | Kind::Start);
-        if args.filter.matches(&entry) && !is_routine {
-            entries.push(entry);
-        }
-    })?;
-
-    let report = Report {
-        bundle: &bundle,
-        bundle_source: &source,
-        verification: &verification,
-        names: &context.names(),
-        scope: &args.filter.describe(),
-        entries: &entries,
-        dora: &args.dora_figures(&mut log)?,
-        made_unix_s: unix_seconds(),
-    };
-    out.write(|out| out.write_all(report.html().as_bytes()))?;
-    if out.path().is_some() {
-        screen.show(&CommandOutput::new(verdict(&verification, &source, context), &verification))?;
-    }
-    Ok(if verification.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

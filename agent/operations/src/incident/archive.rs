@@ -18,12 +18,12 @@ pub(super) struct Archive {
 }
 
 #[derive(Default)]
-pub(super) struct Contents {
-    pub(super) files: Vec<String>,
+pub struct Contents {
+    pub files: Vec<String>,
     /// How many of the files are logs of machines.
-    pub(super) logs: u64,
+    pub logs: u64,
     /// The parts that could not be had, each with its reason. A missing part keeps no other out.
-    pub(super) missing: Vec<String>,
+    pub missing: Vec<String>,
 }
 
 impl Archive {

@@ -18,10 +18,9 @@ use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
-use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_units::formatting::literal;
 
-use super::IncidentArgs;
+use super::IncidentRequest;
 use super::archive::Archive;
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -35,14 +34,14 @@ const LOG_BYTES_MAX: usize = 16 << 20;
 /// Returns the machines whose logs are wanted: those that were named, then those that have tried the release. If none
 /// has tried it, the agent's own machine stands in.
 pub(super) fn concerned(
-    args: &IncidentArgs,
+    request: &IncidentRequest,
     votes: &[VoteStatus],
     status: &Status,
     wording: &Wording,
 ) -> Result<Vec<Machine>, Problem> {
     let named = |node| Machine::of(node, &wording.names);
     let mut nodes = Vec::new();
-    for text in &args.machine {
+    for text in &request.named_machines {
         let members = members_of(status).into_iter().map(named);
         nodes.push(find(text, members, "member")?.node);
     }
@@ -51,7 +50,7 @@ pub(super) fn concerned(
     if tried.is_empty() {
         tried.push(status.node);
     }
-    nodes.extend(tried.into_iter().take(args.machines));
+    nodes.extend(tried.into_iter().take(request.tried_machines));
 
     let mut machines = Vec::new();
     for machine in nodes.into_iter().map(named) {
@@ -98,7 +97,7 @@ pub(super) fn add(
         tokio::time::timeout(TIME_LIMIT, read(client, node, &request)).await?
     };
 
-    let progress = ProgressDisplay::new(context.screen);
+    let progress = context.observer.meter();
     daemon.run(async |client| {
         let fetches = machines.iter().map(async |machine| (machine, fetch(client, machine.node).await));
         let mut fetched = futures::stream::iter(fetches).buffered(AT_ONCE).enumerate();

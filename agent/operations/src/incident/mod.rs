@@ -1,17 +1,14 @@
-//! `swell incident`: one archive with all that somebody else needs to understand a rollout.
+//! Writes one archive with all that somebody else needs to understand a rollout.
 
 mod archive;
 mod logs;
 mod versions;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use clap::{Args, value_parser};
 use groundswell_api::calls::permit::Order;
-use groundswell_api::logs::LINES_MAX;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::timeline::{Change, Step};
 use groundswell_explain::describe::gates::utc;
@@ -21,13 +18,12 @@ use groundswell_history::audit::Entry;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::VoteStatus;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::{count, literal};
 use groundswell_web::feed::Snapshot;
 use groundswell_web::page::rollout_file;
 use serde_json::json;
 
-use self::archive::{Archive, Contents};
+use self::archive::Archive;
+pub use self::archive::Contents;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::history::csv::{Sheet, write_entries};
@@ -36,61 +32,52 @@ use crate::members::Machine;
 use crate::new_file::NewFile;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
 
-/// Writes an archive for investigating a rollout: timeline, votes, measurements, logs and versions
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Each machine removes secrets from its logs. Review them before you share the archive.
-
-EXAMPLES:
-  swell incident web                               # its newest rollout
-  swell incident 1.2.0 --machine web-7 --out web.tar.gz
-  swell incident web --agent ssh://web-1"
-)]
-pub struct IncidentArgs {
-    #[command(flatten)]
-    which: RolloutSelector,
-    /// The archive [default: incident-COMPONENT-ID.tar.gz]
-    #[arg(long, short, value_name = "FILE")]
-    out: Option<PathBuf>,
-    /// Replace an existing archive
-    #[arg(long)]
-    force: bool,
-    /// Also include this machine's logs, by name or id
-    #[arg(long, value_name = "MACHINE")]
-    machine: Vec<String>,
-    /// Include the logs of this many machines that tried the release, the failed ones first
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    machines: usize,
-    /// How many lines to include from the end of each log
-    #[arg(short = 'n', long, value_name = "N", default_value_t = 2_000)]
-    #[arg(value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
-    lines: u32,
+pub struct IncidentRequest {
+    pub which: RolloutSelector,
+    /// Without it, the archive is named after the rollout.
+    pub out: Option<PathBuf>,
+    /// An archive that exists is replaced.
+    pub replaces: bool,
+    /// The logs of these machines are included in any case.
+    pub named_machines: Vec<String>,
+    /// So are those of this many machines that tried the release, the failed ones first.
+    pub tried_machines: usize,
+    /// How many lines are taken from the end of each log.
+    pub lines: u32,
 }
 
-pub fn run(args: &IncidentArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
-    let wording = context.wording(&snapshot.agent.node);
-    let incident = Incident::find(&args.which, &snapshot, &wording)?;
-    let machines = logs::concerned(args, &incident.votes, &snapshot.agent.node, &wording)?;
+pub struct Written {
+    pub path: PathBuf,
+    pub record: RolloutRecord,
+    pub contents: Contents,
+    /// If the rollout is done, the operator may have meant this stopped one of the same component.
+    pub stopped: Option<RolloutRecord>,
+}
 
-    let record = &incident.record;
-    let folder = format!("incident-{}-{}", record.component, record.rollout.0.short());
-    let path = args.out.clone().unwrap_or_else(|| format!("{folder}.tar.gz").into());
-    let mut archive = Archive::new(NewFile::begin(&path, args.force, 0o600)?, folder);
-    incident
-        .write(&mut archive, &machines, args.lines, &daemon, context)
-        .map_err(|error| Problem::writing(&path, &error))?;
-    let contents = archive.finish(&path)?;
+impl IncidentRequest {
+    pub fn write(&self, context: &Context) -> Result<Written, Problem> {
+        let daemon = context.daemon()?;
+        let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
+        let wording = context.wording(&snapshot.agent.node);
+        let incident = Incident::find(&self.which, &snapshot, &wording)?;
+        let machines = logs::concerned(self, &incident.votes, &snapshot.agent.node, &wording)?;
 
-    let text = render(&path, record, &snapshot, &contents, context.screen);
-    let report = json!({
-        "path": path.display().to_string(),
-        "rollout": record.rollout,
-        "files": contents.files,
-        "missing": contents.missing,
-    });
-    Ok(CommandOutput::new(text, &report))
+        let record = incident.record.clone();
+        let folder = format!("incident-{}-{}", record.component, record.rollout.0.short());
+        let path = self.out.clone().unwrap_or_else(|| format!("{folder}.tar.gz").into());
+        let mut archive = Archive::new(NewFile::begin(&path, self.replaces, 0o600)?, folder);
+        incident
+            .write(&mut archive, &machines, self.lines, &daemon, context)
+            .map_err(|error| Problem::writing(&path, &error))?;
+        let contents = archive.finish(&path)?;
+
+        let mut stopped = None;
+        if record.ending == Some(Ending::Done) {
+            let mut others = snapshot.records.iter().filter(|other| other.component == record.component);
+            stopped = others.find(|other| other.ending == Some(Ending::Stopped)).cloned();
+        }
+        Ok(Written { path, record, contents, stopped })
+    }
 }
 
 /// What the agent knows of the rollout, whether it still tracks it or only has a record.
@@ -146,7 +133,7 @@ impl<'a> Incident<'a> {
         if let Some(why) = snapshot.agent.history.warning() {
             archive.note_missing(format!("the end of the timeline: {why}"));
         }
-        match Log::fetch(daemon, context.screen) {
+        match Log::fetch(daemon, context) {
             Ok(mut log) => archive.add("timeline.csv", &timeline(&mut log, record, snapshot)?)?,
             Err(error) => archive.note_missing(format!("timeline: {}: {}", error.what, error.why)),
         }
@@ -159,39 +146,6 @@ impl<'a> Incident<'a> {
         let readme = readme(self, archive.missing());
         archive.add("README.txt", readme.as_bytes())
     }
-}
-
-fn render(
-    path: &Path,
-    record: &RolloutRecord,
-    snapshot: &Snapshot,
-    contents: &Contents,
-    screen: Screen,
-) -> String {
-    let logs = count(contents.logs, "machine");
-    let mut text = format!(
-        "{} {} is in {}, with the logs of {logs}\n",
-        record.component,
-        record.version,
-        screen.strong(&path.display().to_string())
-    );
-    text.extend(contents.missing.iter().map(|what| format!("missing  {}\n", screen.warn(&literal(what)))));
-
-    let stopped = snapshot
-        .records
-        .iter()
-        .find(|other| other.component == record.component && other.ending == Some(Ending::Stopped));
-    if record.ending == Some(Ending::Done)
-        && let Some(stopped) = stopped
-    {
-        let _ = writeln!(
-            text,
-            "It is done. For {}, which was stopped: swell incident {}",
-            stopped.version,
-            stopped.rollout.0.short()
-        );
-    }
-    text
 }
 
 fn readme(incident: &Incident<'_>, missing: &[String]) -> String {

@@ -1,9 +1,8 @@
-//! `swell pin` and `swell unpin`: keep releases from machines until a date.
+//! Sets and lifts pins, which keep releases from machines until a date.
 //!
 //! A pin is a signed fact in one of the fleet's numbered registers. It is changed or lifted by signing another for the
-//! same register with a higher counter. [`scope`] and [`until`] read the options, and [`submit`] signs and sends.
+//! same register with a higher counter. `scope.rs` and `until.rs` read the request, and `submit.rs` signs and sends.
 
-pub mod list;
 mod scope;
 mod submit;
 #[cfg(test)]
@@ -11,165 +10,187 @@ mod tests;
 mod until;
 mod warnings;
 
-use std::fmt::Write;
-
-use clap::Args;
 use groundswell_explain::describe::gates::{describe_machines, describe_pin, pins_in_force};
+use groundswell_explain::outline::Outline;
 use groundswell_explain::{Wording, unpin_command};
 use groundswell_protocol::node::status::Status;
-use groundswell_protocol::trust::names::{ComponentName, is_note};
-use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::pin::{Keeps, Pin};
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
-use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
+pub use self::scope::Scope;
+use self::submit::{PinSigner, of_same_scope};
 use crate::agent_trust::AgentTrust;
 use crate::context::Context;
 use crate::daemon::Daemon;
-use scope::ScopeArgs;
-use submit::{PinSigner, of_same_scope};
+use crate::operation::{Operation, Plan};
 
-const PINS_SHOWN: usize = 4;
+pub const PINS_SHOWN: usize = 4;
 
-/// Blocks releases on a machine, an environment or the whole fleet until a date
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Without --at or --skip, machines keep their current version. A pin never rolls a machine back, \
-and it also blocks critical releases. When it expires, machines catch up automatically.
-
-EXAMPLES:
-  swell pin --machine db-1 --until 3d --reason 'the audit'
-  swell pin web --ring production --at 1.2.0 --until 2w --reason 'the sale'
-  swell pin web --machine web-3 --skip 1.3.0 --until 30d --reason 'old driver'
-  swell pin --until '2027-01-04 09:00' --reason 'holidays'"
-)]
-pub struct PinArgs {
-    #[command(flatten)]
-    scope: ScopeArgs,
-    /// Allow releases up to this version, and block later ones
-    #[arg(long, value_name = "VERSION", requires = "component", conflicts_with = "skip")]
-    at: Option<String>,
-    /// Block only this version
-    #[arg(long, value_name = "VERSION", requires = "component")]
-    skip: Option<String>,
-    /// A duration (12h, 2w), a day (2027-01-15, which is included), or a day and time, local unless a zone follows
-    #[arg(long, value_name = "WHEN")]
-    until: String,
-    /// The reason, shown with the pin
-    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
-    reason: String,
-    /// Replace a different pin for the same machines and component
-    #[arg(long)]
-    replace: bool,
-    #[command(flatten)]
-    own: AgentTrust,
+#[derive(Clone, Debug)]
+pub struct SetPin {
+    pub scope: Scope,
+    pub blocked: Blocked,
+    /// A duration, a day, or a day and a time.
+    pub until: String,
+    pub reason: String,
+    /// It takes the place of a different pin with the same scope.
+    pub replace: bool,
+    pub trust: AgentTrust,
 }
 
-/// Lifts a pin before it expires
-#[derive(Args, Debug)]
-#[command(after_help = "Give the same component and machines as in the pin. `swell pins` lists them.
-
-EXAMPLES:
-  swell unpin --machine db-1
-  swell unpin web --ring production")]
-pub struct UnpinArgs {
-    #[command(flatten)]
-    scope: ScopeArgs,
-    #[command(flatten)]
-    own: AgentTrust,
+/// Which releases a pin keeps back. A version may also be named by its rollout's id.
+#[derive(Clone, Debug)]
+pub enum Blocked {
+    All,
+    After(String),
+    Only(String),
 }
 
-fn parse_reason(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    if text.is_empty() || !is_note(text) {
-        return Err("a reason is 1 to 256 bytes on one line".to_owned());
-    }
-    Ok(text.to_owned())
+/// Lifts the pins that have exactly this scope.
+#[derive(Clone, Debug)]
+pub struct LiftPins {
+    pub scope: Scope,
+    pub trust: AgentTrust,
 }
 
-#[derive(Serialize)]
-struct PinReport {
-    pin: Pin,
-    replaced: Option<Pin>,
-    warnings: Vec<String>,
+pub struct Facts {
+    status: Status,
+    pub wording: Wording,
+    signer: PinSigner,
+    /// A pin with only its scope and its policy filled in.
+    scoped: Pin,
+    /// The component's releases, if the pin names a version.
+    releases: Vec<PastRelease>,
 }
 
-#[derive(Serialize)]
-struct UnpinReport {
-    lifted: Vec<Pin>,
-    /// Other pins for some of the same machines and components.
-    remaining: Vec<Pin>,
-}
-
-/// Returns a pin that has only its scope and its policy filled in.
-fn draft(machines: Machines, component: Option<ComponentName>, signer: &PinSigner) -> Pin {
-    let policy = signer.bundle.newest_policy().version;
-    Pin {
-        register: 0,
-        policy,
-        counter: 0,
-        machines,
-        component,
-        keeps: Keeps::Running,
-        reason: String::new(),
-        until: 0,
+impl Facts {
+    fn gather(scope: &Scope, trust: &AgentTrust, context: &Context) -> Result<Self, Problem> {
+        let daemon = context.daemon()?;
+        let status = daemon.live_status()?.node;
+        let wording = context.wording(&status);
+        let (machines, component) = scope.find(&status, &wording)?;
+        let signer = PinSigner::new(trust, &daemon, &status, context)?;
+        let scoped = Pin {
+            register: 0,
+            policy: signer.bundle.newest_policy().version,
+            counter: 0,
+            machines,
+            component,
+            keeps: Keeps::Running,
+            reason: String::new(),
+            until: 0,
+        };
+        Ok(Self { status, wording, signer, scoped, releases: Vec::new() })
     }
 }
 
-pub fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let status = daemon.live_status()?.node;
-    let wording = context.wording(&status);
-    let until = until::read(&args.until, &wording)?;
-    let (machines, component) = args.scope.find(&status, &wording)?;
-    let signer = PinSigner::new(&args.own, &daemon, &status, context)?;
+pub struct PinPlan {
+    /// Its register is chosen when it is submitted.
+    wanted: Pin,
+    /// The pins in force with the same scope.
+    seen: Vec<Pin>,
+    outline: Outline,
+}
 
-    let mut wanted = Pin { reason: args.reason.clone(), until, ..draft(machines, component, &signer) };
-    let mut releases = Vec::new();
-    if let Some(component) = &wanted.component
-        && let Some(version) = args.at.as_ref().or(args.skip.as_ref())
-    {
-        releases = releases_of(component, &daemon, &status, &signer.bundle)?;
-        let manifest = &scope::find_release(version, component, &releases)?.manifest;
+impl Plan for PinPlan {
+    fn outline(&self) -> Outline {
+        self.outline.clone()
+    }
+}
+
+#[derive(Serialize)]
+pub struct Pinned {
+    pub pin: Pin,
+    pub replaced: Option<Pin>,
+    pub warnings: Vec<String>,
+}
+
+impl SetPin {
+    fn keeps(&self, facts: &Facts) -> Result<Keeps, Problem> {
+        let (Blocked::After(version) | Blocked::Only(version)) = &self.blocked else {
+            return Ok(Keeps::Running);
+        };
+        let Some(component) = &facts.scoped.component else {
+            return Err(Problem::usage("cannot pin a version", "no component is named", "name one"));
+        };
+        let manifest = &scope::find_release(version, component, &facts.releases)?.manifest;
         let order = manifest.order;
         let version = manifest.version.clone();
-        wanted.keeps =
-            if args.at.is_some() { Keeps::AtMost { order, version } } else { Keeps::Skip { order, version } };
+        Ok(match self.blocked {
+            Blocked::Only(_) => Keeps::Skip { order, version },
+            _ => Keeps::AtMost { order, version },
+        })
     }
-
-    // `--replace` is for the pin that the operator could see, not for one that arrives meanwhile.
-    let seen: Vec<Pin> = of_same_scope(&status, &wanted).cloned().collect();
-    let pin = signer.submit(&daemon, |status| {
-        let replaces = args.replace && of_same_scope(status, &wanted).all(|pin| seen.contains(pin));
-        submit::place(&wanted, signer.registers_for(&wanted), replaces, status, &wording).map(Some)
-    })?;
-    let pin = pin.expect("BUG: a pin was placed");
-
-    let agent = daemon.live_status()?;
-    let mut warnings = warnings::of(&pin, &agent.node, &releases, &wording);
-    if agent.node.pins.iter().any(|entry| entry.pin == pin && !entry.in_force) {
-        let agent_time = wording.date(agent.now_unix_ms / 1000);
-        warnings.push(format!("it has expired already: the agent's clock says {agent_time}"));
-    }
-
-    let replaced = seen.into_iter().find(|old| old.register == pin.register);
-    let report = PinReport { pin, replaced, warnings };
-    Ok(CommandOutput::new(render_pinned(&report, &wording, context.screen), &report))
 }
 
-fn render_pinned(report: &PinReport, wording: &Wording, screen: Screen) -> String {
-    let mut text = format!("pinned: {}\n", wording.pin(&report.pin));
-    if let Some(old) = &report.replaced {
-        let _ = writeln!(text, "before: {}", wording.pin(old));
+impl Operation for SetPin {
+    type Facts = Facts;
+    type Plan = PinPlan;
+    type Outcome = Pinned;
+
+    fn gather(&self, context: &Context) -> Result<Facts, Problem> {
+        let mut facts = Facts::gather(&self.scope, &self.trust, context)?;
+        if let Some(component) = &facts.scoped.component
+            && !matches!(self.blocked, Blocked::All)
+        {
+            facts.releases = releases_of(component, &context.daemon()?, &facts.status, &facts.signer.bundle)?;
+        }
+        Ok(facts)
     }
-    for warning in &report.warnings {
-        let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
+
+    fn plan(&self, facts: &Facts) -> Result<PinPlan, Problem> {
+        let Facts { status, wording, signer, scoped, releases } = facts;
+        let until = until::read(&self.until, wording)?;
+        let wanted = Pin { keeps: self.keeps(facts)?, reason: self.reason.clone(), until, ..scoped.clone() };
+        submit::place(&wanted, signer.registers_for(&wanted), self.replace, status, wording)?;
+
+        let seen: Vec<Pin> = of_same_scope(status, &wanted).cloned().collect();
+        let mut steps = vec![describe_pin(&wanted, |node| wording.machine(node))];
+        steps.extend(
+            seen.iter().map(|old| format!("it replaces this pin: {}", describe_with_end(old, wording))),
+        );
+        let outline = Outline {
+            steps,
+            signs: vec![format!("a pin until {}", self.until.trim())],
+            warnings: warnings::of(&wanted, status, releases, wording),
+            ..Outline::default()
+        };
+        Ok(PinPlan { wanted, seen, outline })
     }
-    text
+
+    fn apply(&self, plan: &PinPlan, facts: &mut Facts, context: &Context) -> Result<Pinned, Problem> {
+        let Facts { wording, signer, releases, .. } = &*facts;
+        let PinPlan { wanted, seen, .. } = plan;
+        let daemon = context.daemon()?;
+        let pin = signer.submit(&daemon, |status| {
+            // Only the pin that the operator could see is replaced, not one that arrives meanwhile.
+            let replaces = self.replace && of_same_scope(status, wanted).all(|pin| seen.contains(pin));
+            submit::place(wanted, signer.registers_for(wanted), replaces, status, wording).map(Some)
+        })?;
+        let pin = pin.expect("BUG: a pin was placed");
+
+        // Trials may have begun while it was on its way.
+        let agent = daemon.live_status()?;
+        let mut warnings = warnings::of(&pin, &agent.node, releases, wording);
+        if agent.node.pins.iter().any(|entry| entry.pin == pin && !entry.in_force) {
+            let agent_time = wording.date(agent.now_unix_ms / 1000);
+            warnings.push(format!("it has expired already: the agent's clock says {agent_time}"));
+        }
+        let replaced = seen.iter().find(|old| old.register == pin.register).cloned();
+        Ok(Pinned { pin, replaced, warnings })
+    }
+}
+
+/// Unlike [`Wording::pin`], it does not say how long is left, which would change an outline by itself.
+fn describe_with_end(pin: &Pin, wording: &Wording) -> String {
+    let what = describe_pin(pin, |node| wording.machine(node));
+    format!("{what} until {}: {:?}", wording.date(pin.until), pin.reason)
 }
 
 /// Returns the component's releases whose signatures hold, the newest first.
@@ -198,37 +219,54 @@ fn releases_of(
     Ok(Past::verify(component, &archived, bundle).releases)
 }
 
-pub fn unpin(args: &UnpinArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let status = daemon.live_status()?.node;
-    let wording = context.wording(&status);
-    let (machines, component) = args.scope.find(&status, &wording)?;
-    let signer = PinSigner::new(&args.own, &daemon, &status, context)?;
-    let scope = draft(machines, component, &signer);
-    let lifted: Vec<Pin> = of_same_scope(&status, &scope).cloned().collect();
-    if lifted.is_empty() {
-        return Err(no_such_pin(&scope, &status, &wording).into());
-    }
-    for old in &lifted {
-        signer.submit(&daemon, |status| lift(old, scope.policy, status, &wording))?;
-    }
-    let remaining: Vec<Pin> = overlapping(&scope, &daemon.status()?.node).cloned().collect();
-    let report = UnpinReport { lifted, remaining };
-    Ok(CommandOutput::new(render_lifted(&report, &wording, context.screen), &report))
+pub struct LiftPlan {
+    pins: Vec<Pin>,
+    signs: Vec<String>,
 }
 
-fn render_lifted(report: &UnpinReport, wording: &Wording, screen: Screen) -> String {
-    let mut text = String::new();
-    for pin in &report.lifted {
-        let _ = writeln!(text, "lifted: {}", describe_pin(pin, |node| wording.machine(node)));
+impl Plan for LiftPlan {
+    fn outline(&self) -> Outline {
+        let steps = vec!["machines take the releases that no other pin keeps from them".to_owned()];
+        Outline { steps, signs: self.signs.clone(), ..Outline::default() }
     }
-    for pin in report.remaining.iter().take(PINS_SHOWN) {
-        let _ = writeln!(text, "{}", screen.warn(&format!("still pinned: {}", wording.pin(pin))));
+}
+
+#[derive(Serialize)]
+pub struct Lifted {
+    pub lifted: Vec<Pin>,
+    /// Other pins for some of the same machines and components.
+    pub remaining: Vec<Pin>,
+}
+
+impl Operation for LiftPins {
+    type Facts = Facts;
+    type Plan = LiftPlan;
+    type Outcome = Lifted;
+
+    fn gather(&self, context: &Context) -> Result<Facts, Problem> {
+        Facts::gather(&self.scope, &self.trust, context)
     }
-    if report.remaining.len() > PINS_SHOWN {
-        let _ = writeln!(text, "and {} more: `swell pins` shows them", report.remaining.len() - PINS_SHOWN);
+
+    fn plan(&self, facts: &Facts) -> Result<LiftPlan, Problem> {
+        let Facts { status, wording, scoped, .. } = facts;
+        let pins: Vec<Pin> = of_same_scope(status, scoped).cloned().collect();
+        if pins.is_empty() {
+            return Err(no_such_pin(scoped, status, wording));
+        }
+        let signs =
+            pins.iter().map(|pin| format!("the end of this pin: {}", describe_with_end(pin, wording)));
+        Ok(LiftPlan { signs: signs.collect(), pins })
     }
-    text
+
+    fn apply(&self, plan: &LiftPlan, facts: &mut Facts, context: &Context) -> Result<Lifted, Problem> {
+        let Facts { wording, signer, scoped, .. } = &*facts;
+        let daemon = context.daemon()?;
+        for old in &plan.pins {
+            signer.submit(&daemon, |status| lift(old, scoped.policy, status, wording))?;
+        }
+        let remaining = overlapping(scoped, &daemon.status()?.node).cloned().collect();
+        Ok(Lifted { lifted: plan.pins.clone(), remaining })
+    }
 }
 
 /// Returns the pin that lifts `old`, or `None` if that has ended meanwhile.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use clap::Args;
 use groundswell_explain::Wording;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
@@ -20,20 +19,15 @@ const NAMES_SHOWN: usize = 8;
 /// The fewest digits that count as the prefix of a rollout's id. Shorter ones could be versions.
 const ID_PREFIX_MIN: usize = 8;
 
-#[derive(Args, Debug)]
-pub(super) struct ScopeArgs {
-    /// The component [default: all]
-    #[arg(value_name = "COMPONENT")]
-    component: Option<String>,
-    /// One machine: its name, or at least six digits of its id [default: everywhere]
-    #[arg(long, value_name = "MACHINE", conflicts_with = "ring")]
-    machine: Option<String>,
-    /// The machines of an environment
-    #[arg(long, value_name = "RING")]
-    ring: Option<String>,
+/// The machines and the component of a pin, as the operator names them. What is left out means all.
+#[derive(Clone, Debug, Default)]
+pub struct Scope {
+    pub component: Option<String>,
+    pub machine: Option<String>,
+    pub ring: Option<String>,
 }
 
-impl ScopeArgs {
+impl Scope {
     /// Returns the machines, and the component unless all are meant. What only a pin still names is found too, so that
     /// the pin can be lifted.
     pub(super) fn find(

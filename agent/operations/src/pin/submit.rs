@@ -30,7 +30,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(250);
 const TRIES_MAX: u32 = 4;
 
 pub(super) struct PinSigner {
-    keys: Vec<AnySigner>,
+    pub(super) keys: Vec<AnySigner>,
     pub(super) bundle: FleetBundle,
 }
 
@@ -75,7 +75,7 @@ impl PinSigner {
             let Some(pin) = decide(&before)? else { return Ok(None) };
             if pin.counter > COUNTER_MAX {
                 let why = format!("the agent reports {} changes of it, which is implausible", pin.counter);
-                return Err(Problem::bad_input(what, why, "name another agent").into());
+                return Err(Problem::bad_input(what, why, "name another agent"));
             }
             let signers =
                 choose_signers_for(policy, RoleName::Operator, Subject::pin(&pin), &self.keys, what)?;
@@ -97,7 +97,7 @@ impl PinSigner {
         }
 
         let why = "other operators keep changing pins at the same time";
-        Err(Problem::refused("the pin was not changed", why, "see `swell pins`, and try again").into())
+        Err(Problem::refused("the pin was not changed", why, "see `swell pins`, and try again"))
     }
 }
 

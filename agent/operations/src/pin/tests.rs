@@ -3,10 +3,12 @@
 use groundswell_protocol::bounds::PINS_MAX;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_release::sample::{node, opened, rollout, status};
+use groundswell_protocol::trust::pin::Machines;
+use groundswell_release::sample::{node, opened, pin, rollout, status};
+use groundswell_release::testing::small_fleet;
+use proptest::prelude::*;
 
 use super::*;
-use groundswell_release::sample::pin;
 
 #[test]
 fn a_pin_may_be_renewed_but_another_is_replaced_only_on_request() {
@@ -61,5 +63,41 @@ fn trials_urgent_releases_and_silent_members_are_warned_of() {
     let text = warnings(&status, Machines::All);
     for part in ["has begun on 00000000", "blocks the critical release web", "not hear 03030303"] {
         assert!(text.contains(part), "no {part:?} in\n{text}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn no_pin_is_shortened_or_changed_unasked(
+        old_days in 1..30_u64,
+        days in 1..30_u64,
+        reason in prop::sample::select(vec!["the audit", "the sale"]),
+        replace: bool,
+    ) {
+        let wording = Wording::sample();
+        let mut old = pin(9, Machines::All);
+        old.pin.until = wording.now + old_days * 86_400;
+        let facts = Facts {
+            scoped: old.pin.clone(),
+            status: Status { pins: vec![old], ..status(Vec::new()) },
+            wording,
+            signer: PinSigner { keys: Vec::new(), bundle: small_fleet().1 },
+            releases: Vec::new(),
+        };
+        let request = SetPin {
+            scope: Scope::default(),
+            blocked: Blocked::All,
+            until: format!("{days}d"),
+            reason: reason.to_owned(),
+            replace,
+            trust: AgentTrust::default(),
+        };
+
+        let plan = request.plan(&facts);
+        let is_renewal = days >= old_days && reason == "the audit";
+        prop_assert_eq!(plan.is_ok(), is_renewal || replace);
+        if let Ok(plan) = plan {
+            prop_assert!(plan.outline().steps[1].contains("the audit"));
+        }
     }
 }

@@ -10,6 +10,14 @@ use jiff::tz::TimeZone;
 /// How long a pin may last. A longer one is likelier a mistyped year, and would be forgotten.
 const DAYS_MAX: u64 = 400;
 
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error("that is neither a duration nor a date")]
+    Time,
+    #[error("there is no time zone {0:?}")]
+    Zone(String),
+}
+
 /// Parses `--until` into Unix seconds. A day alone means its end.
 pub(super) fn read(text: &str, wording: &Wording) -> Result<u64, Problem> {
     let refuse = |why: String| {
@@ -19,7 +27,11 @@ pub(super) fn read(text: &str, wording: &Wording) -> Result<u64, Problem> {
     };
     let until = match read_seconds(text) {
         Some(seconds) => wording.now + u64::from(seconds),
-        None => parse_moment(text.trim(), wording).map_err(refuse)?.as_second().try_into().unwrap_or(0),
+        None => parse_moment(text.trim(), wording)
+            .map_err(|error| refuse(error.to_string()))?
+            .as_second()
+            .try_into()
+            .unwrap_or(0),
     };
     if until <= wording.now {
         return Err(refuse(format!("that is not in the future: it is {} now", wording.date(wording.now))));
@@ -30,12 +42,12 @@ pub(super) fn read(text: &str, wording: &Wording) -> Result<u64, Problem> {
     Ok(until)
 }
 
-fn parse_moment(text: &str, wording: &Wording) -> Result<Timestamp, String> {
+fn parse_moment(text: &str, wording: &Wording) -> Result<Timestamp, Unreadable> {
     if let Ok(with_offset) = text.parse() {
         return Ok(with_offset);
     }
     let (text, zone) = split_zone(text, &wording.zone)?;
-    let unreadable = |_| "that is neither a duration nor a date".to_owned();
+    let unreadable = |_| Unreadable::Time;
     let now = Timestamp::from_second(wording.now.try_into().unwrap_or(0)).map_err(unreadable)?;
     let today = now.to_zoned_datetime(zone.clone()).date();
     let end_of = |day: Date| day.tomorrow().map(DateTime::from);
@@ -49,14 +61,14 @@ fn parse_moment(text: &str, wording: &Wording) -> Result<Timestamp, String> {
 }
 
 /// Splits the name of a time zone off the end of `text`, if there is one.
-fn split_zone<'a>(text: &'a str, default: &TimeZone) -> Result<(&'a str, TimeZone), String> {
+fn split_zone<'a>(text: &'a str, default: &TimeZone) -> Result<(&'a str, TimeZone), Unreadable> {
     let is_word = |text: &str| text.starts_with(|letter: char| letter.is_ascii_alphabetic());
     // A zone follows only a date or a word like `today`. In `3 moons` there is none.
     if let Some((day, name)) = text.rsplit_once(' ')
         && is_word(name)
         && (day.contains('-') || is_word(day))
     {
-        let zone = TimeZone::get(name).map_err(|_| format!("there is no time zone {name:?}"))?;
+        let zone = TimeZone::get(name).map_err(|_| Unreadable::Zone(name.to_owned()))?;
         return Ok((day.trim(), zone));
     }
     Ok((text, default.clone()))

@@ -5,7 +5,7 @@ use groundswell_release::problem::Problem;
 
 use crate::context::Context;
 use crate::following::{self, Followed, Naming, Until};
-use crate::rollout::command::abort_failed;
+use crate::rollout::steer::abort_failed;
 
 /// Follows rollouts that go live in this order. An earlier run of the command may have published them.
 pub fn follow(

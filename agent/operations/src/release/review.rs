@@ -94,7 +94,7 @@ fn depends_on_others(set: &ReleaseSet) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Signers {
     Shown,
-    /// The release is a draft that the same command signs next.
+    /// The release is a draft. Its ids are left out too: the one that is signed may have others, as when a reason is added.
     Hidden,
 }
 
@@ -130,7 +130,7 @@ pub fn paint_reviews(
     }
     for review in reviews {
         let mut text = String::new();
-        write_identity(&mut text, review, paint);
+        write_identity(&mut text, review, signers, paint);
         write_behaviour(&mut text, review, paint);
         write_scope(&mut text, review, paint, names);
         write_signatures(&mut text, &review.signatures, signers, paint);
@@ -143,12 +143,15 @@ pub fn paint_reviews(
 }
 
 /// Says which release this is.
-fn write_identity(text: &mut String, review: &Review, paint: Paint<'_>) {
+fn write_identity(text: &mut String, review: &Review, signers: Signers, paint: Paint<'_>) {
     let manifest = &review.manifest;
     let title = paint(Emphasis::Name, &title_of(manifest));
     let order = manifest.order;
     let _ = writeln!(text, "release   {title}, sequence {}, epoch {}", order.sequence, order.epoch);
-    let _ = writeln!(text, "rollout   {}", review.rollout);
+    let has_ids = signers == Signers::Shown;
+    if has_ids {
+        let _ = writeln!(text, "rollout   {}", review.rollout);
+    }
     if let Some(bundle) = &manifest.bundle {
         let parts: Vec<String> = bundle
             .parts
@@ -156,7 +159,8 @@ fn write_identity(text: &mut String, review: &Review, paint: Paint<'_>) {
             .map(|part| format!("{} (sequence {})", part.component, part.order.sequence))
             .collect();
         let number = bundle.position(manifest).map_or(0, |index| index + 1);
-        let _ = writeln!(text, "part      {number} of bundle {}: {}", bundle.id.short(), parts.join(", "));
+        let name = if has_ids { format!("bundle {}", bundle.id.short()) } else { "the bundle".to_owned() };
+        let _ = writeln!(text, "part      {number} of {name}: {}", parts.join(", "));
     }
     if !manifest.note.is_empty() {
         let _ = writeln!(text, "note      {}", manifest.note);

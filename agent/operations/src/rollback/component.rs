@@ -10,14 +10,14 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::rollback::PastRelease;
 
-use super::{Fleet, RollbackArgs};
+use super::{Fleet, Rollback};
 use crate::catalog::released_files::Holders;
 use crate::catalog::{Agent, definition_of, is_removal, rollouts_of};
 
 #[derive(Clone)]
 pub(super) struct Component<'a> {
     pub(super) name: ComponentName,
-    pub(super) args: &'a RollbackArgs,
+    pub(super) request: &'a Rollback,
     pub(super) fleet: &'a Fleet,
     pub(super) node: &'a Status,
     pub(super) history: History<'a>,
@@ -42,7 +42,7 @@ impl Component<'_> {
         self.history.past.releases.iter().filter(|release| ids.contains(&release.rollout)).collect()
     }
 
-    /// Whether some machine is likely to have the target's files.
+    /// Whether some machine is likely to have the target's files. It may ask machines.
     pub(super) fn seems_available(&self, target: &PastRelease) -> bool {
         if target.has_files {
             return true;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use groundswell_explain::health::member;
-use groundswell_release::directory::ReleaseDirectory;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
-use groundswell_release::release_set::ReleaseSet;
 
-use super::step::Step;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::following::{Followed, Naming, Outcome, Until, follow};
@@ -17,13 +17,12 @@ use crate::snapshot::machines_using;
 
 /// Returns how the rollout went. Data is waited for only if that is done.
 pub(super) fn wait(
-    set: &ReleaseSet,
-    steps: &[Step<'_>],
+    rollouts: &[RolloutId],
+    restored: &[(ComponentName, Select)],
     daemon: Daemon,
     context: &Context,
 ) -> Result<(Followed, Saved), Problem> {
-    let rollouts = Vec::from_iter(set.releases().iter().map(ReleaseDirectory::rollout));
-    let followed = follow(daemon, &rollouts, Until::Wait, Naming::InBundles, context)?;
+    let followed = follow(daemon, rollouts, Until::Wait, Naming::InBundles, context)?;
     let mut saved = Saved::default();
     if followed.outcome != Outcome::Done {
         return Ok((followed, saved));
@@ -32,12 +31,11 @@ pub(super) fn wait(
     let daemon = context.daemon()?;
     let status = daemon.fleet_status(&*context.observer)?;
     let names = context.wording(&status.node).names;
-    for step in steps.iter().filter(|step| step.restoring().is_some()) {
-        let component = &step.component.name;
+    for (component, audience) in restored {
         for node in BTreeSet::from_iter(machines_using(&status, component)) {
             let Some(member) = member(&status.node, &node) else { continue };
             // A machine that is off restores its data when it returns.
-            if step.audience.selects(&member.enrolment) && may_answer(member, &status.node) {
+            if audience.selects(&member.enrolment) && may_answer(member, &status.node) {
                 saved.wait_for(
                     component,
                     &Machine::of(node, &names),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use groundswell_application::plan::ProcessChanges;
 use groundswell_application::plan::removal::Removal;
-use groundswell_explain::health::effects::Effects;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::directory::ReleaseDirectory;
@@ -38,19 +38,19 @@ impl<'a> Processes<'a> {
         Self { steps, returning: changes.added, ending: changes.ending }
     }
 
-    pub(super) fn add_effects(&self, effects: &mut Effects) {
+    pub(super) fn add_effects(&self, outline: &mut Outline) {
         let names: Vec<_> = self.steps.iter().map(|step| &step.component.name).collect();
         if !names.is_empty() {
-            effects
-                .lines
+            outline
+                .steps
                 .push(format!("its other processes follow: {}", truncated_list(&names, NAMES_SHOWN)));
         }
         for step in &self.steps {
-            step.add_downtime_of_process(effects);
+            step.add_downtime_of_process(outline);
         }
         if !self.ending.is_empty() {
             let names = truncated_list(&self.ending, NAMES_SHOWN);
-            effects.push_downtime(format!("it removes {names}, which that version does not have"));
+            outline.downtime.push(format!("it removes {names}, which that version does not have"));
         }
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn draft_ending(
     daemon: &Daemon,
     scratch: &Path,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { args, fleet, node, .. } = main.component;
+    let Component { request, fleet, node, .. } = main.component;
     let mut context = fleet.context.clone();
     if !fleet.has_local_bundle {
         // A fleet directory that happens to be here is not this fleet's.
@@ -75,7 +75,7 @@ pub(super) fn draft_ending(
         lane: Some(Lane::High),
         out: Some(scratch.join(format!("{process}.release"))),
         encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
-        secrets_key: args.secrets_key.clone(),
+        secrets_key: request.secrets_key.clone(),
         ..Draft::new(process.clone(), String::new(), scratch.join(format!("{process}.tree")))
     };
     Ok(prepare(&removal, build)?.build(Some(daemon), &context)?.output.release)

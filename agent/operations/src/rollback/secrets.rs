@@ -25,7 +25,7 @@ use groundswell_settings::secrets::{carry_over, have_same_values, hidden_names, 
 
 use super::component::Component;
 use super::step::Step;
-use super::{RollbackArgs, UNSIGNED};
+use super::{Rollback, UNSIGNED};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{Holders, ReleasedFiles, digest_of};
 use crate::catalog::{definition_of, title_of};
@@ -43,7 +43,7 @@ pub(super) fn keep_newest(
     scratch: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { args, fleet, .. } = step.component;
+    let Component { request, fleet, .. } = step.component;
     let target = &step.target;
     let manifest = plain.manifest();
     let Some(definition) = settings_of(target) else { return Ok(plain) };
@@ -53,7 +53,7 @@ pub(super) fn keep_newest(
         .iter()
         .filter(|release| settings_of(release).is_some() && release.manifest.tree != manifest.tree)
         .collect();
-    if args.old_secrets {
+    if request.old_secrets {
         warn_of_old_secrets(step, &newer, warnings);
         return Ok(plain);
     }
@@ -85,7 +85,7 @@ pub(super) fn keep_newest(
         };
     }
     // Values that go back with their service are no reason to refuse that.
-    let is_named = manifest.component == args.component;
+    let is_named = manifest.component == request.component;
     if is_named && folder == newer_folders[0] && text == newest.manifest.definition {
         refuse_unchanged(step, newest, &rotated)?;
     }
@@ -124,7 +124,7 @@ pub(super) fn refuse_unchanged(
     newest: &PastRelease,
     rotated: &[String],
 ) -> Result<(), Problem> {
-    if step.component.args.force {
+    if step.component.request.force {
         return Ok(());
     }
     let title = title_of(&newest.manifest);
@@ -214,7 +214,7 @@ fn encrypt_tree(
 
 /// Reads released settings from the machines.
 pub(super) struct Reader<'a> {
-    args: &'a RollbackArgs,
+    request: &'a Rollback,
     holders: Holders<'a>,
     context: &'a Context,
     /// The operators' key, once an encrypted release has needed it.
@@ -223,14 +223,14 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(step: &'a Step<'_>, present: &Predecessors<'a>) -> Self {
-        let Component { args, fleet, .. } = step.component;
-        Self { args, holders: present.holders, context: &fleet.context, source: None }
+        let Component { request, fleet, .. } = step.component;
+        Self { request, holders: present.holders, context: &fleet.context, source: None }
     }
 
     pub(super) fn read(&mut self, release: &PastRelease) -> Result<Folder, Problem> {
         let title = title_of(&release.manifest);
         let missing = || {
-            if self.args.old_secrets {
+            if self.request.old_secrets {
                 let why = format!("no machine that answers has the files of {title}");
                 return Problem::not_found(UNSIGNED, why, "start one that has them");
             }
@@ -247,7 +247,7 @@ impl<'a> Reader<'a> {
         let keys = files.read(KEYS_FILE).ok_or_else(missing)?;
         let envelope = Envelope::parse(&keys).ok_or_else(missing)?;
         if self.source.is_none() {
-            self.source = self.args.secrets_key.existing(self.context)?;
+            self.source = self.request.secrets_key.existing(self.context)?;
         }
         let Some(source) = &self.source else {
             let why = format!("{title} is encrypted, and keeping the newest secrets needs its key");

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use groundswell_api::reports::Downtime;
 use groundswell_application::migration;
 use groundswell_application::plan::rollback;
-use groundswell_explain::health::effects::{Effects, of_switch};
+use groundswell_explain::health::effects::of_switch;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::placement::Placement;
@@ -17,14 +18,11 @@ use groundswell_release::audiences;
 use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
-use groundswell_release::review::{Review, review};
-use groundswell_release::rollback::{PastRelease, Rollback, installed};
-use groundswell_terminal::prompt::print_note;
-use groundswell_units::clock;
-use groundswell_units::clock::unix_seconds;
+use groundswell_release::review::Review;
+use groundswell_release::rollback::{self as manifests, PastRelease, installed};
 
 use super::component::Component;
-use super::{Fleet, RollbackArgs, UNSIGNED};
+use super::{Fleet, Rollback, UNSIGNED};
 use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
 use crate::daemon::Daemon;
 use crate::datasets::Traces;
@@ -33,7 +31,8 @@ use crate::replicas::homes::{Home, holders, is_drained, leader_of, only};
 use crate::replicas::location::Search;
 use crate::replicas::members::{FleetAccess, Wanted};
 
-const EXPIRES_DAYS: u32 = 30;
+const EXPIRES_DAYS: u64 = 30;
+const DAY_S: u64 = 86_400;
 
 /// A component, and the release that it goes back to.
 #[derive(Clone)]
@@ -53,17 +52,17 @@ impl fmt::Display for Step<'_> {
 impl<'a> Step<'a> {
     pub(super) fn new(
         planned: rollback::Step,
-        args: &'a RollbackArgs,
+        request: &'a Rollback,
         fleet: &'a Fleet,
     ) -> Result<Self, Problem> {
         let name = planned.component().clone();
         let history = rollback::History::of(&name, &fleet.model, &fleet.archive)?;
-        let component = Component { name, args, fleet, node: &fleet.status.node, history };
+        let component = Component { name, request, fleet, node: &fleet.status.node, history };
         Ok(Self { component, target: planned.target, audience: planned.audience })
     }
 
     /// Returns the release that the fleet runs or is on its way to, if that is the target already.
-    pub(super) fn already_there(&self) -> Option<&PastRelease> {
+    pub(super) fn already_there(&self) -> Option<&'a PastRelease> {
         self.component.history.already_at(&self.target, &self.audience)
     }
 
@@ -79,19 +78,19 @@ impl<'a> Step<'a> {
     pub(super) fn check_target(&self) -> Result<(), Problem> {
         let Self { component, target, .. } = self;
         let what = format!("cannot roll back to {self}");
-        if target.withdrawn && !component.args.trust_removed_keys {
+        if target.withdrawn && !component.request.trust_removed_keys {
             let why = "keys that signed it were removed since, and no policy lists it as completed";
             let todo =
                 format!("if you know that rollout {} is genuine, use --trust-removed-keys", target.rollout);
             return Err(Problem::refused(what, why, todo));
         }
-        if !component.seems_available(target) && !component.args.force {
+        if self.lacks_files() && !component.request.force {
             let why = "no machine seems to have its files: neither this one, nor those that were asked";
             let todo =
                 "use --force if another machine keeps more versions; otherwise build and publish it again";
             return Err(Problem::not_found(what, why, todo));
         }
-        if target.is_installed_agent() && self.is_installed_agent_too_old() && !component.args.force {
+        if target.is_installed_agent() && self.is_installed_agent_too_old() && !component.request.force {
             let oldest = AgentVersion::PREVIOUS;
             let why = format!(
                 "agent {oldest} came as a release, so the installed program is probably too old to read its data"
@@ -103,6 +102,10 @@ impl<'a> Step<'a> {
             return Err(Problem::refused(what, why, todo));
         }
         Ok(())
+    }
+
+    fn lacks_files(&self) -> bool {
+        self.component.fleet.without_files.contains(&self.component.name)
     }
 
     /// Whether the previous agent runs from a release. A current agent asks the installed program for its version before
@@ -118,13 +121,18 @@ impl<'a> Step<'a> {
     }
 
     /// Writes the unsigned release into `out`. The whole rollback has `step_count` steps.
-    pub(super) fn draft(&self, step_count: usize, out: &Path) -> Result<ReleaseDirectory, Problem> {
-        let Component { name, args, fleet, node, history } = &self.component;
+    pub(super) fn draft(
+        &self,
+        step_count: usize,
+        out: &Path,
+        warnings: &mut Vec<String>,
+    ) -> Result<ReleaseDirectory, Problem> {
+        let Component { name, request, fleet, node, history } = &self.component;
         let mut known_orders = orders_to_exceed(node, name, &self.audience);
         known_orders.extend(fleet.context.directory.exported(name)?);
-        let mut rollback = Rollback {
+        let mut rollback = manifests::Rollback {
             placement: None,
-            reason: &args.reason,
+            reason: &request.reason,
             bundle: &fleet.bundle,
             past: history.past,
             target: &self.target,
@@ -132,35 +140,34 @@ impl<'a> Step<'a> {
             leaving: &self.component.running(&self.audience),
             known_orders: &known_orders,
             for_bundle: step_count > 1,
-            waves: args.waves,
-            expires: clock::in_days(EXPIRES_DAYS),
+            waves: request.waves,
+            // In whole days, so that the same rollback has the same id in a dry run and when it is signed.
+            expires: (fleet.now / DAY_S + EXPIRES_DAYS) * DAY_S,
         };
 
         let left_out = node.too_old_for(rollback.needs_agent());
-        rollback.placement = self.place_replicas(&left_out)?;
-        Ok(rollback.write(&left_out, out)?)
+        rollback.placement = self.place_replicas(&left_out, warnings)?;
+        rollback.write(&left_out, out)
     }
 
-    fn place_replicas(&self, left_out: &[NodeId]) -> Result<Option<Placement>, Problem> {
+    fn place_replicas(
+        &self,
+        left_out: &[NodeId],
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Placement>, Problem> {
         let fleet = self.component.fleet;
         let definition = definition_of(&self.target.manifest);
         let daemon = fleet.context.daemon()?;
-        let mut warnings = Vec::new();
         let wanted = Wanted {
             component: &self.component.name,
             audience: &self.audience,
             definition: definition.as_ref(),
             census: fleet.bundle.census().map(Arc::as_ref),
             left_out,
-            home: self.home(definition.as_ref(), &daemon, &mut warnings)?,
+            home: self.home(definition.as_ref(), &daemon, warnings)?,
         };
         let access = FleetAccess { daemon: Some(&daemon), status: None };
-        let placement = replicas::members::choose(&wanted, access, &mut warnings, &fleet.context)?;
-        warnings.dedup();
-        for warning in warnings {
-            print_note(&format!("warning: {warning}"));
-        }
-        Ok(placement)
+        replicas::members::choose(&wanted, access, warnings, &fleet.context)
     }
 
     /// A removal ends a binding, so the way back from one must find the machine again.
@@ -201,26 +208,21 @@ impl<'a> Step<'a> {
                 UNSIGNED,
                 why,
                 "deploy it again, to a label that only that machine has",
-            )
-            .into());
+            ));
         };
         if is_drained(node, machine) {
             let why = format!("{name} belongs with the data on a machine that is drained");
             let todo = format!("run `swell fleet drain {} --lift`, and try again", machine.short());
-            return Err(Problem::refused(UNSIGNED, why, todo).into());
+            return Err(Problem::refused(UNSIGNED, why, todo));
         }
         Ok(Home::Machine(machine))
     }
 
-    /// Reviews this step's release, with the warnings that only a rollback has.
-    pub(super) fn review(&self, release: &ReleaseDirectory) -> Result<Review, Problem> {
-        let Component { fleet, .. } = &self.component;
-        let mut review = review(release, &fleet.bundle, unix_seconds())?;
-        let cautions = self.cautions(&review);
-        review.warnings.extend(cautions.into_iter().map(str::to_owned));
-
+    /// Returns the warnings about this step's release that only a rollback has.
+    pub(super) fn warnings(&self, review: &Review) -> Vec<String> {
+        let mut warnings: Vec<String> = self.cautions(review).into_iter().map(str::to_owned).collect();
         for rollout in self.component.under_way(&self.audience) {
-            review.warnings.push(format!(
+            warnings.push(format!(
                 "it supersedes {}, whose rollout is under way; trials that have begun still finish, unless you run \
                  `swell rollout abort {}`",
                 rollout.version,
@@ -228,13 +230,13 @@ impl<'a> Step<'a> {
             ));
         }
         if let Some(leaving) = self.restoring() {
-            review.warnings.push(format!(
+            warnings.push(format!(
                 "{} restores state: each machine snapshots its current data and replaces it with what {} left; \
                  where that snapshot is gone, the rollback fails",
                 leaving.manifest.version, self.target.manifest.version
             ));
         }
-        Ok(review)
+        warnings
     }
 
     fn cautions(&self, review: &Review) -> Vec<&'static str> {
@@ -249,7 +251,7 @@ impl<'a> Step<'a> {
         if !target.completed {
             cautions.push("it is not known to have completed, so it follows its own plan");
         }
-        let wants_single_wave = target.completed && !component.args.waves && !target.manifest.reboots();
+        let wants_single_wave = target.completed && !component.request.waves && !target.manifest.reboots();
         if wants_single_wave && review.targets.len() > 1 {
             cautions.push("the policy's limits do not allow a single wave");
         }
@@ -258,30 +260,31 @@ impl<'a> Step<'a> {
             .present(audience)
             .iter()
             .any(|release| !release.manifest.select.is_same_as(audience));
-        if selects_others && component.args.audience.select().is_everybody() {
+        if selects_others && component.request.audience.is_everybody() {
             cautions.push("it selects other machines than the current release does");
         }
-        if !component.seems_available(target) {
+        if self.lacks_files() {
             cautions.push("no machine seems to have its files: if none does, nothing switches");
         }
         cautions
     }
 
-    /// Adds how fast it goes, and what clients notice.
-    pub(super) fn add_effects(&self, review: &Review, effects: &mut Effects) {
+    /// Adds how fast it goes, and what clients notice. Unless it `is_alone`, its downtime is named after it.
+    pub(super) fn add_effects(&self, review: &Review, is_alone: bool, outline: &mut Outline) {
         let name = &self.component.name;
         let version = &self.target.manifest.version;
         let machines = audiences::describe(&audiences::as_named(self.component.node, &self.audience));
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
-        effects.lines.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
+        outline.steps.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
         if self.target.is_installed_agent() {
             let line =
                 "each machine runs its installed program again, unless that cannot read the agent's data";
-            effects.lines.push(line.to_owned());
+            outline.steps.push(line.to_owned());
             return;
         }
-        add_downtime(&self.target.manifest, effects);
-        effects.lines.extend(self.describe_migration());
+        let label = if is_alone { "downtime".to_owned() } else { format!("downtime of {name}") };
+        add_downtime(&self.target.manifest, &label, outline);
+        outline.steps.extend(self.describe_migration());
     }
 
     /// Says where the data from before the present release's migration is, if that has one.
@@ -312,40 +315,40 @@ impl<'a> Step<'a> {
     }
 
     /// Adds what the clients of a further process notice, if it has any.
-    pub(super) fn add_downtime_of_process(&self, effects: &mut Effects) {
+    pub(super) fn add_downtime_of_process(&self, outline: &mut Outline) {
         let definition = definition_of(&self.target.manifest).unwrap_or_default();
         if !definition.ports.is_empty()
             && let Some(downtime) = Downtime::of(&definition)
             && downtime != Downtime::None
         {
-            effects.push_downtime(format!("downtime of {}: {}", self.component.name, of_switch(downtime)));
+            outline.downtime.push(format!("downtime of {}: {}", self.component.name, of_switch(downtime)));
         }
     }
 }
 
-fn add_downtime(manifest: &Manifest, effects: &mut Effects) {
+fn add_downtime(manifest: &Manifest, label: &str, outline: &mut Outline) {
     if manifest.reboots() {
-        effects.push_downtime("downtime: each machine reboots".to_owned());
+        outline.downtime.push(format!("{label}: each machine reboots"));
         return;
     }
     let Some(definition) = definition_of(manifest) else {
-        effects.lines.push("whether there is downtime depends on each machine's agent.toml".to_owned());
+        outline.steps.push("whether there is downtime depends on each machine's agent.toml".to_owned());
         return;
     };
     match Downtime::of(&definition) {
         Some(Downtime::None) if definition.overlaps_only_if_it_fits() => {
-            effects
-                .lines
+            outline
+                .steps
                 .push(format!("where two versions do not fit, {}", of_switch(Downtime::ConnectionsWait)));
         }
-        Some(Downtime::None) => effects.lines.push(format!("on each machine, {}", of_switch(Downtime::None))),
+        Some(Downtime::None) => outline.steps.push(format!("on each machine, {}", of_switch(Downtime::None))),
         Some(downtime) => {
-            effects.push_downtime(format!("downtime: on each machine, {}", of_switch(downtime)));
+            outline.downtime.push(format!("{label}: on each machine, {}", of_switch(downtime)));
         }
         None if !definition.processes.is_empty() => {}
         None => {
             let line = "the services that read its files reload or restart, as their definitions say";
-            effects.lines.push(line.to_owned());
+            outline.steps.push(line.to_owned());
         }
     }
 }

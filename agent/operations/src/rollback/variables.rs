@@ -39,7 +39,7 @@ pub(super) fn revise(
     scratch: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { args, fleet, .. } = step.component;
+    let Component { request, fleet, .. } = step.component;
     let manifest = unchanged.manifest();
     let role = Role::of(&manifest.component, manifest.kind, None);
     let (Role::VariablesOf(application), Some(definition)) = (role, settings_of(&step.target)) else {
@@ -56,7 +56,7 @@ pub(super) fn revise(
     let mut folder = old.clone();
     // The secrets in `folder` are sealed for the readers of this release.
     let mut source = &step.target;
-    if args.old_secrets {
+    if request.old_secrets {
         warn_of_old_secrets(step, &newer, warnings);
     } else {
         let newer_folders =
@@ -114,7 +114,7 @@ fn refuse_removed(target: &Folder, newer: &[Folder], step: &Step<'_>) -> Result<
 
 /// Returns the variables in `folder`, whose plain values are those of the step's target.
 fn open_values(folder: &Folder, step: &Step<'_>, agent: Agent<'_>) -> Result<Variables, Problem> {
-    let Component { args, fleet, .. } = step.component;
+    let Component { request, fleet, .. } = step.component;
     let target = &step.target.manifest;
     let mut values = from_released(folder).map_err(|why| {
         Problem::refused(
@@ -123,7 +123,7 @@ fn open_values(folder: &Folder, step: &Step<'_>, agent: Agent<'_>) -> Result<Var
             "name another version",
         )
     })?;
-    let opener = Opener::new(agent, &fleet.bundle, &args.secrets_key, &fleet.context)?;
+    let opener = Opener::new(agent, &fleet.bundle, &request.secrets_key, &fleet.context)?;
     opener.open(&mut values, folder, &step.target);
     match first_closed(&values) {
         Some(name) => Err(opener.refusal(UNSIGNED, &format!("{name} of {step}"))),
@@ -140,7 +140,7 @@ fn seal_values(
     release: &Manifest,
     step: &Step<'_>,
 ) -> Result<(), Problem> {
-    let Component { args, fleet, .. } = step.component;
+    let Component { request, fleet, .. } = step.component;
     let census = fleet.bundle.census();
     let census = census
         .ok_or_else(|| Problem::not_found(UNSIGNED, "no machine is known", "run `swell fleet sync`"))?;
@@ -156,7 +156,7 @@ fn seal_values(
         awaits_deployment: false,
     };
 
-    let keeper = keeper(folder, old, &args.secrets_key, &fleet.context)?;
+    let keeper = keeper(folder, old, &request.secrets_key, &fleet.context)?;
     let envelopes = plain::envelopes(old);
     for (name, value) in values {
         if let Value::Plain(text) = value {

@@ -1,27 +1,29 @@
 //! Resolves the `ID` argument (component, version or id prefix) to a rollout.
 
-use clap::Args;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::RolloutRecord;
+use groundswell_explain::commands::ended_error;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{describe, distinction, meant_by_component};
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::truncated_list;
 
+use crate::context::Context;
 use crate::daemon::Daemon;
 
 /// How many candidates an error names.
 const CANDIDATES_SHOWN: usize = 6;
 
-/// Selects a rollout.
-#[derive(Args, Debug)]
+/// Selects a rollout by its component, its version or a prefix of its id. The default selects the newest.
+#[derive(Clone, Debug, Default)]
 pub struct RolloutSelector {
-    /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
-    /// in progress; commands that sign never guess among components or audiences]
-    #[arg(value_name = "ID")]
     id: Option<String>,
+}
+
+/// Fetches the agent's history of rollouts, newest first.
+pub fn records(context: &Context) -> Result<Vec<RolloutRecord>, Problem> {
+    context.daemon()?.request(async |client| client.rollouts().await)
 }
 
 /// A rollout that the node still tracks, or its record in the agent's history.
@@ -55,13 +57,13 @@ impl RolloutMatch<'_> {
 }
 
 /// Returns a sort key across components, newest last. A live rollout without a start time counts as newest.
-pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u64) -> (u64, u64) {
+pub fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u64) -> (u64, u64) {
     (began_unix_ms.unwrap_or(if is_live { u64::MAX } else { 0 }), sequence)
 }
 
 impl RolloutSelector {
     /// Returns the agent's status, with the votes of the rollout that is meant.
-    pub(super) fn status_with_votes(&self, daemon: &Daemon) -> Result<AgentStatus, Problem> {
+    pub fn status_with_votes(&self, daemon: &Daemon) -> Result<AgentStatus, Problem> {
         let mut agent = daemon.status()?;
         if let Ok(RolloutMatch::Tracked(meant)) = self.find(&agent.node, || Ok(Vec::new())) {
             let id = meant.rollout;
@@ -122,14 +124,6 @@ impl RolloutSelector {
             RolloutMatch::Past(record) => Err(ended_error(&record.component, &record.version)),
         }
     }
-}
-
-pub(super) fn ended_error(component: &ComponentName, version: &str) -> Problem {
-    Problem::refused(
-        format!("cannot change {component} {version}"),
-        "the rollout has finished",
-        "see how with `swell rollout explain`; further changes need a new release",
-    )
 }
 
 fn no_rollouts_error() -> Problem {

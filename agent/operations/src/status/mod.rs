@@ -1,7 +1,5 @@
 //! Gathers what `swell status` shows.
 
-pub mod rollouts;
-
 use groundswell_api::messages::{AgentStatus, WrittenView};
 use groundswell_api::network::NoticeKind;
 use groundswell_api::rollouts::RolloutRecord;
@@ -17,8 +15,6 @@ use groundswell_release::problem::Problem;
 use crate::context::Context;
 use crate::last_lines::{LineReader, ready_keys};
 use crate::losses;
-
-pub use self::rollouts::rollout_line;
 
 /// What one agent knows of the fleet.
 pub struct Facts {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use groundswell_explain::Wording;
 use groundswell_explain::describe::gates::{PIN_ENDS_SOON_S, pins_in_force, pins_of, urgency};
+use groundswell_operations::context::Context;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -13,8 +14,6 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
-
-use crate::context::Context;
 
 const RELEASES_SHOWN: usize = 3;
 
@@ -41,7 +40,7 @@ struct PinReport<'a> {
     blocks: Vec<RolloutId>,
 }
 
-pub fn run(args: &PinsArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(args: &PinsArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let status = context.daemon()?.live_status()?.node;
     let mut pins = pins_in_force(&status);
     if args.all {
@@ -61,7 +60,7 @@ pub fn run(args: &PinsArgs, context: &Context) -> Result<CommandOutput, Problem>
 
     let soon = wording.now + PIN_ENDS_SOON_S;
     let ending_soon = pins.iter().filter(|entry| entry.in_force && entry.pin.until < soon).count();
-    Ok(CommandOutput::new(render(&rows, ending_soon, context.screen), &PinsReport { pins: reports }))
+    Ok(CommandOutput::new(render(&rows, ending_soon, screen), &PinsReport { pins: reports }))
 }
 
 /// Returns the releases that each pin blocks, urgent ones first.

@@ -41,21 +41,21 @@ impl Period {
     }
 }
 
-fn parse_kind(text: &str) -> Result<Kind, String> {
+fn parse_kind(text: &str) -> Result<Kind, &'static str> {
     match serde_json::from_value(text.trim().to_lowercase().into()) {
-        Ok(Kind::Other) | Err(_) => Err("`swell history --json` shows each entry's kind".to_owned()),
+        Ok(Kind::Other) | Err(_) => Err("`swell history --json` shows each entry's kind"),
         Ok(kind) => Ok(kind),
     }
 }
 
-fn parse_period(text: &str) -> Result<Period, String> {
+fn parse_period(text: &str) -> Result<Period, &'static str> {
     let text = text.trim().trim_end_matches(" UTC").trim_end_matches(" ago");
     if let Some(period) = parse_calendar_period(text) {
         return Ok(period);
     }
     match parse_moment(text).or_else(|| parse_time_ago(text)) {
         Some(unix_s) => Ok(Period::second(unix_s)),
-        None => Err("write it like 2027, 2027-01, 2027-01-31, '2027-01-31 14:00' or 30d".to_owned()),
+        None => Err("write it like 2027, 2027-01, 2027-01-31, '2027-01-31 14:00' or 30d"),
     }
 }
 

@@ -6,6 +6,8 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain as explain;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::{explain_with, lacks_comparison, missing_lines};
+use groundswell_operations::context::Context;
+use groundswell_operations::rollout::find::{RolloutMatch, records};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
@@ -14,9 +16,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
-use super::find::{RolloutMatch, RolloutSelector};
-use super::past;
-use crate::context::Context;
+use super::{WhichArgs, past};
 
 /// Explains a rollout's state as this machine sees it
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ EXAMPLES:
   swell rollout explain web")]
 pub struct ExplainArgs {
     #[command(flatten)]
-    which: RolloutSelector,
+    which: WhichArgs,
 }
 
 #[derive(Serialize)]
@@ -54,8 +54,9 @@ struct PastExplainReport<'a> {
 }
 
 pub(super) fn run(args: &ExplainArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let agent = args.which.status_with_votes(&context.daemon()?)?;
-    Ok(match args.which.find(&agent.node, || past::records(context))? {
+    let which = args.which.selector();
+    let agent = which.status_with_votes(&context.daemon()?)?;
+    Ok(match which.find(&agent.node, || records(context))? {
         RolloutMatch::Tracked(rollout) => explain_tracked(rollout, &agent, context),
         RolloutMatch::Past(record) => explain_past(&record, context),
     })

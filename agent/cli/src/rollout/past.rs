@@ -1,4 +1,4 @@
-//! Fetches and formats the agent's history of retired rollouts.
+//! Formats the agent's history of retired rollouts.
 
 use std::fmt::Write;
 
@@ -6,23 +6,18 @@ use groundswell_api::rollouts::{RingApproval, RolloutRecord};
 use groundswell_explain::describe::{describe_ending, describe_signers};
 use groundswell_explain::past::{stoppers, times};
 use groundswell_explain::stops;
+use groundswell_operations::context::Context;
+use groundswell_operations::rollout::find::records;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::when;
 
 use super::votes;
-use crate::context::Context;
-
-/// Fetches the agent's history, newest first.
-pub(super) fn records(context: &Context) -> Result<Vec<RolloutRecord>, Problem> {
-    context.daemon()?.request(async |client| client.rollouts().await)
-}
 
 /// Returns the text of `swell rollout show` for a rollout of which only the record is left.
 pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> String {

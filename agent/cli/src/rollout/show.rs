@@ -11,6 +11,9 @@ use groundswell_explain::describe::{describe_signers, describe_stage, describe_s
 use groundswell_explain::past::stoppers;
 use groundswell_explain::stops;
 use groundswell_explain::{Wording, describe_error, lacks_comparison};
+use groundswell_operations::context::Context;
+use groundswell_operations::new_file::NewFile;
+use groundswell_operations::rollout::find::{RolloutMatch, records};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
@@ -18,12 +21,8 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, seconds};
 
-use super::find::{RolloutMatch, RolloutSelector};
-use super::{gates, past, picture, rules, votes};
-use crate::context::Context;
-use crate::new_file::NewFile;
-use crate::status::rollout_line;
-use crate::status::rollouts::outlook;
+use super::{WhichArgs, gates, past, picture, rules, votes};
+use crate::status::rollouts::{outlook, rollout_line};
 
 const PICTURE_MODE: u32 = 0o644;
 const NOT_DRAWN: &str = "cannot draw the rollout";
@@ -40,7 +39,7 @@ EXAMPLES:
   swell rollout show 3f2a91 --json")]
 pub struct ShowArgs {
     #[command(flatten)]
-    which: RolloutSelector,
+    which: WhichArgs,
     /// Also show its leader and its jurors
     #[arg(long)]
     all: bool,
@@ -52,17 +51,17 @@ pub struct ShowArgs {
     force: bool,
 }
 
-pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let screen = context.screen;
+pub(super) fn run(args: &ShowArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let prints_picture = args.svg.as_deref() == Some(Path::new("-"));
     if prints_picture && screen.json {
         let why = "--svg - and --json both write to standard output";
-        return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture").into());
+        return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture"));
     }
-    let status = args.which.status_with_votes(&context.daemon()?)?.node;
-    let rollout = match args.which.find(&status, || past::records(context))? {
+    let which = args.which.selector();
+    let status = which.status_with_votes(&context.daemon()?)?.node;
+    let rollout = match which.find(&status, || records(context))? {
         RolloutMatch::Tracked(rollout) => rollout,
-        RolloutMatch::Past(record) => return show_past(args, &record, context),
+        RolloutMatch::Past(record) => return show_past(args, &record, context, screen),
     };
 
     let wording = context.wording(&status);
@@ -80,12 +79,17 @@ pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, P
     Ok(CommandOutput::new(text, rollout).with_success(rollout.ending != Some(Ending::Stopped)))
 }
 
-fn show_past(args: &ShowArgs, record: &RolloutRecord, context: &Context) -> Result<CommandOutput, Problem> {
+fn show_past(
+    args: &ShowArgs,
+    record: &RolloutRecord,
+    context: &Context,
+    screen: Screen,
+) -> Result<CommandOutput, Problem> {
     if args.svg.is_some() {
         let why = "the fleet no longer tracks it, and the agent's history keeps no measurements over time";
-        return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg").into());
+        return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg"));
     }
-    let text = past::show(record, &context.names(), context.screen);
+    let text = past::show(record, &context.names(), screen);
     Ok(CommandOutput::new(text, record).with_success(record.ending != Some(Ending::Stopped)))
 }
 

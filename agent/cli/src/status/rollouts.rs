@@ -18,7 +18,7 @@ use groundswell_units::formatting::bar;
 const BAR_WIDTH: u32 = 20;
 
 /// Returns the words that follow a rollout's hold: when it ends, or the ring that it is about.
-pub fn outlook(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+pub(crate) fn outlook(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     if let Some(ring) = next_unapproved(rollout)
         && rollout.hold == Hold::Approval
     {
@@ -29,7 +29,7 @@ pub fn outlook(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> S
 }
 
 /// Counts rollouts by their hold, the commonest first: `60 × waits for its window; 3 × paused by an operator`.
-pub fn by_hold<'a>(rollouts: impl Iterator<Item = &'a RolloutStatus>) -> String {
+pub(crate) fn by_hold<'a>(rollouts: impl Iterator<Item = &'a RolloutStatus>) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for rollout in rollouts {
         *counts.entry(describe_waiting(rollout)).or_default() += 1;
@@ -40,13 +40,13 @@ pub fn by_hold<'a>(rollouts: impl Iterator<Item = &'a RolloutStatus>) -> String 
 }
 
 /// Returns a rollout's marks, as in ` (critical, part 1 of 2)`, or nothing.
-pub fn marks_suffix(rollout: &RolloutStatus) -> String {
+pub(crate) fn marks_suffix(rollout: &RolloutStatus) -> String {
     let marks = marks(rollout);
     if marks.is_empty() { String::new() } else { format!(" ({})", marks.join(", ")) }
 }
 
 /// Names the ring that a rollout is in or was stopped in, as in ` (staging)`, or returns nothing.
-pub fn ring_suffix(rollout: &RolloutStatus) -> String {
+pub(crate) fn ring_suffix(rollout: &RolloutStatus) -> String {
     if rollout.open == 0 || rollout.open > rollout.members {
         return String::new();
     }
@@ -54,7 +54,7 @@ pub fn ring_suffix(rollout: &RolloutStatus) -> String {
 }
 
 /// Sums a rollout up in one line, with a progress bar.
-pub fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
+pub(crate) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
     let open = machines_reached(rollout);
     let name = release_name(rollout);
     let state = match rollout.ending {

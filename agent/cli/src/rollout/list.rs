@@ -12,6 +12,8 @@ use groundswell_explain::describe::{
 use groundswell_explain::devices::machines_reached;
 use groundswell_explain::model::releases::{Accessories, routine_rollouts};
 use groundswell_explain::{Wording, stops};
+use groundswell_operations::context::Context;
+use groundswell_operations::rollout::find::{recency_key, records};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
@@ -22,9 +24,6 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, truncated_list, when};
 use serde::Serialize;
 
-use super::find::recency_key;
-use super::past;
-use crate::context::Context;
 use crate::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
 
 /// How many rows are shown without `--all`. Live rollouts are always shown.
@@ -66,16 +65,16 @@ struct RolloutRow {
     is_live: bool,
 }
 
-pub(super) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(super) fn run(args: &ListArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let status = context.daemon()?.status_with_votes(|_| true)?.node;
-    let history = past::records(context)?;
+    let history = records(context)?;
     let mut rows = rows(&status, &history);
     let hidden = if args.all { 0 } else { remove_routine(&mut rows, &status, &history) };
     let most = if args.all { usize::MAX } else { SHOWN };
-    let mut text = render(&rows, most, context.screen, unix_seconds());
+    let mut text = render(&rows, most, screen, unix_seconds());
     if hidden > 0 {
         let hint = format!("and {hidden} of variables and certificates: --all shows them");
-        let _ = writeln!(text, "{}", context.screen.faint(&hint));
+        let _ = writeln!(text, "{}", screen.faint(&hint));
     }
     text += &summary(&status);
     let history = &history[..history.len().min(most)];
