@@ -3,9 +3,11 @@
 mod access;
 mod component;
 mod control_bridge;
+mod doctor;
 mod fleet;
 mod following;
 mod history;
+mod identity;
 mod incident;
 mod operate;
 pub mod options;
@@ -28,11 +30,11 @@ pub enum Verb {
     Deploy(Box<groundswell_operations::deploy::DeployArgs>),
     #[command(subcommand)]
     Fleet(fleet::FleetVerb),
-    Identity(groundswell_operations::identity::IdentityArgs),
+    Identity(identity::IdentityArgs),
     #[command(subcommand)]
     Release(release::ReleaseVerb),
     Status(status::StatusArgs),
-    Doctor(groundswell_operations::doctor::DoctorArgs),
+    Doctor(doctor::DoctorArgs),
     #[command(subcommand)]
     Component(component::ComponentVerb),
     #[command(subcommand)]
@@ -84,13 +86,13 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Secret(verb) => groundswell_operations::settings::secret::run(verb, context)?,
         Verb::Flag(verb) => groundswell_operations::settings::flag::run(verb, context)?,
         Verb::Env(verb) => return groundswell_operations::deploy::variables::run(&verb, context),
-        Verb::Identity(args) => groundswell_operations::identity::run(&args, context)?,
+        Verb::Identity(args) => identity::run(&args, context, screen)?,
         Verb::Busy(args) => groundswell_operations::busy::run(&args, context)?,
         Verb::Reload(_) => groundswell_operations::reload::run(context)?,
         Verb::Maintenance(verb) => groundswell_operations::maintenance::run(verb, context)?,
         Verb::Release(verb) => release::run(verb, context, screen)?,
         Verb::Status(args) => status::run(&args, context, screen)?,
-        Verb::Doctor(args) => groundswell_operations::doctor::run(&args, context)?,
+        Verb::Doctor(args) => doctor::run(&args, context, screen)?,
         Verb::Rollout(verb) => rollout::run(verb, context, screen)?,
         Verb::Rollback(args) => rollback::run(args, context, screen)?,
         Verb::Pin(args) => pin::pin(args, context, screen)?,

@@ -99,7 +99,6 @@ pub mod doctor;
 pub mod fleet;
 pub mod following;
 pub mod history;
-pub mod identity;
 pub mod incident;
 pub mod incomplete;
 pub mod ingress;

@@ -30,6 +30,7 @@ use crate::risks::Risk;
 pub const NAMED_MAX: usize = 32;
 
 /// One thing that a policy undoes, and how to get it back afterwards.
+#[derive(Clone)]
 pub struct Loss {
     pub what: String,
     pub remedy: String,
@@ -42,7 +43,7 @@ impl fmt::Display for Loss {
 }
 
 /// All that an agent would lose to the newest policy of a bundle.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Losses {
     policy: u32,
     /// The new operator keys can sign these again.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all};
+use groundswell_config::addresses::{PeerId, node_of};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_protocol::trust::manifest::Select;
@@ -11,8 +12,6 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::{count, truncated_list};
-
-use crate::identity::parse_node;
 
 /// The fewest digits that count as the prefix of an id. Shorter ones could be names, like `db1`.
 const PREFIX_MIN: usize = 6;
@@ -96,6 +95,14 @@ pub fn members_of(status: &Status) -> Vec<NodeId> {
     status.members.iter().map(|member| member.enrolment.node).collect()
 }
 
+/// Parses a node id given as 64 hexadecimal digits or as a libp2p peer id.
+fn parse_node(text: &str) -> Option<NodeId> {
+    if let Ok(node) = text.parse() {
+        return Some(node);
+    }
+    node_of(&text.parse::<PeerId>().ok()?)
+}
+
 /// Finds the machine that `text` means: a name, an id or the prefix of one. `kind` is what errors call a candidate,
 /// such as "member".
 pub fn find(
@@ -105,8 +112,8 @@ pub fn find(
 ) -> Result<Machine, Problem> {
     let candidates: Vec<Machine> = candidates.into_iter().collect();
     let matches: Vec<&Machine> = match parse_node(text.trim()) {
-        Ok(node) => candidates.iter().filter(|machine| machine.node == node).collect(),
-        Err(_) => candidates.iter().filter(|machine| machine.has_name_or_id_prefix(text.trim())).collect(),
+        Some(node) => candidates.iter().filter(|machine| machine.node == node).collect(),
+        None => candidates.iter().filter(|machine| machine.has_name_or_id_prefix(text.trim())).collect(),
     };
 
     match matches[..] {
@@ -142,7 +149,7 @@ pub fn find_nodes(
 }
 
 pub fn find_node(text: &str, bundle: &FleetBundle, directory: &FleetDirectory) -> Result<NodeId, Problem> {
-    if let Ok(node) = parse_node(text) {
+    if let Some(node) = parse_node(text) {
         return Ok(node);
     }
 
@@ -169,9 +176,21 @@ pub fn describe_members(nodes: &[NodeId], names: &Admitted) -> String {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_config::addresses::peer_of;
+    use groundswell_protocol::identity::KeyPair;
     use groundswell_release::sample;
 
     use super::*;
+
+    #[test]
+    fn node_id_and_peer_id_parse_to_the_same_node() {
+        let node = KeyPair::from_seed(&[3; 32]).public();
+        assert_eq!(parse_node(&node.to_string()), Some(node));
+        assert_eq!(parse_node(&peer_of(node).to_string()), Some(node));
+        for text in ["", "12D3", "xyz", &node.to_string()[1..]] {
+            assert_eq!(parse_node(text), None, "{text:?}");
+        }
+    }
 
     #[test]
     fn silence_rules_a_member_out_only_where_all_are_heard() {

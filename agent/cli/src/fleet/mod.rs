@@ -1,13 +1,24 @@
 //! `swell fleet`: manages membership, keys and the signing policy.
 
+mod admit;
+mod agent;
+mod arguments;
+mod confine;
+mod init;
+mod key;
+mod lines;
+mod membership;
+mod passphrase;
+mod questions;
+mod rotate;
+mod show;
+mod sync;
+mod token;
+
 use std::process::ExitCode;
 
 use clap::Subcommand;
 use groundswell_operations::context::Context;
-use groundswell_operations::fleet::environments::confine;
-use groundswell_operations::fleet::{
-    admit, agent, enrol, init, key, passphrase, retire, rotate, show, sync, token,
-};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::Screen;
 
@@ -18,8 +29,8 @@ pub enum FleetVerb {
     Token(token::TokenArgs),
     Admit(admit::AdmitArgs),
     Agent(agent::AgentArgs),
-    Enrol(enrol::EnrolArgs),
-    Retire(retire::RetireArgs),
+    Enrol(membership::EnrolArgs),
+    Retire(membership::RetireArgs),
     Confine(confine::ConfineArgs),
     Drain(groundswell_operations::replicas::drain::DrainArgs),
     Rebalance(groundswell_operations::replicas::rebalance::RebalanceArgs),
@@ -41,24 +52,24 @@ pub(crate) fn run(verb: FleetVerb, context: &Context, screen: Screen) -> Result<
     let output = match verb {
         FleetVerb::Upgrade(args) => return groundswell_operations::deploy::upgrade::upgrade(&args, context),
         FleetVerb::Reboot(args) => return groundswell_operations::deploy::upgrade::reboot(&args, context),
-        FleetVerb::Init(args) => init::run(&args, context),
-        FleetVerb::Token(args) => token::run(&args, context),
-        FleetVerb::Admit(args) => admit::run(&args, context),
+        FleetVerb::Init(args) => init::run(args, context, screen),
+        FleetVerb::Token(args) => token::run(&args, context, screen),
+        FleetVerb::Admit(args) => admit::run(&args, context, screen),
         FleetVerb::Replace(args) => groundswell_operations::fleet::recovery::replace::run(&args, context),
         FleetVerb::Backup(args) => groundswell_operations::fleet::recovery::backup::run(&args, context),
         FleetVerb::Restore(args) => groundswell_operations::fleet::recovery::restore::run(&args, context),
         #[cfg(target_os = "linux")]
         FleetVerb::Drill(args) => groundswell_operations::fleet::recovery::drill::run(&args, context),
         FleetVerb::Agent(args) => agent::run(&args, context),
-        FleetVerb::Enrol(args) => enrol::run(&args, context),
-        FleetVerb::Retire(args) => retire::run(&args, context),
-        FleetVerb::Confine(args) => confine::run(&args, context),
+        FleetVerb::Enrol(args) => membership::enrol(args, context, screen),
+        FleetVerb::Retire(args) => membership::retire(args, context, screen),
+        FleetVerb::Confine(args) => confine::run(args, context, screen),
         FleetVerb::Drain(args) => groundswell_operations::replicas::drain::run(&args, context),
         FleetVerb::Rebalance(args) => groundswell_operations::replicas::rebalance::run(&args, context),
-        FleetVerb::Rotate(args) => rotate::run(&args, context),
-        FleetVerb::Show(_) => show::run(context),
-        FleetVerb::Sync(args) => sync::run(&args, context),
-        FleetVerb::Key(args) => key::run(&args, context),
+        FleetVerb::Rotate(args) => rotate::run(args, context, screen),
+        FleetVerb::Show(_) => show::run(context, screen),
+        FleetVerb::Sync(args) => sync::run(&args, context, screen),
+        FleetVerb::Key(args) => key::run(&args, context, screen),
         FleetVerb::Passphrase(args) => passphrase::run(&args, context),
     };
     screen.print(&output?)

@@ -16,100 +16,142 @@ use groundswell_release::problem::Problem;
 use groundswell_settings::variables;
 use groundswell_units::formatting::truncated_join;
 
-use crate::catalog::{Agent, model};
+use super::environments::Survey;
+use super::member_list::Changes;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::losses::{NAMED_MAX, bound_to, leaving_members};
 use crate::members::may_answer;
 use crate::risks::Risk;
 
+/// What the machines that leave would take with them.
+#[derive(Default)]
+pub(super) struct Departures {
+    holdings: Vec<String>,
+    remedies: Vec<String>,
+    /// Whether the operator gives that up.
+    is_accepted: bool,
+    /// Whether the fleet directory has this member list already.
+    is_saved: bool,
+}
+
 /// Fails if the bundle would retire a machine that has current data, unless the operator gives that up.
 pub fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<(), Problem> {
-    if context.accepts(Risk::LostData) {
-        return Ok(());
-    }
     let status = daemon.status()?.node;
-    let mut leaving = leaving_members(&status, bundle);
-    // `swell fleet replace` has brought their data to a member, and was cut off before the agent learned of it.
-    let names = context.names();
-    let staying = bundle.census().map(|census| census.member_ids().nodes).unwrap_or_default();
-    let replaced: BTreeSet<NodeId> = staying.iter().flat_map(|node| names.with_predecessors(*node)).collect();
-    leaving.retain(|member| !replaced.contains(&member.enrolment.node));
-    if leaving.is_empty() {
+    if context.accepts(Risk::LostData) || leaving_members(&status, bundle).is_empty() {
         return Ok(());
     }
+    let survey = Survey::of(daemon, status, context)?;
+    Departures::gather(daemon, &survey, bundle, &Changes::default(), context).check()?;
+    Ok(())
+}
 
-    let fleet = model::read(Agent { daemon, node: &status })?;
-    let reachable = leaving.iter().filter(|member| may_answer(member, &status));
-    let reachable: Vec<NodeId> = reachable.map(|member| member.enrolment.node).collect();
-    let replies = daemon.ask_each(&reachable, &request::State);
+impl Departures {
+    /// Asks the agent's members that the bundle lacks once it has these changes.
+    pub(super) fn gather(
+        daemon: &Daemon,
+        survey: &Survey,
+        bundle: &FleetBundle,
+        changes: &Changes,
+        context: &Context,
+    ) -> Self {
+        let Survey { node: status, model: fleet, wording } = survey;
+        let is_accepted = context.accepts(Risk::LostData);
+        let mut staying = member_ids(bundle);
+        staying.retain(|node| !changes.leaving.contains(node));
+        staying.extend(changes.coming.iter().map(|machine| machine.node));
 
-    let wording = context.wording(&status);
-    let mut holdings = Vec::new();
-    let mut remedies = Vec::new();
-    for member in leaving {
-        let node = member.enrolment.node;
-        let reply = replies.iter().find(|(asked, _)| *asked == node);
-        let views = reply.and_then(|(_, views)| views.as_ref().ok());
-        let reported = views.map(|views| views.iter().map(|view| view.component.clone()).collect());
-        let name = wording.names.argument(&node);
-        let own = audiences::as_named(&status, &environment(&member.enrolment.ring));
-        let to_other = format!("--from {name} --to MACHINE{}", audiences::options(&own));
-        for component in current_data(member, reported, &fleet, &status) {
-            holdings.push(format!("{name} has the data of {component}"));
-            remedies.push(if views.is_none() {
-                format!("`swell fleet replace {name}`")
-            } else if bound_to(&status, &node).contains(&component) {
-                format!("`swell component move {component} {to_other}`")
-            } else {
-                format!(
-                    "`swell snapshot export {component} FILE.tar --machine {name}` and then {}",
-                    Risk::LostData
-                )
-            });
+        // `swell fleet replace` may have brought a machine's data to a member, and been cut off before the agent learned of it.
+        let continued: BTreeSet<NodeId> =
+            staying.iter().flat_map(|node| wording.names.with_predecessors(*node)).collect();
+        let mut leaving = leaving_members(status, bundle);
+        leaving
+            .extend(status.members.iter().filter(|member| changes.leaving.contains(&member.enrolment.node)));
+        leaving.retain(|member| !continued.contains(&member.enrolment.node));
+        if leaving.is_empty() {
+            return Self::default();
         }
-        for component in last_variables(&member.enrolment, &fleet, &staying, &status) {
-            holdings.push(format!("no machine that stays has {component}"));
-            remedies.push(format!(
-                "`swell fleet admit` of another machine with the labels of {name}, while that is on"
-            ));
+
+        // Nobody waits for answers that could change nothing.
+        let reachable = leaving.iter().filter(|member| !is_accepted && may_answer(member, status));
+        let reachable: Vec<NodeId> = reachable.map(|member| member.enrolment.node).collect();
+        let replies = daemon.ask_each(&reachable, &request::State);
+
+        let mut holdings = Vec::new();
+        let mut remedies = Vec::new();
+        for member in leaving {
+            let node = member.enrolment.node;
+            let reply = replies.iter().find(|(asked, _)| *asked == node);
+            let views = reply.and_then(|(_, views)| views.as_ref().ok());
+            let reported = views.map(|views| views.iter().map(|view| view.component.clone()).collect());
+            let name = wording.names.argument(&node);
+            let own = audiences::as_named(status, &environment(&member.enrolment.ring));
+            let to_other = format!("--from {name} --to MACHINE{}", audiences::options(&own));
+            for component in current_data(member, reported, fleet, status) {
+                holdings.push(format!("{name} has the data of {component}"));
+                remedies.push(if views.is_none() {
+                    format!("`swell fleet replace {name}`")
+                } else if bound_to(status, &node).contains(&component) {
+                    format!("`swell component move {component} {to_other}`")
+                } else {
+                    format!(
+                        "`swell snapshot export {component} FILE.tar --machine {name}` and then {}",
+                        Risk::LostData
+                    )
+                });
+            }
+            for component in last_variables(&member.enrolment, fleet, &staying, status) {
+                holdings.push(format!("no machine that stays has {component}"));
+                remedies.push(format!(
+                    "`swell fleet admit` of another machine with the labels of {name}, while that is on"
+                ));
+            }
+            if views.is_none() {
+                continue;
+            }
+            for removal in kept_by_removals(&member.enrolment, fleet, daemon) {
+                let component = removal.component();
+                let options = audiences::options(removal.audience());
+                holdings.push(format!("{name} has the data that the removal of {component} has kept"));
+                remedies.push(format!(
+                    "`swell rollback {component}{options}` and `swell component move {component} {to_other}`"
+                ));
+            }
         }
-        if views.is_none() {
-            continue;
-        }
-        for removal in kept_by_removals(&member.enrolment, &fleet, daemon) {
-            let component = removal.component();
-            let options = audiences::options(removal.audience());
-            holdings.push(format!("{name} has the data that the removal of {component} has kept"));
-            remedies.push(format!(
-                "`swell rollback {component}{options}` and `swell component move {component} {to_other}`"
-            ));
-        }
+
+        remedies.dedup();
+        let is_saved = context.directory.read_bundle().is_ok_and(|saved| member_ids(&saved) == staying);
+        Self { holdings, remedies, is_accepted, is_saved }
     }
-    if holdings.is_empty() {
-        return Ok(());
-    }
 
-    remedies.dedup();
-    let mut todo = format!(
-        "keep it with {}; or give up what is on that machine with {}",
-        truncated_join(&remedies, ", ", NAMED_MAX),
-        Risk::LostData
-    );
-    if is_saved(bundle, context) {
-        todo += ". The fleet bundle on disk has this retirement already: `swell fleet enrol` with the machine's id and labels \
+    /// Fails if data would be lost without consent. Returns what the operator gives up.
+    pub(super) fn check(&self) -> Result<Vec<String>, Problem> {
+        let Self { holdings, remedies, .. } = self;
+        if holdings.is_empty() || self.is_accepted {
+            return Ok(holdings.clone());
+        }
+        let mut todo = format!(
+            "keep it with {}; or give up what is on that machine with {}",
+            truncated_join(remedies, ", ", NAMED_MAX),
+            Risk::LostData
+        );
+        if self.is_saved {
+            todo += ". The fleet bundle on disk has this retirement already: `swell fleet enrol` with the machine's id and labels \
                  undoes it";
+        }
+        let why = format!(
+            "{}, and a retired machine hands nothing over",
+            truncated_join(holdings, ", ", NAMED_MAX)
+        );
+        Err(Problem::refused("no machine was retired", why, todo))
     }
-    let why =
-        format!("{}, and a retired machine hands nothing over", truncated_join(&holdings, ", ", NAMED_MAX));
-    Err(Problem::refused("no machine was retired", why, todo))
 }
 
 /// Returns the variables of a machine that none of those `staying` has. They are stored nowhere else.
 fn last_variables<'a>(
     machine: &Enrolment,
     fleet: &'a Fleet,
-    staying: &[NodeId],
+    staying: &BTreeSet<NodeId>,
     status: &Status,
 ) -> Vec<&'a ComponentName> {
     let mut components = Vec::new();
@@ -147,9 +189,8 @@ fn kept_by_removals<'a>(machine: &Enrolment, fleet: &'a Fleet, daemon: &Daemon) 
     removals
 }
 
-fn is_saved(bundle: &FleetBundle, context: &Context) -> bool {
-    let members = |bundle: &FleetBundle| bundle.census().map(|census| census.member_ids().nodes);
-    context.directory.read_bundle().is_ok_and(|saved| members(&saved) == members(bundle))
+fn member_ids(bundle: &FleetBundle) -> BTreeSet<NodeId> {
+    bundle.census().iter().flat_map(|census| &census.members).map(|member| member.node).collect()
 }
 
 /// Returns the components whose current data is on a member. `reported` is what it says itself, if it answers.

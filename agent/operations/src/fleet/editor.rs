@@ -9,8 +9,7 @@ use groundswell_api::network::Waiting;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::census::exchange;
-use groundswell_release::fleet::{FleetDirectory, FleetLock};
+use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::joining::{BadToken, Request};
 use groundswell_release::keys::AnySigner;
@@ -18,12 +17,14 @@ use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
+use super::member_list::{self, Changes, NextList, members_of};
+use super::store::Store;
 use super::{departures, handover};
 use crate::context::{Context, other_fleet};
 use crate::daemon::Daemon;
 use crate::members::Machine;
 
-/// A locked fleet directory with its newest documents, and the agent that gets each change.
+/// A fleet directory with its newest documents, and the agent that gets each change.
 pub struct Editor {
     pub daemon: Daemon,
     /// The agent's status as it was at the start.
@@ -33,9 +34,7 @@ pub struct Editor {
     pub admitted: Admitted,
     /// Whether lost machines may know later censuses and releases.
     pub may_be_behind: bool,
-    directory: FleetDirectory,
-    /// The directory's lock. Only a change fails if that could not be had.
-    lock: Result<FleetLock, Problem>,
+    store: Store,
 }
 
 /// A machine that asks to be admitted.
@@ -51,6 +50,22 @@ impl Applicant {
     pub fn named(&self) -> Machine {
         Machine { node: self.request.machine.node, name: Some(self.request.machine.name.clone()) }
     }
+
+    /// Counts the machine against its token.
+    pub(super) fn use_token(&self, admitted: &mut Admitted) -> Result<(), Problem> {
+        if let Some(why) = self.problem.or(admitted.check(&self.request).err()) {
+            let todo = match why {
+                BadToken::UsedUp => format!(
+                    "nobody was admitted; its token is good for {} in all: admit fewer by name, or let the rest join with a new one from `swell fleet token`",
+                    count(self.request.invitation.machines, "machine")
+                ),
+                _ => "nobody was admitted; let it join with a new token from `swell fleet token`".to_owned(),
+            };
+            return Err(Problem::refused(format!("cannot admit {}", self.named()), why.to_string(), todo));
+        }
+        admitted.add(&self.request);
+        Ok(())
+    }
 }
 
 impl Editor {
@@ -62,8 +77,8 @@ impl Editor {
     }
 
     pub fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
-        let lock = directory.lock();
-        let mut bundle = directory.read_bundle()?;
+        let store = Store::read(&directory)?;
+        let mut bundle = store.bundle.clone();
         let status = daemon.status()?;
         if status.node.fleet != bundle.fleet() {
             return Err(other_fleet());
@@ -78,17 +93,21 @@ impl Editor {
             ));
         }
         if status.node.policy > 0 {
-            bundle = handover::newest(&daemon, bundle)?;
+            bundle = handover::newest(Some(&daemon), bundle)?;
         }
         Ok(Self {
             admitted: Admitted::read(&directory)?,
             daemon,
             status,
             bundle,
-            directory,
             may_be_behind: false,
-            lock,
+            store,
         })
+    }
+
+    /// Keeps other commands out of the directory until the editing ends. Fails if one has changed it since it was read.
+    pub fn lock(&mut self) -> Result<(), Problem> {
+        self.store.lock()
     }
 
     /// Ends the editing, which frees the directory's lock.
@@ -97,7 +116,7 @@ impl Editor {
     }
 
     pub fn members(&self) -> Vec<Enrolment> {
-        self.bundle.census().map(|census| census.enrolments()).unwrap_or_default()
+        members_of(&self.bundle)
     }
 
     pub fn is_member(&self, node: &NodeId) -> bool {
@@ -153,47 +172,26 @@ impl Editor {
 
     /// Counts the machine against its token. Nothing is written before [`Self::change`].
     pub fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
-        if let Some(why) = applicant.problem.or(self.admitted.check(&applicant.request).err()) {
-            let todo = match why {
-                BadToken::UsedUp => format!(
-                    "nobody was admitted; its token is good for {} in all: admit fewer by name, or let the rest join with a new one from `swell fleet token`",
-                    count(applicant.request.invitation.machines, "machine")
-                ),
-                _ => "nobody was admitted; let it join with a new token from `swell fleet token`".to_owned(),
-            };
-            return Err(Problem::refused(
-                format!("cannot admit {}", applicant.named()),
-                why.to_string(),
-                todo,
-            ));
-        }
-        self.admitted.add(&applicant.request);
-        Ok(())
+        applicant.use_token(&mut self.admitted)
     }
 
-    /// Signs the next census, writes it and hands it over. `coming` has the entries that are new or changed.
+    /// Plans the next census, and applies it. `coming` has the entries that are new or changed.
     pub fn change(
         &mut self,
         coming: &[Enrolment],
         leaving: &BTreeSet<NodeId>,
         keys: &[AnySigner],
     ) -> Result<(), Problem> {
-        if let Err(problem) = &self.lock {
-            return Err(problem.clone().into());
-        }
+        let changes = Changes { coming: coming.to_vec(), leaving: leaving.clone(), needs_agent: None };
+        self.apply(&member_list::plan(&self.bundle, &self.admitted, &changes)?, keys)
+    }
 
-        let mut members = self.members();
-        members.retain(|member| !leaving.contains(&member.node));
-        members.extend_from_slice(coming);
-        for member in &mut members {
-            self.admitted.fill_in_name(member);
-        }
-
+    /// Signs the next census, writes it and hands it over.
+    pub fn apply(&mut self, next: &NextList, keys: &[AnySigner]) -> Result<(), Problem> {
+        self.lock()?;
         let may_be_behind = std::mem::take(&mut self.may_be_behind);
-        exchange(&mut self.bundle, &members, leaving, may_be_behind, keys)?;
-        self.bundle.write(&self.directory.bundle_path())?;
-        self.admitted.write(&self.directory)?;
-        self.hand_over()
+        self.bundle = next.sign(&self.bundle, may_be_behind, keys)?;
+        self.store.commit(&self.bundle, &self.admitted, Some(&self.daemon))
     }
 
     pub fn hand_over(&self) -> Result<(), Problem> {

@@ -1,6 +1,8 @@
-//! `--needs-agent`: raises the minimum agent version of a policy or census.
+//! Raises the minimum agent version of a policy or census.
 
-use clap::Args;
+use std::collections::BTreeSet;
+
+use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
@@ -9,44 +11,55 @@ use groundswell_release::census::present_min_agent;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 
-use super::handover::Handover;
 use super::own_voters;
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::members::describe_members;
-use crate::options::parse_agent;
 
 /// The minimum agent version for the fleet's documents.
-#[derive(Args, Clone, Copy, Debug)]
-pub(super) struct MinAgentArgs {
-    /// Require at least this agent version; cannot be lowered later [default: as before]
-    #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
-    needs_agent: Option<AgentVersion>,
-    /// Exclude members with older agents: they get no releases or fleet changes until they are updated
-    #[arg(long)]
-    force: bool,
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MinAgent {
+    /// With `None` it stays as it is.
+    pub needs_agent: Option<AgentVersion>,
+    /// Whether members with older agents may be excluded.
+    pub force: bool,
 }
 
-impl MinAgentArgs {
+impl MinAgent {
+    /// Returns the agent's status. If a version is asked for, that has the version of every member that answers.
+    pub(super) fn ask(
+        &self,
+        daemon: Option<&Daemon>,
+        context: &Context,
+    ) -> Result<Option<AgentStatus>, Problem> {
+        let Some(daemon) = daemon else { return Ok(None) };
+        if self.needs_agent.is_none() {
+            return daemon.status().map(Some);
+        }
+        daemon.member_status(&*context.observer).map(Some)
+    }
+
     /// Like [`Self::resolve`], for the next member list. Also fails if that would give environments their own voters too
     /// early, whatever `--force` says.
     pub(super) fn resolve_for_members(
         &self,
         bundle: &FleetBundle,
-        handover: &Handover,
-        leaving: &[NodeId],
+        status: Option<&AgentStatus>,
+        leaving: &BTreeSet<NodeId>,
         names: &Admitted,
     ) -> Result<AgentVersion, Problem> {
         let Some(census) = bundle.census() else {
             return self.resolve(
                 self.needs_agent.unwrap_or(present_min_agent(bundle)),
-                handover,
+                status,
                 leaving,
                 names,
             );
         };
         if !census.has_own_voters() && self.needs_agent >= Some(OWN_VOTERS_SINCE) {
-            own_voters::check_step(census, handover, leaving, names)?;
+            own_voters::check_step(census, status, leaving, names)?;
         }
-        self.resolve(census.needs_agent, handover, leaving, names)
+        self.resolve(census.needs_agent, status, leaving, names)
     }
 
     /// Returns the minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
@@ -56,8 +69,8 @@ impl MinAgentArgs {
     pub(super) fn resolve(
         &self,
         before: AgentVersion,
-        handover: &Handover,
-        leaving: &[NodeId],
+        status: Option<&AgentStatus>,
+        leaving: &BTreeSet<NodeId>,
         names: &Admitted,
     ) -> Result<AgentVersion, Problem> {
         let needs = self.needs_agent.unwrap_or(before);
@@ -69,8 +82,7 @@ impl MinAgentArgs {
             return Err(refused(why, "omit --needs-agent"));
         }
 
-        let status = if needs > before { handover.member_status()? } else { handover.status()? };
-        if let Some(status) = &status {
+        if let Some(status) = status {
             let version = status.version.parse::<AgentVersion>().unwrap_or_default();
             if version < needs {
                 let why = format!("the receiving agent is {version}, and could not read the document");

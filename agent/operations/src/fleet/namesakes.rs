@@ -17,20 +17,35 @@ use crate::daemon::Daemon;
 use crate::datasets::Datasets;
 use crate::replicas::homes::all_holders;
 
-/// Returns a note for each member whose name one of the `coming` machines has. Fails if that member has data.
-pub(super) fn check(
+/// A member whose name a new machine has.
+pub(super) struct Namesake {
+    name: String,
+    node: NodeId,
+    /// A component whose data it has, as far as an agent says.
+    data: Option<ComponentName>,
+}
+
+pub(super) fn gather(
     coming: &[Enrolment],
     members: &[Enrolment],
     names: &Admitted,
     daemon: Option<&Daemon>,
-) -> Result<Vec<String>, Problem> {
+) -> Result<Vec<Namesake>, Problem> {
+    let mut namesakes = Vec::new();
+    for (name, node) in find(coming, members, names) {
+        let data = daemon.map(|daemon| data_on(node, daemon)).transpose()?.flatten();
+        namesakes.push(Namesake { name, node, data });
+    }
+    Ok(namesakes)
+}
+
+/// Returns a note for each. Fails if one has data.
+pub(super) fn check(namesakes: &[Namesake]) -> Result<Vec<String>, Problem> {
     let mut notes = Vec::new();
-    for (name, old) in find(coming, members, names) {
-        let id = old.short();
+    for Namesake { name, node, data } in namesakes {
+        let id = node.short();
         let rename = format!("if they are two machines, run `swell fleet enrol {id} --name NAME`");
-        if let Some(daemon) = daemon
-            && let Some(component) = data_on(old, daemon)?
-        {
+        if let Some(component) = data {
             let why = format!("the member {id} is called {name} too, and has the data of {component}");
             let todo = format!(
                 "if it was reinstalled, `swell fleet replace {id}` admits the new machine and brings that data; \

@@ -1,30 +1,32 @@
 //! The step that gives each environment of an older fleet its own voters: a member list that needs a newer agent.
 
+use std::collections::BTreeSet;
+
+use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 
-use super::handover::Handover;
 use crate::members::describe_members;
 
 /// What a command adds to its output once it has taken the step.
 pub(super) const TAKEN: &str = "each environment now has its own voters; migrations and updates under a budget wait \
-                                for about a minute, until the former voters' leases have ended\n";
+                                for about a minute, until the former voters' leases have ended";
 
 /// Fails unless every voter that stays is known to understand the step. An older one would go on granting leases for
 /// all environments, and could never say that it has stopped.
 pub(super) fn check_step(
     census: &Census,
-    handover: &Handover,
-    leaving: &[NodeId],
+    agent: Option<&AgentStatus>,
+    leaving: &BTreeSet<NodeId>,
     names: &Admitted,
 ) -> Result<(), Problem> {
     let refuse = |why: String, todo: &str| {
         Err(Problem::refused("cannot give each environment its own voters", why, todo))
     };
-    let Some(agent) = handover.member_status()? else {
+    let Some(agent) = agent else {
         return refuse("no agent can say which version the voters run".to_owned(), "name one with --agent");
     };
 

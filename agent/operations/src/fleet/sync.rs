@@ -1,111 +1,138 @@
-//! `swell fleet sync`: exchanges newer policies and censuses between a fleet directory and an agent.
+//! Exchanges newer policies and censuses between a fleet directory and an agent.
 
-use clap::Args;
-use groundswell_protocol::node::Status;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
-use super::renewal::Renewal;
-use super::{agent, departures, handover, notes};
+use super::renewal::{Orders, Renewal};
+use super::store::Store;
+use super::{departures, handover, notes};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::losses::Losses;
+use crate::operation::{Operation, Plan};
 use crate::risks::Risk;
 
-/// Fetches newer policies and the member list from an agent, and submits those that it lacks
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
-If the operator keys have changed and the new ones are here, it offers to sign kills, pins, moves and other orders again.
-`--accept lost-orders` lets them end instead.
-
-EXAMPLES:
-  swell fleet sync
-  swell fleet sync --agent ssh://web-1 --trust-agent    # without a bundle yet"
-)]
-pub struct SyncArgs {
-    /// If there is no fleet bundle here yet, trust the agent's bundle
-    #[arg(long)]
-    trust_agent: bool,
-    /// Hand over a policy even if it stops a rollout, or makes new machines refuse a release
-    #[arg(long)]
-    force: bool,
-    /// Do not ask for confirmation before signing the orders that the agent reports
-    #[arg(long)]
-    yes: bool,
+pub struct SyncDocuments {
+    /// Whether a directory without a bundle gets the agent's.
+    pub trust_agent: bool,
+    /// Whether a policy is handed over even if it stops a rollout, or makes new machines refuse a release.
+    pub force: bool,
 }
 
-#[derive(Serialize)]
-struct SyncReport {
-    policy: u32,
-    census: Option<u32>,
+pub struct Facts {
+    /// There is none while the directory has no bundle.
+    store: Option<Store>,
+    daemon: Daemon,
+    keys: Vec<AnySigner>,
+    /// The newer of the directory's and the agent's.
+    bundle: FleetBundle,
+    /// What the policy undoes, besides `orders`.
+    losses: Losses,
+    orders: Orders,
+    accepts_lost_orders: bool,
+}
+
+pub struct SyncPlan {
+    renewal: Renewal,
+    /// What the operator lets the policy undo, besides orders.
+    undone: Vec<String>,
     advice: Vec<String>,
 }
 
-pub fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let context = &if args.trust_agent { context.without_parents() } else { context.clone() };
-    let directory = &context.directory;
-    let daemon = context.daemon_for_new_directory()?;
-    let is_first = args.trust_agent && !directory.bundle_path().exists();
-    if is_first {
-        let bundle = daemon.bundle()?;
-        std::fs::create_dir_all(directory.path())
-            .map_err(|error| Problem::writing(directory.path(), &error))?;
-        bundle.write(&directory.bundle_path())?;
-    }
-
-    let _lock = directory.lock()?;
-    let own = directory.read_bundle()?;
-    let bundle = handover::newest(&daemon, own.clone())?;
-    bundle.write(&directory.bundle_path())?;
-    let status = daemon.status()?.node;
-    let notes_on_policy = hand_over(args, &daemon, &status, &bundle, context)?;
-
-    let policy = bundle.newest_policy().version;
-    let census = bundle.census().map(|census| census.version);
-    let mut advice = notes::foreign_census_changes(&own, &bundle);
-    advice.extend(notes_on_policy);
-    if is_first {
-        advice
-            .push(format!("the agent reports that your fleet has the id {}: verify that", bundle.fleet().0));
-    }
-    let mut text =
-        format!("this directory and the agent have policy {policy}, member list {}\n", census.unwrap_or(0));
-    text.extend(advice.iter().map(|line| format!("note: {line}\n")));
-    text += &agent::remember_first(context);
-    Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))
+#[derive(Serialize)]
+pub struct Synced {
+    pub policy: u32,
+    pub census: Option<u32>,
+    pub advice: Vec<String>,
 }
 
-/// Hands the bundle to the agent, and signs the standing orders again. Returns notes on what it has signed, and on what the
-/// policy has undone.
-fn hand_over(
-    args: &SyncArgs,
-    daemon: &Daemon,
-    status: &Status,
-    bundle: &FleetBundle,
-    context: &Context,
-) -> Result<Vec<String>, Problem> {
-    departures::check(daemon, bundle, context)?;
-    let mut losses = Losses::find(status, bundle).without_standing_orders();
-    let undone: Vec<String> = losses.iter().map(ToString::to_string).collect();
-    if args.force {
-        losses = losses.without_releases();
+impl SyncPlan {
+    /// Names the orders that are signed again. Only the agent says that they were given.
+    pub fn orders(&self) -> &[String] {
+        &self.renewal.signs
     }
-    if context.accepts(Risk::LostOrders) {
-        losses = losses.without_aborts();
-    }
-    losses.check()?;
+}
 
-    let keys = context.keys(RoleName::Operator).unwrap_or_default();
-    let orders = Renewal::plan(status, bundle, &keys, context);
-    orders.check(&format!("policy {} was not handed to the agent", bundle.newest_policy().version))?;
-    if !args.yes {
-        orders.confirm()?;
+impl Plan for SyncPlan {
+    fn outline(&self) -> Outline {
+        Outline {
+            signs: self.renewal.signs.clone(),
+            risks: [&self.renewal.losses[..], &self.undone[..]].concat(),
+            warnings: self.advice.clone(),
+            ..Outline::default()
+        }
     }
-    let mut notes = orders.submit(daemon).map_err(handover::name_sync)?;
-    notes.extend(undone);
-    Ok(notes)
+}
+
+impl Operation for SyncDocuments {
+    type Facts = Facts;
+    type Plan = SyncPlan;
+    type Outcome = Synced;
+
+    fn gather(&self, context: &Context) -> Result<Facts, Problem> {
+        let daemon = context.daemon_for_new_directory()?;
+        let (store, bundle) = if self.trust_agent && !context.directory.bundle_path().exists() {
+            (None, daemon.bundle()?)
+        } else {
+            let store = Store::read(&context.directory)?;
+            let bundle = handover::newest(Some(&daemon), store.bundle.clone())?;
+            (Some(store), bundle)
+        };
+        departures::check(&daemon, &bundle, context)?;
+        let status = daemon.status()?.node;
+        Ok(Facts {
+            keys: context.keys(RoleName::Operator).unwrap_or_default(),
+            losses: Losses::find(&status, &bundle).without_standing_orders(),
+            orders: Orders::gather(&status, &bundle, context),
+            accepts_lost_orders: context.accepts(Risk::LostOrders),
+            store,
+            daemon,
+            bundle,
+        })
+    }
+
+    fn plan(&self, facts: &Facts) -> Result<SyncPlan, Problem> {
+        let Facts { store, keys, bundle, losses, orders, .. } = facts;
+        let mut refused = losses.clone();
+        if self.force {
+            refused = refused.without_releases();
+        }
+        if facts.accepts_lost_orders {
+            refused = refused.without_aborts();
+        }
+        refused.check()?;
+
+        let what = format!("policy {} was not handed to the agent", bundle.newest_policy().version);
+        let renewal = orders.plan(bundle, keys, &what)?;
+        let advice = match store {
+            Some(store) => notes::foreign_census_changes(&store.bundle, bundle),
+            None => vec![format!(
+                "the agent reports that your fleet has the id {}: verify that",
+                bundle.fleet().0
+            )],
+        };
+        Ok(SyncPlan { renewal, undone: losses.iter().map(ToString::to_string).collect(), advice })
+    }
+
+    fn apply(&self, plan: &SyncPlan, facts: &mut Facts, context: &Context) -> Result<Synced, Problem> {
+        let Facts { store, daemon, keys, bundle, .. } = facts;
+        if let Some(store) = store {
+            store.write(bundle)?;
+        } else {
+            let directory = &context.directory;
+            std::fs::create_dir_all(directory.path())
+                .map_err(|error| Problem::writing(directory.path(), &error))?;
+            bundle.write(&directory.bundle_path())?;
+        }
+
+        let mut advice = plan.advice.clone();
+        advice.extend(plan.renewal.apply(bundle, keys, daemon)?);
+        advice.extend_from_slice(&plan.undone);
+        let census = bundle.census().map(|census| census.version);
+        Ok(Synced { policy: bundle.newest_policy().version, census, advice })
+    }
 }

@@ -1,9 +1,12 @@
 //! Tokens, admission, clones and guests.
 
+use std::io::{Read, Write};
+use std::process::{Command, Stdio};
+
 use rustix::process::Signal;
 
 use super::release_web;
-use crate::support::Fleet;
+use crate::support::{Fleet, SWELL};
 
 #[test]
 fn a_token_for_one_admits_one_through_any_member() {
@@ -29,6 +32,44 @@ fn a_token_for_one_admits_one_through_any_member() {
     let key = fleet.read("fleet/keys/enrol.key").split_whitespace().last().unwrap().to_owned();
     fleet.ok(&format!("fleet rotate --new enrol --remove enrol={key} @a"));
     fleet.until_prints("status @d", "present enrol keys");
+}
+
+#[test]
+fn a_question_holds_up_no_other_change_and_admits_only_what_it_has_shown() {
+    let mut fleet = Fleet::joined(&["a"]);
+    fleet.join("b", "");
+    fleet.until_waiting(1);
+    let admit = fleet.command("fleet admit @a");
+    let on_terminal = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
+    let mut asking = Command::new("python3")
+        .args(["-c", on_terminal, SWELL])
+        .args(admit.get_args())
+        .envs(admit.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .current_dir(fleet.path(""))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut shown = Vec::new();
+    while !shown.ends_with(b"Admit 1 machine? [y/N]") {
+        let mut byte = [0];
+        let read = asking.stdout.as_mut().unwrap().read_exact(&mut byte);
+        assert!(read.is_ok(), "{}", String::from_utf8_lossy(&shown));
+        shown.extend(byte);
+    }
+
+    fleet.join("c", "");
+    fleet.until_waiting(2);
+    fleet.ok("fleet enrol a --labels zone=rack-7 @a");
+    let mut keyboard = asking.stdin.take().unwrap();
+    keyboard.write_all(b"y\n").unwrap();
+    let answered = asking.wait_with_output().unwrap();
+    assert!(answered.status.success(), "{}", String::from_utf8_lossy(&answered.stdout));
+
+    let listed = fleet.json("fleet admit @a");
+    assert_eq!(listed["nodes"], 2);
+    assert_eq!(listed["waiting"][0]["name"], "c");
+    fleet.says("fleet show", 0, &["rack-7"]);
 }
 
 #[test]

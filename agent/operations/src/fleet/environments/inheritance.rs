@@ -5,20 +5,15 @@ use std::collections::BTreeSet;
 use groundswell_application::{Inheritance, Release};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::truncated_list;
 
 use super::{COMPONENTS_SHOWN, Survey};
 use crate::catalog::title_of;
 use crate::members::describe_members;
 
-impl Survey<'_> {
+impl Survey {
     /// Returns the notes on these new or changed entries of the census. A fleet with one environment gets none.
-    pub(in crate::fleet) fn describe_inheritance(
-        &self,
-        coming: &[Enrolment],
-        names: &Admitted,
-    ) -> Vec<String> {
+    pub(in crate::fleet) fn describe_inheritance(&self, coming: &[Enrolment]) -> Vec<String> {
         let existing = self.model.environments(&Select::default());
         let entered: BTreeSet<&str> = coming.iter().map(|machine| machine.ring.as_str()).collect();
         if existing.is_empty() || existing.union(&entered).count() < 2 {
@@ -29,7 +24,7 @@ impl Survey<'_> {
         for ring in entered {
             let machines: Vec<_> = coming.iter().filter(|machine| machine.ring == ring).cloned().collect();
             let nodes: Vec<_> = machines.iter().map(|machine| machine.node).collect();
-            let who = describe_members(&nodes, &names.clone().with_names_of(&machines));
+            let who = describe_members(&nodes, &self.wording.names.clone().with_names_of(&machines));
             let Inheritance { gained, lost } = self.model.inheritance(&machines);
             let (shared, own): (Vec<&Release>, Vec<&Release>) =
                 gained.iter().partition(|release| release.is_open_ended());

@@ -6,43 +6,40 @@
 pub mod confine;
 mod inheritance;
 mod reissue;
-mod relabel;
+pub mod relabel;
 mod reseal;
 
 use groundswell_application::{CannotReissue, Fleet};
+use groundswell_explain::Wording;
 use groundswell_protocol::node::Status;
 use groundswell_release::problem::Problem;
 
-pub(super) use self::relabel::RelabelArgs;
 use crate::catalog::{Agent, model};
+use crate::context::Context;
 use crate::daemon::Daemon;
 
 const COMPONENTS_SHOWN: usize = 24;
 
 /// What an agent knows of machines and applications at one moment.
-pub(super) struct Survey<'a> {
-    daemon: &'a Daemon,
-    node: Status,
-    model: Fleet,
+pub struct Survey {
+    pub(super) node: Status,
+    pub(super) model: Fleet,
+    pub(super) wording: Wording,
 }
 
-impl<'a> Survey<'a> {
-    pub(super) fn read(daemon: &'a Daemon) -> Result<Self, Problem> {
-        Self::of(daemon, daemon.status()?.node)
+impl Survey {
+    pub(super) fn read(daemon: &Daemon, context: &Context) -> Result<Self, Problem> {
+        Self::of(daemon, daemon.status()?.node, context)
     }
 
-    fn of(daemon: &'a Daemon, node: Status) -> Result<Self, Problem> {
+    pub(super) fn of(daemon: &Daemon, node: Status, context: &Context) -> Result<Self, Problem> {
         // An agent that waits to be admitted has no documents to verify releases with.
         let model = if node.rollouts.is_empty() {
             Fleet::default()
         } else {
             model::read(Agent { daemon, node: &node })?
         };
-        Ok(Self { daemon, node, model })
-    }
-
-    fn agent(&self) -> Agent<'_> {
-        Agent { daemon: self.daemon, node: &self.node }
+        Ok(Self { wording: context.wording(&node), node, model })
     }
 }
 

@@ -3,11 +3,11 @@
 //! Nothing is kept between runs: a command that was cut off plans what is left from the fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use groundswell_api::causes::Obstacle;
 use groundswell_api::reports::TroubleKind;
-use groundswell_application::{ReissueStep, Role};
+use groundswell_application::ReissueStep;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::placement::fit::check_labels;
@@ -18,6 +18,7 @@ use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::audiences::describe;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::keys::AnySigner;
@@ -27,10 +28,10 @@ use groundswell_units::clock;
 
 use super::Survey;
 use crate::agent_trust::AgentTrust;
-use crate::catalog::{orders_to_exceed, tracked_rollout};
+use crate::catalog::{orders_to_exceed, title_of, tracked_rollout};
 use crate::context::{Context, other_fleet, path_word};
-use crate::following::Outcome;
-use crate::following::{Naming, Until};
+use crate::daemon::Daemon;
+use crate::following::{Naming, Outcome, Until};
 use crate::publishing::follow::follow;
 use crate::publishing::{self, Origin, Publication, Signatures, Terms};
 use crate::replicas::directive::DirectiveRequest;
@@ -41,7 +42,8 @@ use crate::secrets_key::SecretsKey;
 const EXPIRES_DAYS: u32 = 30;
 
 pub(super) struct Reissuer<'a> {
-    pub(super) survey: &'a Survey<'a>,
+    pub(super) daemon: &'a Daemon,
+    pub(super) survey: &'a Survey,
     pub(super) renaming: Option<&'a Renaming>,
     pub(super) secrets_key: &'a SecretsKey,
     pub(super) context: &'a Context,
@@ -49,31 +51,28 @@ pub(super) struct Reissuer<'a> {
     pub(super) what: &'a str,
 }
 
-impl Reissuer<'_> {
-    /// Names the exceptions to the rule that everything keeps running.
-    pub(super) fn describe_restarts(&self, steps: &[ReissueStep<'_>]) -> Vec<String> {
-        let mut notes = Vec::new();
-        if self.renaming.is_some()
-            && steps.iter().any(|step| matches!(step.release.role(), Role::VariablesOf(_)))
-        {
-            notes.push("programs with secret variables are started anew, as by `swell env set`".to_owned());
-        }
-        notes
-    }
+/// Names the releases that these steps sign.
+pub(super) fn describe_signed(steps: &[ReissueStep<'_>]) -> Vec<String> {
+    let title = |step: &ReissueStep<'_>| {
+        format!("{} for {}", title_of(&step.release.manifest), describe(&step.audience))
+    };
+    steps.iter().map(title).collect()
+}
 
+impl Reissuer<'_> {
     /// Drafts all steps before it publishes the first. Returns notes.
     pub(super) fn run(&self, steps: &[ReissueStep<'_>]) -> Result<Vec<String>, Problem> {
         if steps.is_empty() {
             return Ok(Vec::new());
         }
-        let Self { survey, context, what, .. } = *self;
+        let Self { daemon, context, what, .. } = *self;
         // The directory may have the new labels already, which must not arrive before these releases.
-        let fleet = survey.daemon.bundle()?;
+        let fleet = daemon.bundle()?;
         if fleet.fleet() != context.directory.read_bundle()?.fleet() {
             return Err(other_fleet());
         }
         let keys = self.keys(&fleet)?;
-        let groups = informed_status(survey.daemon, &Select::default(), what, context)?.placement.groups;
+        let groups = informed_status(daemon, &Select::default(), what, context)?.placement.groups;
         self.refuse_held_data(steps, &groups)?;
 
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
@@ -105,7 +104,7 @@ impl Reissuer<'_> {
 
     /// A service that may not start on its data would hold its rollout, with other components signed already.
     fn refuse_held_data(&self, steps: &[ReissueStep<'_>], groups: &[GroupStatus]) -> Result<(), Problem> {
-        let health = self.survey.daemon.fleet_status(&*self.context.observer)?.health;
+        let health = self.daemon.fleet_status(&*self.context.observer)?.health;
         for trouble in &health.troubles {
             let is_held =
                 trouble.kind == TroubleKind::Unhealthy && trouble.obstacle == Some(Obstacle::DataHeld);
@@ -115,7 +114,7 @@ impl Reissuer<'_> {
             let mut own =
                 steps.iter().filter(|step| trouble.component.as_ref() == Some(step.release.component()));
             if let Some(step) = own.find(|step| self.runs_on(step, trouble.node, groups)) {
-                let machine = self.context.wording(&self.survey.node).machine(&trouble.node);
+                let machine = self.survey.wording.machine(&trouble.node);
                 let why = format!("{} is down on {machine}: {}", step.release.component(), trouble.why);
                 let todo = "do that first, and repeat this command once it runs";
                 return Err(Problem::refused(self.what, why, todo));
@@ -150,7 +149,7 @@ impl Reissuer<'_> {
     }
 
     fn signed_release(&self, step: &ReissueStep<'_>, fleet: &FleetBundle) -> Result<PastRelease, Problem> {
-        let facts = self.survey.daemon.request(async |client| client.release(step.release.rollout).await)?;
+        let facts = self.daemon.request(async |client| client.release(step.release.rollout).await)?;
         let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, fleet));
         release.filter(|release| release.rollout == step.release.rollout && !release.withdrawn).ok_or_else(
             || {
@@ -170,7 +169,7 @@ impl Reissuer<'_> {
         let component = draft.step.release.component();
         orders.extend(orders_to_exceed(&self.survey.node, component, &draft.step.audience));
         orders.extend(self.context.directory.exported(component)?);
-        let archived = match self.survey.daemon.request(async |client| client.releases(component).await) {
+        let archived = match self.daemon.request(async |client| client.releases(component).await) {
             Err(error) if error.kind == ProblemKind::NotFound => Vec::new(),
             archived => archived?,
         };
@@ -187,7 +186,7 @@ impl Reissuer<'_> {
         };
         let what = format!("{}: cannot sign {component} again", self.what);
         let left_out = self.survey.node.too_old_for(reissue.needs_agent());
-        reissue.write(&left_out, out).map_err(|problem| Problem { what, ..problem }.into())
+        reissue.write(&left_out, out).map_err(|problem| Problem { what, ..problem })
     }
 
     /// Keeps each replica where it is.
@@ -226,13 +225,13 @@ impl Reissuer<'_> {
         let Some(replicas) = old.scaled_to else { return Ok(()) };
         let demand = Demand::Scale { group, component: old.component.clone(), replicas };
         let request = DirectiveRequest { demand, is_lifted: false, reason: "as before" };
-        request.submit(self.survey.daemon, &AgentTrust::default(), self.what, self.context)?;
+        request.submit(self.daemon, &AgentTrust::default(), self.what, self.context)?;
         Ok(())
     }
 
     /// A release that has come since the survey would be undone, or stopped as a twin.
     fn refuse_overtaken(&self, releases: &[ReleaseDirectory], own: &[RolloutId]) -> Result<(), Problem> {
-        for rollout in self.survey.daemon.status()?.node.rollouts {
+        for rollout in self.daemon.status()?.node.rollouts {
             let is_known = own.contains(&rollout.rollout)
                 || tracked_rollout(&self.survey.node, rollout.rollout).is_some();
             if !is_known && releases.iter().any(|release| release.manifest().component == rollout.component) {
@@ -249,8 +248,7 @@ impl Reissuer<'_> {
         fleet: &FleetBundle,
         keys: &[AnySigner],
     ) -> Result<(), Problem> {
-        let daemon = self.context.daemon()?;
-        let status = daemon.status()?;
+        let status = self.daemon.status()?;
         let mut published = Vec::new();
         let mut saved = Vec::new();
         for release in releases {
@@ -258,9 +256,7 @@ impl Reissuer<'_> {
             let terms = Terms { origin: Origin::Repeated, force: false, what: self.what.to_owned() };
             let mut publication = Publication::check(release.into(), terms, fleet, &status, self.context)?;
             if let Signatures::Lacking(_) = publication.sign(keys)? {
-                let path = PathBuf::from(format!("{component}-{}.release", rollout.0.short()));
-                publication.set().copy_to(&path)?;
-                saved.push(path_word(&path));
+                saved.push(path_word(publication.leave_for_signers()?));
                 continue;
             }
             publication.publish(self.context)?;

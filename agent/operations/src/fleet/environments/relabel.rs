@@ -1,8 +1,7 @@
-//! What `swell fleet enrol` does before and after it gives machines another environment.
+//! What happens before and after machines get another environment.
 
-use clap::{Args, ValueEnum};
 use groundswell_application::homes::left_behind;
-use groundswell_application::{Relabelling, environment};
+use groundswell_application::{ReissueStep, Relabelling, Role, environment};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::pin::Machines;
@@ -10,10 +9,9 @@ use groundswell_protocol::trust::policy::Policy;
 use groundswell_release::audiences::{UNNAMED, describe, options};
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::Renaming;
-use groundswell_terminal::prompt::{self, print_note};
 
 use super::inheritance::titles;
-use super::reissue::Reissuer;
+use super::reissue::{Reissuer, describe_signed};
 use super::{Survey, refusal};
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -21,35 +19,42 @@ use crate::risks::Risk;
 use crate::secrets_key::SecretsKey;
 use crate::stale_limits;
 
-const UNCHANGED: &str = "the members were not changed";
+pub const UNCHANGED: &str = "the members were not changed";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Applications {
+/// What becomes of the applications when machines get another environment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Applications {
+    /// The environment is renamed, with all that it runs.
     Keep,
+    /// Only the machines move.
     Leave,
 }
 
-#[derive(Args, Debug)]
-pub(in crate::fleet) struct RelabelArgs {
-    /// With another `ring`: `keep` renames the environment with all that it runs, and `leave` moves only the machines
-    #[arg(long, value_name = "WHAT")]
-    applications: Option<Applications>,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-    #[command(flatten)]
-    secrets_key: SecretsKey,
+pub struct Relabel {
+    /// With `None` that is concluded from the fleet, where it is clear.
+    pub applications: Option<Applications>,
+    pub secrets_key: SecretsKey,
 }
 
-impl RelabelArgs {
-    /// Runs before the census changes to `coming`. Returns notes.
-    pub(in crate::fleet) fn prepare(
+#[derive(Default)]
+pub struct RelabelPlan {
+    pub notes: Vec<String>,
+    /// Whether a person should read the notes first.
+    pub may_surprise: bool,
+    /// The releases that are signed for the new name too.
+    pub(in crate::fleet) signs: Vec<String>,
+    renaming: Option<Renaming>,
+}
+
+impl Relabel {
+    /// `coming` has the entries of the census that are new or changed.
+    pub(in crate::fleet) fn plan(
         &self,
         coming: &[Enrolment],
         policy: &Policy,
-        survey: &Survey<'_>,
-        context: &Context,
-    ) -> Result<Vec<String>, Problem> {
+        survey: &Survey,
+        accepts_lost_orders: bool,
+    ) -> Result<RelabelPlan, Problem> {
         if !survey.model.changes_of_environment(coming).is_empty() {
             survey.model.check_no_renaming_under_way().map_err(|error| refusal(UNCHANGED, &error))?;
         }
@@ -61,51 +66,36 @@ impl RelabelArgs {
 
         let Some(renaming) = renaming else {
             if self.applications.is_none() {
-                refuse_doubtful_move(coming, survey, context)?;
+                refuse_doubtful_move(coming, survey)?;
             }
-            let may_surprise = survey.model.inheritance(coming).may_surprise() || !key_notes.is_empty();
-            let mut notes = survey.describe_inheritance(coming, &context.names());
+            let mut notes = survey.describe_inheritance(coming);
+            let has_surprise = !notes.is_empty() && survey.model.inheritance(coming).may_surprise();
+            let may_surprise = has_surprise || !key_notes.is_empty();
             notes.extend(key_notes);
-            if may_surprise && !notes.is_empty() {
-                self.confirm(&notes, context)?;
-            }
-            return Ok(notes);
+            return Ok(RelabelPlan { notes, may_surprise, ..RelabelPlan::default() });
         };
 
-        refuse_lost_pins(&renaming, survey, context)?;
+        if !accepts_lost_orders {
+            refuse_lost_pins(&renaming, survey)?;
+        }
         let Renaming { from, to } = &renaming;
-        let steps = survey.model.plan_renaming(&renaming).map_err(|error| refusal(UNCHANGED, &error))?;
-        let reissuer = Reissuer {
-            survey,
-            renaming: Some(&renaming),
-            secrets_key: &self.secrets_key,
-            context,
-            what: UNCHANGED,
-        };
+        let steps = steps_for(&renaming, survey)?;
         let mut notes = vec![format!(
             "the environment {from} gets the name {to}, and keeps its applications, variables and state"
         )];
-        notes.extend(reissuer.describe_restarts(&steps));
-        notes.extend(key_notes);
-        self.confirm(&notes, context)?;
-        notes.extend(reissuer.run(&steps)?);
-        notes.extend(Survey::read(survey.daemon)?.describe_inheritance(coming, &context.names()));
-
-        let staying =
-            survey.model.machines(&environment(from)).map(|machine| machine.node).collect::<Vec<_>>();
-        let staying = staying.iter().filter(|node| coming.iter().all(|machine| machine.node != **node));
-        let wording = context.wording(&survey.node);
-        let staying: Vec<String> = staying.map(|node| wording.names.argument(node)).collect();
-        if !staying.is_empty() {
-            notes.push(format!(
-                "schedules and migrations run under both names until you finish with `swell fleet enrol {} --labels ring={to}`",
-                staying.join(" ")
-            ));
+        if steps.iter().any(|step| matches!(step.release.role(), Role::VariablesOf(_))) {
+            notes.push("programs with secret variables are started anew, as by `swell env set`".to_owned());
         }
-        Ok(notes)
+        notes.extend(key_notes);
+        Ok(RelabelPlan {
+            notes,
+            may_surprise: true,
+            signs: describe_signed(&steps),
+            renaming: Some(renaming),
+        })
     }
 
-    fn renaming(&self, coming: &[Enrolment], survey: &Survey<'_>) -> Result<Option<Renaming>, Problem> {
+    fn renaming(&self, coming: &[Enrolment], survey: &Survey) -> Result<Option<Renaming>, Problem> {
         if self.applications == Some(Applications::Leave) {
             return Ok(None);
         }
@@ -135,32 +125,55 @@ impl RelabelArgs {
         }
     }
 
-    fn confirm(&self, notes: &[String], context: &Context) -> Result<(), Problem> {
-        if self.yes || context.screen.json || !prompt::is_interactive() {
-            return Ok(());
-        }
-        print_note(&notes.join("\n"));
-        Ok(prompt::confirm("Change the members?", UNCHANGED)?)
-    }
-
-    /// Takes the place of [`Self::prepare`] where no agent says what the machines run.
-    pub(in crate::fleet) fn prepare_without_agent(
+    /// Takes the place of [`Self::plan`] where no agent says what the machines run.
+    pub(in crate::fleet) fn plan_without_agent(
         &self,
         coming: &[Enrolment],
         members: &[Enrolment],
-    ) -> Result<Vec<String>, Problem> {
+    ) -> Result<RelabelPlan, Problem> {
         if self.applications == Some(Applications::Keep) {
             let why = "only an agent knows which applications there are to keep";
             return Err(Problem::usage(UNCHANGED, why, "name one with --agent"));
         }
         let leaves = |old: &Enrolment| coming.iter().any(|new| new.node == old.node && new.ring != old.ring);
         if !members.iter().any(leaves) {
-            return Ok(Vec::new());
+            return Ok(RelabelPlan::default());
         }
         // Scripts prepare a census this way, and no machine learns of it before `swell fleet sync`.
         let note = "a machine stops what was deployed only to its former environment. To rename an environment instead, \
                     repeat this with --agent before any `swell fleet sync`";
-        Ok(vec![note.to_owned()])
+        Ok(RelabelPlan { notes: vec![note.to_owned()], ..RelabelPlan::default() })
+    }
+
+    /// Runs before the census changes to `coming`, and signs the releases of a renamed environment for both names. Returns
+    /// notes.
+    pub(in crate::fleet) fn prepare(
+        &self,
+        plan: &RelabelPlan,
+        coming: &[Enrolment],
+        survey: &Survey,
+        daemon: &Daemon,
+        context: &Context,
+    ) -> Result<Vec<String>, Problem> {
+        let Some(renaming) = &plan.renaming else { return Ok(Vec::new()) };
+        let secrets_key = &self.secrets_key;
+        let reissuer =
+            Reissuer { daemon, survey, renaming: Some(renaming), secrets_key, context, what: UNCHANGED };
+        let mut notes = reissuer.run(&steps_for(renaming, survey)?)?;
+        notes.extend(Survey::read(daemon, context)?.describe_inheritance(coming));
+
+        let Renaming { from, to } = renaming;
+        let staying =
+            survey.model.machines(&environment(from)).map(|machine| machine.node).collect::<Vec<_>>();
+        let staying = staying.iter().filter(|node| coming.iter().all(|machine| machine.node != **node));
+        let staying: Vec<String> = staying.map(|node| survey.wording.names.argument(node)).collect();
+        if !staying.is_empty() {
+            notes.push(format!(
+                "schedules and migrations run under both names until you finish with `swell fleet enrol {} --labels ring={to}`",
+                staying.join(" ")
+            ));
+        }
+        Ok(notes)
     }
 
     /// Runs after the census has changed, and gives up each name that has lost its last machine. Everything runs even if
@@ -168,12 +181,13 @@ impl RelabelArgs {
     pub(in crate::fleet) fn finish(
         &self,
         coming: &[Enrolment],
-        before: &Survey<'_>,
+        before: &Survey,
+        daemon: &Daemon,
         context: &Context,
     ) -> Vec<String> {
         let mut notes = Vec::new();
         for Renaming { from, .. } in before.model.changes_of_environment(coming) {
-            match self.give_up(&from, before.daemon, context) {
+            match self.give_up(&from, daemon, context) {
                 Ok(more) => notes.extend(more),
                 Err(Problem { why, .. }) => notes.push(format!(
                     "a machine that joins the environment {from} would still get its applications, since {why}: finish \
@@ -186,14 +200,20 @@ impl RelabelArgs {
 
     fn give_up(&self, name: &str, daemon: &Daemon, context: &Context) -> Result<Vec<String>, Problem> {
         let what = "the former name was not given up";
-        let survey = Survey::read(daemon)?;
+        let survey = Survey::read(daemon, context)?;
         let components = survey.model.released_under_former(name);
         if components.is_empty() {
             return Ok(Vec::new());
         }
         let steps = survey.model.plan_confinement(&components).map_err(|error| refusal(what, &error))?;
-        let reissuer =
-            Reissuer { survey: &survey, renaming: None, secrets_key: &self.secrets_key, context, what };
+        let reissuer = Reissuer {
+            daemon,
+            survey: &survey,
+            renaming: None,
+            secrets_key: &self.secrets_key,
+            context,
+            what,
+        };
         let mut notes = reissuer.run(&steps)?;
         let label = if name == UNNAMED { "no `ring`".to_owned() } else { format!("ring={name}") };
         notes.push(format!("machines and guests that join with {label} no longer get these applications"));
@@ -201,11 +221,12 @@ impl RelabelArgs {
     }
 }
 
+fn steps_for<'a>(renaming: &Renaming, survey: &'a Survey) -> Result<Vec<ReissueStep<'a>>, Problem> {
+    survey.model.plan_renaming(renaming).map_err(|error| refusal(UNCHANGED, &error))
+}
+
 /// A pin names its environment, so it would not hold under the new name.
-fn refuse_lost_pins(renaming: &Renaming, survey: &Survey<'_>, context: &Context) -> Result<(), Problem> {
-    if context.accepts(Risk::LostOrders) {
-        return Ok(());
-    }
+fn refuse_lost_pins(renaming: &Renaming, survey: &Survey) -> Result<(), Problem> {
     let Renaming { from, to } = renaming;
     let pins_of = |name: &str| {
         let machines = Machines::Ring(name.to_owned());
@@ -222,7 +243,7 @@ fn refuse_lost_pins(renaming: &Renaming, survey: &Survey<'_>, context: &Context)
 }
 
 /// Refuses a move that is more likely a mistake than not.
-fn refuse_doubtful_move(coming: &[Enrolment], survey: &Survey<'_>, context: &Context) -> Result<(), Problem> {
+fn refuse_doubtful_move(coming: &[Enrolment], survey: &Survey) -> Result<(), Problem> {
     let known = survey.model.environments(&Select::default());
     for Renaming { to, .. } in survey.model.changes_of_environment(coming) {
         if !known.contains(to.as_str())
@@ -237,7 +258,7 @@ fn refuse_doubtful_move(coming: &[Enrolment], survey: &Survey<'_>, context: &Con
     for machine in coming {
         let Some(group) = left_behind(&survey.node, machine) else { continue };
         let component = &group.component;
-        let name = context.wording(&survey.node).machine(&machine.node);
+        let name = survey.wording.machine(&machine.node);
         let why = format!(
             "{name} has the state of {component}, which would be down in {}",
             describe(&group.audience)

@@ -20,9 +20,9 @@ use groundswell_settings::secrets::{name_of, path_of, unreadable};
 use groundswell_settings::variables::{Readers, plain};
 
 use super::reissue::Reissuer;
-use crate::catalog::definition_of;
 use crate::catalog::plain_values::Opener;
 use crate::catalog::released_files::Holders;
+use crate::catalog::{Agent, definition_of};
 use crate::rollback::secrets::{folder_of, new_folder, write_definition};
 
 impl Reissuer<'_> {
@@ -37,7 +37,7 @@ impl Reissuer<'_> {
     ) -> Result<ReleaseDirectory, Problem> {
         let manifest = plain.manifest();
         let component = &manifest.component;
-        let holders = Holders { local: &[], agent: Some(self.survey.agent()) };
+        let holders = Holders { local: &[], agent: Some(self.agent()) };
         if holders.is_encrypted(release) == Some(true) {
             if self.renaming.is_some() {
                 notes.push(format!("{component} is encrypted for the former name: release it again before a further machine joins"));
@@ -79,6 +79,10 @@ impl Reissuer<'_> {
         refill(&plain, &tree, &scratch.join("release"))
     }
 
+    fn agent(&self) -> Agent<'_> {
+        Agent { daemon: self.daemon, node: &self.survey.node }
+    }
+
     /// Returns the keys of plain variables by the paths of their files. Those need no key for secrets.
     fn open_plain(
         &self,
@@ -86,7 +90,7 @@ impl Reissuer<'_> {
         release: &PastRelease,
         fleet: &FleetBundle,
     ) -> Result<BTreeMap<String, DataKey>, Problem> {
-        let opener = Opener::new(self.survey.agent(), fleet, self.secrets_key, self.context)?;
+        let opener = Opener::new(self.agent(), fleet, self.secrets_key, self.context)?;
         let keys = opener.keys(folder, release);
         if let Some(name) = plain::envelopes(folder).keys().find(|name| !keys.contains_key(*name)) {
             return Err(opener.refusal(self.what, &format!("{name} of {}", release.manifest.component)));

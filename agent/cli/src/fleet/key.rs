@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_operations::context::Context;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_release::keys::{self, Signer};
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde::Serialize;
 
 use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
-use crate::context::Context;
 
 /// Generates a key file, or prints a public key
 #[derive(Args, Debug)]
@@ -37,11 +37,11 @@ struct KeyReport {
     key: PublicKey,
 }
 
-pub fn run(args: &KeyArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(super) fn run(args: &KeyArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let key = match &args.file {
         Some(file) if args.new => {
             let mut storage = NewKeyArgs::default().storage(context)?;
-            ask_for_missing_passphrase(&mut storage, context)?;
+            ask_for_missing_passphrase(&mut storage, screen)?;
             let key = keys::generate()?;
             keys::write_locked(file, &key, storage.passphrase.as_deref())?;
             key.public()

@@ -6,14 +6,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use groundswell_config::addresses::{PeerId, node_of, peer_of};
-use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_config::addresses::peer_of;
+use groundswell_operations::context::Context;
+use groundswell_protocol::identity::NodeId;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde::Serialize;
-
-use crate::context::Context;
 
 const KEY_FILE: &str = "identity.key";
 
@@ -36,15 +35,16 @@ struct Identity {
     made: bool,
 }
 
-pub fn run(args: &IdentityArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(args: &IdentityArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     context.refuse_fleet_options()?;
     create_data_directory(&args.data).map_err(|error| Problem::writing(&args.data, &error))?;
     let key_file = args.data.join(KEY_FILE);
     let (key, is_new) = keys::read_or_make(&key_file)?;
-    let identity = Identity { node: key.public(), peer: peer_id(&key), key_file, made: is_new };
+    let identity =
+        Identity { node: key.public(), peer: peer_of(key.public()).to_string(), key_file, made: is_new };
 
     let mut text = String::new();
-    let _ = writeln!(text, "node  {}", context.screen.strong(&identity.node.to_string()));
+    let _ = writeln!(text, "node  {}", screen.strong(&identity.node.to_string()));
     let _ = writeln!(text, "peer  {}", identity.peer);
     if is_new {
         let _ = writeln!(text, "made  {}", identity.key_file.display());
@@ -58,33 +58,4 @@ fn create_data_directory(path: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(parent)?;
     }
     DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
-fn peer_id(key: &KeyPair) -> String {
-    peer_of(key.public()).to_string()
-}
-
-/// Parses a node id given as 64 hexadecimal digits or as a libp2p peer id.
-pub fn parse_node(text: &str) -> Result<NodeId, String> {
-    let expected = "a node is 64 hexadecimal digits or a peer id, as `swell identity` prints them";
-    if let Ok(node) = text.parse() {
-        return Ok(node);
-    }
-    let peer: PeerId = text.parse().map_err(|_| expected.to_owned())?;
-    node_of(&peer).ok_or_else(|| expected.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn node_id_and_peer_id_parse_to_the_same_node() {
-        let key = KeyPair::from_seed(&[3; 32]);
-        assert_eq!(parse_node(&key.public().to_string()), Ok(key.public()));
-        assert_eq!(parse_node(&peer_id(&key)), Ok(key.public()));
-        for text in ["", "12D3", "xyz", &key.public().to_string()[1..]] {
-            assert!(parse_node(text).is_err(), "{text:?}");
-        }
-    }
 }

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_operations::context::Context;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::fleet::{FleetDirectory, KeyStorage};
 use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
 use groundswell_terminal::prompt;
-
-use crate::context::Context;
+use groundswell_terminal::screen::Screen;
 
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]
 pub(super) struct NewKeyArgs {
     /// A separate directory for root keys, such as removable media [default: with the other keys]
     #[arg(long, value_name = "DIR")]
-    pub(super) root_keys: Option<PathBuf>,
+    root_keys: Option<PathBuf>,
 }
 
 impl NewKeyArgs {
@@ -27,54 +27,42 @@ impl NewKeyArgs {
     }
 }
 
-/// How many keys of a new fleet must sign, and how they are kept.
-pub(super) struct InitChoices {
-    pub(super) thresholds: Vec<(KeyRole, u8)>,
-    pub(super) storage: KeyStorage,
-}
-
-impl InitChoices {
-    pub(super) fn from_options(
-        thresholds: &[(KeyRole, u8)],
-        new_keys: &NewKeyArgs,
-        context: &Context,
-    ) -> Result<Self, Problem> {
-        Ok(Self { thresholds: thresholds.to_vec(), storage: new_keys.storage(context)? })
+/// Asks on the terminal for all that the options have left open.
+pub(super) fn ask_for_missing(
+    thresholds: &mut Vec<(KeyRole, u8)>,
+    storage: &mut KeyStorage,
+    directory: &FleetDirectory,
+) -> Result<(), Problem> {
+    let mut open = PROMPT_ORDER.to_vec();
+    open.retain(|role| !thresholds.iter().any(|(given, _)| given == role));
+    if !open.is_empty() {
+        prompt::print_note(
+            "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
+             both. Each key is a separate file, for a different person. Enter accepts the default in brackets.",
+        );
+    }
+    for role in open {
+        thresholds.push((role.into(), ask_threshold(role)?));
     }
 
-    /// Asks on the terminal for all that the options have left open.
-    pub(super) fn ask_for_missing(&mut self, directory: &FleetDirectory) -> Result<(), Problem> {
-        let mut open = PROMPT_ORDER.to_vec();
-        open.retain(|role| !self.thresholds.iter().any(|(given, _)| given == role));
-        if !open.is_empty() {
-            prompt::print_note(
-                "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
-                 both. Each key is a separate file, for a different person. Enter accepts the default in brackets.",
-            );
-        }
-        for role in open {
-            self.thresholds.push((role.into(), ask_threshold(role)?));
-        }
-
-        if self.storage.root_keys.is_none() {
-            prompt::print_note(
-                "\nRoot keys decide who holds all others, and are rarely needed: they are safest on removable \
-                 media that you lock away.",
-            );
-            self.storage.root_keys = ask_root_key_folder(directory)?;
-        }
-
-        if self.storage.passphrase.is_none() {
-            prompt::print_note("\nWith a passphrase a stolen key file is of no use.");
-            self.storage.passphrase = prompt::new_passphrase("  Passphrase for the new keys [none]: ")?;
-        }
-        Ok(())
+    if storage.root_keys.is_none() {
+        prompt::print_note(
+            "\nRoot keys decide who holds all others, and are rarely needed: they are safest on removable \
+             media that you lock away.",
+        );
+        storage.root_keys = ask_root_key_folder(directory)?;
     }
+
+    if storage.passphrase.is_none() {
+        prompt::print_note("\nWith a passphrase a stolen key file is of no use.");
+        storage.passphrase = prompt::new_passphrase("  Passphrase for the new keys [none]: ")?;
+    }
+    Ok(())
 }
 
 /// Asks for the passphrase of new keys, if none was given and somebody can answer.
-pub(super) fn ask_for_missing_passphrase(storage: &mut KeyStorage, context: &Context) -> Result<(), Problem> {
-    if storage.passphrase.is_none() && !context.screen.json && prompt::is_interactive() {
+pub(super) fn ask_for_missing_passphrase(storage: &mut KeyStorage, screen: Screen) -> Result<(), Problem> {
+    if storage.passphrase.is_none() && !screen.json && prompt::is_interactive() {
         storage.passphrase = prompt::new_passphrase("Passphrase for the new keys [none]: ")?;
     }
     Ok(())

@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_operations::context::{Context, read_passphrase};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
-
-use crate::context::{Context, read_passphrase};
 
 /// The file name of an agent's own key.
 const IDENTITY: &str = "identity.key";
@@ -41,12 +40,12 @@ struct PassphraseReport {
     locked: bool,
 }
 
-pub fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(super) fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
     if !args.remove
         && let Some(path) = args.files.iter().find(is_identity)
     {
-        return Err(usage_error(
+        return Err(Problem::usage(
             format!("cannot lock {}", path.display()),
             "an agent starts unattended and cannot ask for a passphrase",
             "keep the machine's disk encrypted instead",
@@ -80,16 +79,12 @@ impl LockArgs {
         let what = "nothing was changed";
         let todo = "name a file with --new-passphrase-file, or use --remove";
         if !prompt::is_interactive() {
-            return Err(usage_error(what, "there is no terminal to ask for the new passphrase", todo));
+            return Err(Problem::usage(what, "there is no terminal to ask for the new passphrase", todo));
         }
         let new = prompt::new_passphrase("New passphrase: ")?;
         if new.is_none() {
-            return Err(usage_error(what, "the new passphrase is empty", todo));
+            return Err(Problem::usage(what, "the new passphrase is empty", todo));
         }
         Ok(new)
     }
-}
-
-fn usage_error(what: impl Into<String>, why: &str, todo: &str) -> Problem {
-    Problem::usage(what, why, todo)
 }

@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_explain::describe::KINDS;
+use groundswell_operations::context::Context;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::lane::Emergency;
@@ -24,8 +25,7 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, seconds, thousandths, when};
 use serde::Serialize;
 
-use super::holder;
-use crate::context::Context;
+use super::lines::render_named_keys;
 
 /// Shows who may sign what, and who belongs to the fleet
 #[derive(Args, Debug)]
@@ -61,17 +61,17 @@ struct RoleReport {
     here: Vec<PublicKey>,
 }
 
-pub fn run(context: &Context) -> Result<CommandOutput, Problem> {
+pub(super) fn run(context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let directory = &context.directory;
     let bundle = directory.read_bundle()?;
     let here = match keys::read_all(&directory.keys_path()) {
         Ok(keys) => keys.iter().map(|(_, key)| key.public()).collect(),
         // The directory has only the bundle, as on a node.
         Err(problem) if problem.kind == ProblemKind::NotFound => BTreeSet::new(),
-        Err(problem) => return Err(problem.into()),
+        Err(problem) => return Err(problem),
     };
     let report = FleetReport::new(&bundle, &here);
-    Ok(CommandOutput::new(render(&report, &context.names(), context.screen), &report))
+    Ok(CommandOutput::new(render(&report, &context.names(), screen), &report))
 }
 
 impl FleetReport {
@@ -151,7 +151,7 @@ fn describe_emergency(emergency: &Emergency) -> String {
 fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
     render_policy(report, screen)
         + &render_signers(report)
-        + &holder::render(&report.named_keys)
+        + &render_named_keys(&report.named_keys)
         + &render_census(report, names, screen)
 }
 
