@@ -15,6 +15,7 @@ mod pin;
 mod release;
 mod rollback;
 mod rollout;
+mod settings;
 pub mod status;
 
 use std::process::ExitCode;
@@ -38,11 +39,11 @@ pub enum Verb {
     #[command(subcommand)]
     Component(component::ComponentVerb),
     #[command(subcommand)]
-    Config(groundswell_operations::settings::config::ConfigVerb),
+    Config(settings::config::ConfigVerb),
     #[command(subcommand)]
-    Secret(groundswell_operations::settings::secret::SecretVerb),
+    Secret(settings::secret::SecretVerb),
     #[command(subcommand)]
-    Flag(groundswell_operations::settings::flag::FlagVerb),
+    Flag(settings::flag::FlagVerb),
     #[command(subcommand)]
     Env(groundswell_operations::deploy::variables::EnvVerb),
     Logs(groundswell_operations::component::logs::LogsArgs),
@@ -82,9 +83,9 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Init(args) => groundswell_operations::init::run(&args, context)?,
         Verb::Deploy(args) => return groundswell_operations::deploy::run(&args, context),
         Verb::Fleet(verb) => return fleet::run(verb, context, screen),
-        Verb::Config(verb) => groundswell_operations::settings::config::run(verb, context)?,
-        Verb::Secret(verb) => groundswell_operations::settings::secret::run(verb, context)?,
-        Verb::Flag(verb) => groundswell_operations::settings::flag::run(verb, context)?,
+        Verb::Config(verb) => settings::config::run(verb, context, screen)?,
+        Verb::Secret(verb) => settings::secret::run(verb, context, screen)?,
+        Verb::Flag(verb) => settings::flag::run(verb, context, screen)?,
         Verb::Env(verb) => return groundswell_operations::deploy::variables::run(&verb, context),
         Verb::Identity(args) => identity::run(&args, context, screen)?,
         Verb::Busy(args) => groundswell_operations::busy::run(&args, context)?,

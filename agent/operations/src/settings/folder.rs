@@ -3,10 +3,9 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_protocol::trust::names::{ComponentName, is_label};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Definition, DefinitionSource, read_text};
 use groundswell_release::directory::ReleaseDirectory;
@@ -17,45 +16,19 @@ use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::{self, Folder, PUBLISHED_FILE};
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::unsealed;
-use groundswell_terminal::prompt;
 
 use super::publish::Published;
 use crate::context::{Context, option};
 use crate::members::find_node;
 use crate::release::overlays::name_machines;
 
-#[derive(Args, Clone, Debug)]
-pub struct FolderArgs {
-    /// The settings directory [default: the current directory, or the only settings directory in it]
-    #[arg(long, value_name = "DIR")]
-    tree: Option<PathBuf>,
-    /// The component [default: as last published, else the directory's name]
-    #[arg(long, value_parser = ComponentName::new)]
-    component: Option<ComponentName>,
-}
-
-#[derive(Args, Clone, Debug)]
-#[group(multiple = false)]
-pub struct OverlayArgs {
-    /// Only for the machines of this environment: the overlay of that environment
-    #[arg(long, value_name = "RING", value_parser = parse_label)]
-    ring: Option<String>,
-    /// Only for the machines of this zone
-    #[arg(long, value_name = "ZONE", value_parser = parse_label)]
-    zone: Option<String>,
-    /// Only for the machines of this class
-    #[arg(long, value_name = "CLASS", value_parser = parse_label)]
-    class: Option<String>,
-    /// Only for this machine: its name, or the beginning of its id
-    #[arg(long, value_name = "MACHINE")]
-    machine: Option<String>,
-}
-
-fn parse_label(text: &str) -> Result<String, String> {
-    if !is_label(text) || text.contains('/') || text.starts_with('.') {
-        return Err("this cannot be the name of an overlay's directory".to_owned());
-    }
-    Ok(text.to_owned())
+/// Names a folder of settings.
+#[derive(Clone, Debug)]
+pub struct SettingsFolder {
+    /// Without it, the working directory is meant, or the only folder of settings in it.
+    pub tree: Option<PathBuf>,
+    /// Without it, [`Settings::component`] finds the name.
+    pub component: Option<ComponentName>,
 }
 
 /// A folder of settings that has been read, with its definition and its fleet.
@@ -64,9 +37,9 @@ pub struct Settings {
     pub folder: Folder,
     pub(super) definition: Definition,
     /// The command's context, with the fleet directory that goes with the folder.
-    pub(super) context: Context,
+    pub context: Context,
     /// The fleet's documents, if there is a fleet directory.
-    pub(super) fleet: Option<FleetBundle>,
+    pub fleet: Option<FleetBundle>,
     component: Option<ComponentName>,
     /// The lock that makes two commands on one folder take turns.
     _lock: Option<File>,
@@ -136,16 +109,16 @@ pub fn read(path: &Path) -> Result<Folder, Problem> {
 }
 
 /// Locks the folder, waiting for another command if need be. A folder that cannot be locked is used without a lock.
-fn lock(path: &Path) -> Option<File> {
+fn lock(path: &Path, context: &Context) -> Option<File> {
     let folder = File::open(path).ok()?;
     if matches!(folder.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
-        prompt::print_note(&format!("waiting for another command on {}", path.display()));
+        context.observer.alert(&format!("waiting for another command on {}", path.display()));
         folder.lock().ok()?;
     }
     Some(folder)
 }
 
-impl FolderArgs {
+impl SettingsFolder {
     /// Returns the folders of settings right inside `project`.
     pub fn inside(project: &Path) -> Vec<Self> {
         folders_in(project).iter().map(|path| Self::at(path, None)).collect()
@@ -155,8 +128,8 @@ impl FolderArgs {
         Self { tree: Some(path.to_owned()), component }
     }
 
-    /// Returns these options for `swell flag`, which among several folders means the one called `flags`.
-    pub(super) fn for_flags(&self) -> Self {
+    /// Returns the folder for `swell flag`, which among several folders means the one called `flags`.
+    pub fn for_flags(&self) -> Self {
         let flags = Path::new("flags");
         if self.tree.is_none() && is_settings(flags) && !is_settings(Path::new(".")) {
             return Self::at(flags, self.component.clone());
@@ -182,7 +155,7 @@ impl FolderArgs {
                 "name the directory that it was built from",
             ));
         }
-        let lock = lock(&path);
+        let lock = lock(&path, context);
         Ok(Settings { _lock: lock, ..self.open_at(path, context)? })
     }
 
@@ -224,7 +197,7 @@ impl Settings {
     }
 
     /// Returns the command that publishes this folder.
-    pub(super) fn publish_command(&self) -> String {
+    pub fn publish_command(&self) -> String {
         let is_found = find_folder().is_ok_and(|found| found == self.path);
         format!("config publish{}", if is_found { String::new() } else { option("--tree", &self.path) })
     }
@@ -248,7 +221,7 @@ impl Settings {
         ComponentName::new(path.file_name()?.to_str()?).ok()
     }
 
-    pub(super) fn check(&self) -> Findings {
+    pub fn check(&self) -> Findings {
         let census = self.fleet.as_ref().and_then(FleetBundle::census);
         let everybody = Select::default();
         let mut findings =
@@ -265,19 +238,13 @@ impl Settings {
         }
     }
 
-    /// Returns the overlay that the options name, if any. They exclude each other.
-    pub(super) fn overlay(&self, args: &OverlayArgs) -> Result<Option<Overlay>, Problem> {
-        let overlay = if let Some(ring) = &args.ring {
-            Overlay::Environment(ring.clone())
-        } else if let Some(zone) = &args.zone {
-            Overlay::Zone(zone.clone())
-        } else if let Some(class) = &args.class {
-            Overlay::Class(class.clone())
-        } else if let Some(machine) = &args.machine {
-            Overlay::Machine(self.find_node(machine)?.to_string())
-        } else {
-            return Ok(None);
-        };
-        Ok(Some(overlay))
+    /// Gives the overlay of a machine that machine's id, in place of its name.
+    pub fn resolve(&self, overlay: Overlay) -> Result<Overlay, Problem> {
+        match overlay {
+            Overlay::Machine(name) => Ok(Overlay::Machine(self.find_node(&name)?.to_string())),
+            other => Ok(other),
+        }
     }
 }
+
+pub type FolderArgs = SettingsFolder;

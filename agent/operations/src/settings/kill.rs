@@ -1,106 +1,140 @@
-//! `swell flag kill`: an operator's order that fixes a flag's answer on every machine at once.
+//! A kill: an operator's order that fixes a flag's answer on every machine at once.
 
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::settings::FlagList;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::bounds::KILLS_MAX;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{AnySigner, sign_statement};
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
-use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::literal;
 
 use crate::agent_trust::AgentTrust;
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::operation::{Operation, Plan};
 use crate::operator::{COUNTER_MAX, keys_and_documents};
-use crate::options::parse_note;
 
 /// How long to wait for an order that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(1);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 const TRIES_MAX: u32 = 4;
 
-/// Turns a flag off on every machine at once, until the kill is lifted
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Needs the operator's key, but no release. Later releases of the flag do not lift the kill.
-
-EXAMPLES:
-  swell flag kill new-checkout --reason 'charges twice'
-  swell flag kill search-engine --variant old
-  swell flag kill new-checkout --lift"
-)]
-pub struct KillArgs {
-    #[arg(value_parser = parse_note)]
-    flag: String,
-    /// The variant to serve [default: the one whose value is false, else each caller's own default]
-    #[arg(long, value_parser = parse_note, conflicts_with = "lift")]
-    variant: Option<String>,
-    /// The reason, recorded in the history
-    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
-    reason: String,
-    /// Lift the kill, so that the flag's own rules apply again
-    #[arg(long)]
-    lift: bool,
-    /// Kill it even if this agent has no such flag or variant
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    own: AgentTrust,
+/// The request to kill a flag, or to lift its kill.
+#[derive(Clone, Debug)]
+pub struct KillFlag {
+    pub flag: String,
+    /// Without it, the flag answers false, or else each caller's own default.
+    pub variant: Option<String>,
+    pub reason: String,
+    pub lift: bool,
+    /// It goes on although the agent has no such flag or variant.
+    pub force: bool,
+    pub trust: AgentTrust,
 }
 
-pub(super) fn run(args: &KillArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let verb = if args.lift { "released from its kill" } else { "killed" };
-    let what = format!("the flag {} was not {verb}", args.flag);
-    let agent = daemon.status()?;
-    let flags = daemon.request(async |client| client.flags().await)?;
-    if !args.force {
-        check_names(args, &flags, &what)?;
+pub struct Facts {
+    agent: AgentStatus,
+    flags: FlagList,
+    keys: Vec<AnySigner>,
+    bundle: FleetBundle,
+}
+
+pub struct KillPlan {
+    /// Its register is chosen when it is submitted.
+    wanted: Kill,
+    /// What the flag answers from then on.
+    pub answer: String,
+    pub warnings: Vec<String>,
+}
+
+impl Plan for KillPlan {
+    fn outline(&self) -> Outline {
+        let Kill { flag, is_lifted, .. } = &self.wanted;
+        let what = if *is_lifted { "the end of the kill" } else { "a kill" };
+        Outline {
+            steps: vec![format!("{flag} answers {}", self.answer)],
+            signs: vec![format!("{what} of the flag {flag}")],
+            warnings: self.warnings.clone(),
+            ..Outline::default()
+        }
+    }
+}
+
+impl KillFlag {
+    /// Returns the headline of a refusal.
+    fn undone(&self) -> String {
+        let verb = if self.lift { "released from its kill" } else { "killed" };
+        format!("the flag {} was not {verb}", self.flag)
+    }
+}
+
+impl Operation for KillFlag {
+    type Facts = Facts;
+    type Plan = KillPlan;
+    type Outcome = Kill;
+
+    fn gather(&self, context: &Context) -> Result<Facts, Problem> {
+        let daemon = context.daemon()?;
+        let agent = daemon.status()?;
+        let flags = daemon.request(async |client| client.flags().await)?;
+        let (keys, bundle) = keys_and_documents(&self.trust, &daemon, agent.node.fleet, context)?;
+        Ok(Facts { agent, flags, keys, bundle })
     }
 
-    let (keys, bundle) = keys_and_documents(&args.own, &daemon, agent.node.fleet, context)?;
-    let policy = bundle.newest_policy();
-    let signers = choose_signers(policy, RoleName::Operator, &keys, &what)?;
-    if agent.node.policy < policy.version {
-        daemon.submit_bundle(&bundle)?;
+    fn plan(&self, facts: &Facts) -> Result<KillPlan, Problem> {
+        if !self.force {
+            check_names(self, &facts.flags, &self.undone())?;
+        }
+        let wanted = Kill {
+            register: 0,
+            policy: facts.bundle.newest_policy().version,
+            counter: 0,
+            flag: self.flag.clone(),
+            variant: self.variant.clone(),
+            reason: self.reason.clone(),
+            is_lifted: self.lift,
+        };
+        let mut warnings = Vec::new();
+        if facts.agent.counters.links == 0 && facts.agent.node.members.len() > 1 {
+            warnings.push("this agent has no links, so other machines learn it only when it has".to_owned());
+        }
+        Ok(KillPlan { wanted, answer: describe_answer(self, &facts.flags).to_owned(), warnings })
     }
 
-    let wanted = Kill {
-        register: 0,
-        policy: policy.version,
-        counter: 0,
-        flag: args.flag.clone(),
-        variant: args.variant.clone(),
-        reason: args.reason.clone(),
-        is_lifted: args.lift,
-    };
-    let kill = submit(&wanted, bundle.fleet(), &signers, &daemon, &what)?;
-    Ok(CommandOutput::new(render(args, &flags, &agent, context.screen), &kill))
+    fn apply(&self, plan: &KillPlan, facts: &mut Facts, context: &Context) -> Result<Kill, Problem> {
+        let what = self.undone();
+        let daemon = context.daemon()?;
+        let policy = facts.bundle.newest_policy();
+        let signers = choose_signers(policy, RoleName::Operator, &facts.keys, &what)?;
+        if facts.agent.node.policy < policy.version {
+            daemon.submit_bundle(&facts.bundle)?;
+        }
+        submit(&plan.wanted, facts.bundle.fleet(), &signers, &daemon, &what)
+    }
 }
 
 /// Fails for a flag or variant that the agent does not know, since a typing error must not look like a kill.
-fn check_names(args: &KillArgs, list: &FlagList, what: &str) -> Result<(), Problem> {
-    if args.lift {
+fn check_names(request: &KillFlag, list: &FlagList, what: &str) -> Result<(), Problem> {
+    if request.lift {
         let killed: Vec<&str> = list.kills.iter().map(|kill| kill.flag.as_str()).collect();
-        if !killed.contains(&args.flag.as_str()) {
-            return Err(unknown_name(what, "it is not killed", &args.flag, &killed));
+        if !killed.contains(&request.flag.as_str()) {
+            return Err(unknown_name(what, "it is not killed", &request.flag, &killed));
         }
         return Ok(());
     }
 
-    let Some(flag) = list.flags.iter().find(|view| view.flag == args.flag) else {
+    let Some(flag) = list.flags.iter().find(|view| view.flag == request.flag) else {
         let flags: Vec<&str> = list.flags.iter().map(|view| view.flag.as_str()).collect();
-        return Err(unknown_name(what, "this agent has no such flag", &args.flag, &flags));
+        return Err(unknown_name(what, "this agent has no such flag", &request.flag, &flags));
     };
-    if let Some(variant) = &args.variant
+    if let Some(variant) = &request.variant
         && !flag.variants.contains_key(variant)
     {
         let variants: Vec<&str> = flag.variants.keys().map(String::as_str).collect();
@@ -169,25 +203,15 @@ fn known_kills(daemon: &Daemon) -> Result<Vec<Kill>, Problem> {
     Ok(daemon.status()?.node.kills.into_iter().map(|entry| entry.kill).collect())
 }
 
-fn render(args: &KillArgs, list: &FlagList, agent: &AgentStatus, screen: Screen) -> String {
-    let answer = describe_answer(args, list);
-    let mut text = format!("{} answers {}\n", screen.strong(&literal(&args.flag)), literal(answer));
-    if agent.counters.links == 0 && agent.node.members.len() > 1 {
-        text +=
-            &screen.warn("warning: this agent has no links, so other machines learn it only when it has\n");
-    }
-    text
-}
-
 /// Says what the flag answers from now on.
-fn describe_answer<'a>(args: &'a KillArgs, list: &FlagList) -> &'a str {
-    if args.lift {
+fn describe_answer<'a>(request: &'a KillFlag, list: &FlagList) -> &'a str {
+    if request.lift {
         return "by its own rules again";
     }
-    if let Some(variant) = &args.variant {
+    if let Some(variant) = &request.variant {
         return variant;
     }
-    let flag = list.flags.iter().find(|view| view.flag == args.flag);
+    let flag = list.flags.iter().find(|view| view.flag == request.flag);
     let lacks_false = flag.is_some_and(|flag| flag.variants.values().all(|value| *value != false));
     if lacks_false { "no value, so each caller uses its own default" } else { "false" }
 }

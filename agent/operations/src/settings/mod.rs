@@ -1,9 +1,9 @@
-//! `swell config`, `swell secret` and `swell flag`: they edit a folder of settings, and publish it as a release.
+//! Edits a folder of settings, secrets and flags, and publishes it as a release.
 
 pub mod config;
 pub mod flag;
 pub mod folder;
-mod kill;
+pub mod kill;
 pub mod publish;
 pub mod secret;
 pub mod secret_value;

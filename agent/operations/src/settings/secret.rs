@@ -1,9 +1,7 @@
-//! `swell secret`: sets, rotates and lists the secrets in a folder of settings.
+//! Sets, rotates and encrypts anew the secrets in a folder of settings.
 
 use std::path::Path;
 
-use clap::{Args, Subcommand};
-use groundswell_release::definition::is_secret_name;
 use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::source::{FileSource, KeySource};
 use groundswell_release::nearest::nearest;
@@ -11,141 +9,32 @@ use groundswell_release::problem::Problem;
 use groundswell_settings::folder::File;
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::secrets::{self, About, Stored};
-use groundswell_terminal::prompt;
-use groundswell_terminal::screen::{CommandOutput, Screen, table};
-use groundswell_units::clock::{local_time, unix_seconds};
-use groundswell_units::formatting::{count, when};
-use serde_json::json;
+use serde::Serialize;
 
-use super::folder::{FolderArgs, OverlayArgs, Settings};
-use super::publish::{Edit, EditedFile, SaveArgs};
-use super::secret_value::ValueArgs;
-use crate::context::Context;
-use crate::options::parse_time;
+use super::folder::Settings;
+use super::publish::{Edit, EditedFile};
 use crate::secrets_key::{self, SecretsKey};
 
-/// Sets, rotates and lists the secrets in a settings directory
-#[derive(Subcommand, Debug)]
-pub enum SecretVerb {
-    Set(Box<SetArgs>),
-    Rotate(Box<RotateArgs>),
-    List(ListArgs),
-    Rekey(RekeyArgs),
-}
-
-/// Encrypts a secret and stores it in the settings directory
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Without an option, you are prompted for the value, or it is read from standard input. A trailing \
-        newline is removed from a single-line value.
-
-EXAMPLES:
-  swell secret set db-password --generate --rotate-every 90d
-  swell secret set tls-key --file server.key --class web
-  swell secret set api-token --ring production --publish"
-)]
-pub struct SetArgs {
-    #[arg(value_parser = parse_name)]
-    name: String,
-    #[arg(hide = true)]
-    misplaced: Option<String>,
-    #[command(flatten)]
-    value: ValueArgs,
-    /// Keep the value exactly as given, including a trailing newline
-    #[arg(long)]
-    raw: bool,
-    /// When it is due for rotation, such as 90d, or never [default: as before]
-    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
-    rotate_every: Option<u64>,
-    #[command(flatten)]
-    overlay: OverlayArgs,
-    #[command(flatten)]
-    folder: FolderArgs,
-    #[command(flatten)]
-    save: SaveArgs,
-}
-
-/// Gives secrets new values
-#[derive(Args, Debug)]
-#[command(
-    after_help = "A generated secret gets another random value. Unless an option selects an overlay, it is rotated \
-        in all overlays.
-
-EXAMPLES:
-  swell secret rotate db-password --publish --wait
-  swell secret rotate api-token --from-command ./new-token
-  swell secret rotate --due --publish --wait       # every day, from a timer"
-)]
-pub struct RotateArgs {
-    #[arg(value_name = "NAME", required_unless_present = "due")]
-    names: Vec<String>,
-    /// Only the secrets that are due for rotation; does nothing if there are none
-    #[arg(long)]
-    due: bool,
-    #[command(flatten)]
-    value: ValueArgs,
-    #[command(flatten)]
-    overlay: OverlayArgs,
-    #[command(flatten)]
-    folder: FolderArgs,
-    #[command(flatten)]
-    save: SaveArgs,
-}
-
-/// Lists the secrets, who gets them and when they are due; never their values
-#[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
-  swell secret list
-  swell history --kind secret       # which service was given which value")]
-pub struct ListArgs {
-    #[command(flatten)]
-    folder: FolderArgs,
-}
-
-/// Re-encrypts all secrets with another key. Their values do not change, so nothing needs publishing
-#[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
-  swell secret rekey --to new-secrets.key
-  swell secret rekey --to 'command:./aws-kms alias/groundswell'")]
-pub struct RekeyArgs {
-    /// The new key: a file, which is created if it does not exist, or `command:PROGRAM`
-    #[arg(long, value_name = "KEY")]
-    to: String,
-    #[command(flatten)]
-    from: SecretsKey,
-    #[command(flatten)]
-    folder: FolderArgs,
-}
-
-fn parse_name(text: &str) -> Result<String, String> {
-    if !is_secret_name(text) {
-        return Err("a name has letters, digits and _-. and does not end in .previous".to_owned());
-    }
-    Ok(text.to_owned())
-}
-
-/// Parses an interval into seconds, where 0 stands for never.
-fn parse_interval(text: &str) -> Result<u64, String> {
-    if text.eq_ignore_ascii_case("never") { Ok(0) } else { parse_time(text).map(|time| time.as_secs()) }
-}
-
-pub fn run(verb: SecretVerb, context: &Context) -> Result<CommandOutput, Problem> {
-    match verb {
-        SecretVerb::Set(args) => set(&args, context),
-        SecretVerb::Rotate(args) => rotate(&args, context),
-        SecretVerb::List(args) => list(&args.folder.open(context)?, context.screen),
-        SecretVerb::Rekey(args) => rekey(&args, context),
-    }
-}
-
 /// The file that holds a secret for one overlay.
-struct Secret<'a> {
-    overlay: &'a Overlay,
-    name: &'a str,
-    file: &'a File,
+#[derive(Clone, Copy)]
+pub struct Secret<'a> {
+    pub overlay: &'a Overlay,
+    pub name: &'a str,
+    pub file: &'a File,
 }
 
-fn all_secrets(settings: &Settings) -> impl Iterator<Item = Secret<'_>> {
+impl Secret<'_> {
+    pub fn about(self) -> Result<About, Problem> {
+        secrets::about(self.file).map_err(unreadable)
+    }
+
+    /// Returns the id of the key that it is encrypted for, unless it is sealed for machines.
+    pub fn key(self) -> Option<String> {
+        Stored::read(self.file).ok().map(|stored| stored.key.by)
+    }
+}
+
+pub fn all_secrets(settings: &Settings) -> impl Iterator<Item = Secret<'_>> {
     settings.folder.files().filter_map(|(overlay, path, file)| {
         let name = secrets::name_of(path)?;
         Some(Secret { overlay, name, file })
@@ -157,16 +46,15 @@ fn unreadable(mistake: groundswell_settings::Mistake) -> Problem {
 }
 
 /// Returns the key to encrypt new values for: the operator's, else that of the folder's secrets, else a new one.
-fn source_for_writing(settings: &Settings, save: &SaveArgs) -> Result<Box<dyn KeySource>, Problem> {
-    let key_args = &save.how.secrets_key;
-    let any_secret = all_secrets(settings).find_map(|secret| Stored::read(secret.file).ok());
-    let Some(key_in_use) = any_secret.map(|stored| stored.key.by) else {
-        return Ok(key_args.existing_or_new(&settings.context)?);
+fn source_for_writing(settings: &Settings, key: &SecretsKey) -> Result<Box<dyn KeySource>, Problem> {
+    let context = &settings.context;
+    let Some(key_in_use) = all_secrets(settings).find_map(Secret::key) else {
+        return key.existing_or_new(context);
     };
 
-    if let Some(source) = key_args.existing(&settings.context)? {
+    if let Some(source) = key.existing(context)? {
         if source.id() != key_in_use {
-            prompt::print_note(
+            context.observer.alert(
                 "warning: other secrets here have another key, and a release needs one for all: see `swell secret rekey`",
             );
         }
@@ -176,19 +64,52 @@ fn source_for_writing(settings: &Settings, save: &SaveArgs) -> Result<Box<dyn Ke
     // Somebody who lacks the key can still encrypt for its public half.
     match key_in_use.parse() {
         Ok(public) => Ok(Box::new(FileSource::of_public(public))),
-        Err(_) => Ok(key_args.needed(&settings.context)?),
+        Err(_) => key.needed(context),
     }
 }
 
-impl Edit {
-    fn add_secret(&mut self, settings: &Settings, overlay: &Overlay, name: &str, stored: &Stored) {
+/// Encrypts new values, and collects them as an edit of the folder.
+pub struct SecretWriter<'a> {
+    settings: &'a Settings,
+    source: Box<dyn KeySource>,
+    edit: Edit,
+}
+
+impl<'a> SecretWriter<'a> {
+    pub fn new(settings: &'a Settings, key: &SecretsKey) -> Result<Self, Problem> {
+        let edit = Edit { files: Vec::new(), lines: Vec::new(), note: None, may_undo: true };
+        Ok(Self { settings, source: source_for_writing(settings, key)?, edit })
+    }
+
+    /// Without `rotate_every_s`, the secret is due as often as before. With 0 it is never due.
+    pub fn set(
+        &mut self,
+        overlay: &Overlay,
+        name: &str,
+        value: Vec<u8>,
+        is_generated: bool,
+        rotate_every_s: Option<u64>,
+    ) -> Result<(), Problem> {
         let path = secrets::path_of(name);
-        let old = settings.folder.overlays.get(overlay).and_then(|files| files.get(&path));
+        let old = self.settings.folder.overlays.get(overlay).and_then(|files| files.get(&path));
+        let interval_s = rotate_every_s.or_else(|| secrets::about(old?).ok()?.rotate_every_s);
+        let about = about(interval_s.filter(|seconds| *seconds > 0), is_generated)?;
+        let stored = Stored::new(value, about, self.source.as_ref())?;
+
         let origin = old.map_or_else(|| overlay.path(&path), |old| old.origin.clone());
-        self.lines.push(format!("secret {name} for {overlay}: value {:.8}", stored.about.id));
         let file = File { origin, bytes: stored.to_bytes(), is_executable: false };
-        self.files.push(EditedFile { overlay: overlay.clone(), name: path, file });
-        self.may_undo &= stored.about.is_generated;
+        self.edit.lines.push(format!("secret {name} for {overlay}: value {:.8}", stored.about.id));
+        self.edit.files.push(EditedFile { overlay: overlay.clone(), name: path, file });
+        self.edit.may_undo &= is_generated;
+        Ok(())
+    }
+
+    pub fn generate(&mut self, overlay: &Overlay, name: &str) -> Result<(), Problem> {
+        self.set(overlay, name, secrets::generate()?.into_bytes(), true, None)
+    }
+
+    pub fn finish(self) -> Edit {
+        self.edit
     }
 }
 
@@ -197,167 +118,111 @@ pub fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, P
     Ok(About { rotate_every_s, is_generated, ..About::now()? })
 }
 
-fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    if args.misplaced.is_some() {
-        let why = "a value on the command line stays in the shell's history";
-        let todo = "leave it out to be asked for it, or use --file";
-        return Err(Problem::usage(format!("cannot set the secret {}", args.name), why, todo));
-    }
-    let settings = args.folder.lock(context)?;
-    let overlay = settings.overlay(&args.overlay)?.unwrap_or_default();
-    let value =
-        if args.raw { args.value.read_raw(&args.name)? } else { args.value.read_trimmed(&args.name)? };
-    let interval_s = args.rotate_every.or_else(|| previous_interval(&settings, &overlay, &args.name));
-    let about = about(interval_s.filter(|seconds| *seconds > 0), args.value.generate)?;
-    let source = source_for_writing(&settings, &args.save)?;
-    let stored = Stored::new(value, about, source.as_ref())?;
-
-    let mut edit = Edit { files: Vec::new(), lines: Vec::new(), note: None, may_undo: true };
-    edit.add_secret(&settings, &overlay, &args.name, &stored);
-    args.save.save(settings, &edit, context.screen)
+/// The request to give secrets new values.
+pub struct Rotation<'a> {
+    /// Without names, all secrets are meant.
+    pub names: &'a [String],
+    /// Without it, all overlays are meant.
+    pub overlay: Option<Overlay>,
+    pub only_due: bool,
+    pub values: NewValues,
 }
 
-/// Returns how often the secret has been due for rotation so far, in seconds.
-fn previous_interval(settings: &Settings, overlay: &Overlay, name: &str) -> Option<u64> {
-    let old = all_secrets(settings).find(|secret| secret.overlay == overlay && secret.name == name)?;
-    secrets::about(old.file).ok()?.rotate_every_s
+/// Where a rotation gets its values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NewValues {
+    /// They are generated, which will do only for secrets that were generated before.
+    AsBefore,
+    /// The operator gives one for each secret.
+    Given,
+    OneFile,
 }
 
-fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let settings = args.folder.lock(context)?;
-    let chosen = choose_for_rotation(args, named_secrets(args, &settings)?)?;
-    if chosen.is_empty() {
-        let report = json!({ "changes": [], "warnings": [], "published": null });
-        return Ok(CommandOutput::new("no secret is due\n".to_owned(), &report));
-    }
-
-    let source = source_for_writing(&settings, &args.save)?;
-    let generates = args.value.generate || !args.value.is_given();
-    let mut edit = Edit { files: Vec::new(), lines: Vec::new(), note: None, may_undo: true };
-    for (secret, old) in chosen {
-        let value = if generates {
-            secrets::generate()?.into_bytes()
-        } else {
-            args.value.read_trimmed(secret.name)?
-        };
-        let stored = Stored::new(value, about(old.rotate_every_s, generates)?, source.as_ref())?;
-        edit.add_secret(&settings, secret.overlay, secret.name, &stored);
-    }
-    args.save.save(settings, &edit, context.screen)
+pub struct Chosen<'a> {
+    pub secrets: Vec<Secret<'a>>,
+    /// Names the secrets that are due, and that lack a new value.
+    pub warning: Option<String>,
 }
 
-/// Returns the secrets with the names and in the overlay that were given. Fails for a name that none has.
-fn named_secrets<'a>(args: &RotateArgs, settings: &'a Settings) -> Result<Vec<Secret<'a>>, Problem> {
-    let mut found: Vec<_> = all_secrets(settings).collect();
-    if let Some(overlay) = settings.overlay(&args.overlay)? {
-        found.retain(|secret| *secret.overlay == overlay);
-    }
-
-    let known: Vec<&str> = found.iter().map(|secret| secret.name).collect();
-    if let Some(name) = args.names.iter().find(|name| !known.contains(&name.as_str())) {
-        let what = format!("cannot rotate {name}");
-        let todo = match nearest(name, &known) {
-            Some(near) => format!("did you mean {near}?"),
-            None => "see `swell secret list`".to_owned(),
-        };
-        return Err(Problem::not_found(what, "there is no such secret here", todo));
-    }
-
-    if !args.names.is_empty() {
-        found.retain(|secret| args.names.iter().any(|name| name == secret.name));
-    }
-    Ok(found)
-}
-
-/// Returns the secrets to rotate now, each with the description of its old value.
-///
-/// A secret that was not generated needs a value from the operator. Lacking that is an error, but with `--due` only a
-/// warning as long as other secrets can be rotated.
-fn choose_for_rotation<'a>(
-    args: &RotateArgs,
-    candidates: Vec<Secret<'a>>,
-) -> Result<Vec<(Secret<'a>, About)>, Problem> {
-    let mut chosen = Vec::new();
-    let mut without_value = Vec::new();
-    for secret in candidates {
-        let old = secrets::about(secret.file).map_err(unreadable)?;
-        let is_due = old.due_unix_s().is_some_and(|due| due <= unix_seconds());
-        if args.due && !is_due {
-            continue;
+impl Rotation<'_> {
+    /// Chooses the secrets to rotate now.
+    ///
+    /// A secret that was not generated needs a value from the operator. Lacking that is an error, but among those that are
+    /// due only a warning, as long as others can be rotated.
+    pub fn choose<'a>(&self, all: Vec<Secret<'a>>, now: u64) -> Result<Chosen<'a>, Problem> {
+        let mut secrets = Vec::new();
+        let mut without_value = Vec::new();
+        for secret in self.named(all)? {
+            let old = secret.about()?;
+            let is_due = old.due_unix_s().is_some_and(|due| due <= now);
+            if self.only_due && !is_due {
+                continue;
+            }
+            if old.is_generated || self.values != NewValues::AsBefore {
+                secrets.push(secret);
+            } else {
+                without_value.push(secret.name);
+            }
         }
-        if old.is_generated || args.value.is_given() {
-            chosen.push((secret, old));
-        } else {
-            without_value.push(secret.name);
-        }
-    }
 
-    let what = "nothing was rotated";
-    if args.value.file.is_some() && chosen.len() > 1 {
-        let why = "one file would become the value of several secrets";
-        return Err(Problem::usage(what, why, "name one secret, and its overlay"));
-    }
-    if !without_value.is_empty() {
+        let what = "nothing was rotated";
+        if self.values == NewValues::OneFile && secrets.len() > 1 {
+            let why = "one file would become the value of several secrets";
+            return Err(Problem::usage(what, why, "name one secret, and its overlay"));
+        }
+        if without_value.is_empty() {
+            return Ok(Chosen { secrets, warning: None });
+        }
         let why =
             format!("{} was not generated here, so its new value must be given", without_value.join(", "));
-        if chosen.is_empty() || !args.due {
+        if secrets.is_empty() || !self.only_due {
             return Err(Problem::usage(what, why, "add --file, --from-command or --generate"));
         }
-        prompt::print_note(&format!("warning: {why}"));
+        Ok(Chosen { secrets, warning: Some(why) })
     }
-    Ok(chosen)
+
+    /// Keeps the secrets with the names and in the overlay that were given. Fails for a name that none has.
+    fn named<'a>(&self, mut found: Vec<Secret<'a>>) -> Result<Vec<Secret<'a>>, Problem> {
+        if let Some(overlay) = &self.overlay {
+            found.retain(|secret| secret.overlay == overlay);
+        }
+
+        let known: Vec<&str> = found.iter().map(|secret| secret.name).collect();
+        if let Some(name) = self.names.iter().find(|name| !known.contains(&name.as_str())) {
+            let what = format!("cannot rotate {name}");
+            let todo = match nearest(name, &known) {
+                Some(near) => format!("did you mean {near}?"),
+                None => "see `swell secret list`".to_owned(),
+            };
+            return Err(Problem::not_found(what, "there is no such secret here", todo));
+        }
+
+        if !self.names.is_empty() {
+            found.retain(|secret| self.names.iter().any(|name| name == secret.name));
+        }
+        Ok(found)
+    }
 }
 
-fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, Problem> {
-    let now = unix_seconds();
-    let mut rows = Vec::new();
-    let mut reports = Vec::new();
-    for Secret { overlay, name, file } in all_secrets(settings) {
-        let about = secrets::about(file).map_err(unreadable)?;
-        let key = Stored::read(file).ok().map(|stored| stored.key.by);
-        let due = match about.due_unix_s() {
-            None => "never".to_owned(),
-            Some(due) if due <= now => "now".to_owned(),
-            Some(due) => when(due, now),
-        };
-        let set = local_time(about.set_unix_s.saturating_mul(1000));
-        rows.push([
-            name.to_owned(),
-            overlay.to_string(),
-            format!("{:.8}", about.id),
-            set,
-            due,
-            format!("{:.8}", key.as_deref().unwrap_or("sealed")),
-        ]);
-        reports.push(json!({
-            "name": name,
-            "for": overlay.to_string(),
-            "file": file.origin,
-            "key": key,
-            "due_unix_s": about.due_unix_s(),
-            "about": about,
-        }));
-    }
-
-    rows.sort();
-    let text = if rows.is_empty() {
-        "no secrets\n".to_owned()
-    } else {
-        table(screen, ["SECRET", "FOR", "VALUE", "SET", "DUE", "KEY"], &rows)
-    };
-    Ok(CommandOutput::new(text, &json!({ "secrets": reports })))
+#[derive(Serialize)]
+pub struct Rekeyed {
+    /// How many were encrypted.
+    pub secrets: usize,
+    /// The new key's id.
+    key: String,
 }
 
-fn rekey(args: &RekeyArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let settings = args.folder.lock(context)?;
-    let old = args.from.needed(&settings.context)?;
-    if !args.to.starts_with("command:") && !Path::new(&args.to).exists() {
-        secrets_key::make(Path::new(&args.to), context)?;
+/// Encrypts all secrets for the key `to`, which is `command:PROGRAM` or a file. A missing file is made.
+pub fn rekey(settings: &Settings, from: &SecretsKey, to: &str) -> Result<Rekeyed, Problem> {
+    let context = &settings.context;
+    let old = from.needed(context)?;
+    if !to.starts_with("command:") && !Path::new(to).exists() {
+        secrets_key::make(Path::new(to), context)?;
     }
-    let new = secrets_key::open(&args.to, context)?;
+    let new = secrets_key::open(to, context)?;
 
     let mut files = Vec::new();
-    for Secret { file, .. } in all_secrets(&settings) {
+    for Secret { file, .. } in all_secrets(settings) {
         let stored = encrypt_again(file, old.as_ref(), new.as_ref())?;
         files.push((settings.path.join(&file.origin), stored.to_bytes()));
     }
@@ -365,13 +230,7 @@ fn rekey(args: &RekeyArgs, context: &Context) -> Result<CommandOutput, Problem> 
     for (path, bytes) in &files {
         write_atomic(path, bytes, 0o644)?;
     }
-
-    let text = format!(
-        "encrypted {} for {}\nnext: name it with --secrets-key or $SWELL_SECRETS_KEY from now on\n",
-        count(files.len() as u64, "secret"),
-        args.to
-    );
-    Ok(CommandOutput::new(text, &json!({ "secrets": files.len(), "key": new.id() })))
+    Ok(Rekeyed { secrets: files.len(), key: new.id() })
 }
 
 /// Encrypts a secret for the new key, and checks that this key can decrypt it.
@@ -385,4 +244,49 @@ fn encrypt_again(file: &File, old: &dyn KeySource, new: &dyn KeySource) -> Resul
     let encrypted = Stored::new(value, stored.about, new)?;
     encrypted.value(&file.origin, new)?;
     Ok(encrypted)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::KeyPair;
+    use groundswell_release::keys;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+    const NOW: u64 = 1_000;
+
+    fn file(key: &KeyPair, is_generated: bool, is_due: bool) -> File {
+        let rotate_every_s = Some(if is_due { NOW } else { NOW + 1 });
+        let about = About { rotate_every_s, is_generated, ..About::default() };
+        let stored = Stored::new(b"value".to_vec(), about, &FileSource::of_key(key.clone())).unwrap();
+        File { origin: String::new(), bytes: stored.to_bytes(), is_executable: false }
+    }
+
+    proptest! {
+        #[test]
+        fn a_secret_that_was_given_is_neither_generated_anew_nor_skipped_in_silence(
+            kinds in prop::collection::vec(any::<(bool, bool)>(), 0..=NAMES.len()),
+            only_due: bool,
+        ) {
+            let key = keys::generate().unwrap();
+            let overlay = Overlay::Base;
+            let files: Vec<File> = kinds.iter().map(|&(is_generated, is_due)| file(&key, is_generated, is_due)).collect();
+            let all = NAMES.into_iter().zip(&files).map(|(name, file)| Secret { overlay: &overlay, name, file });
+            let rotation = Rotation { names: &[], overlay: None, only_due, values: NewValues::AsBefore };
+
+            let meant = kinds.iter().filter(|(_, is_due)| *is_due || !only_due);
+            let generated = meant.clone().filter(|(is_generated, _)| *is_generated).count();
+            let lacks_value = meant.count() > generated;
+            match rotation.choose(all.collect(), NOW) {
+                Ok(chosen) => {
+                    prop_assert_eq!(chosen.secrets.len(), generated);
+                    prop_assert!(chosen.secrets.iter().all(|secret| secret.about().unwrap().is_generated));
+                    prop_assert_eq!(chosen.warning.is_some(), lacks_value);
+                }
+                Err(_) => prop_assert!(lacks_value),
+            }
+        }
+    }
 }

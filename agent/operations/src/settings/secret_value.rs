@@ -19,7 +19,7 @@ pub struct ValueArgs {
     pub generate: bool,
     /// Read the value from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
-    pub(super) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// Use the output of this shell command, which gets the secret's name in $SWELL_SECRET
     #[arg(long, value_name = "COMMAND")]
     from_command: Option<String>,
@@ -36,7 +36,7 @@ impl ValueArgs {
     }
 
     /// Reads the value of the secret `name`, byte for byte.
-    pub(super) fn read_raw(&self, name: &str) -> Result<Vec<u8>, Problem> {
+    pub fn read_raw(&self, name: &str) -> Result<Vec<u8>, Problem> {
         let bytes = self.read_source(name)?;
         if bytes.len() > VALUE_BYTES_MAX {
             let todo = "release large files with `swell release build --encrypt`";

@@ -51,7 +51,9 @@ fn a_retired_release_comes_back_at_once_even_to_a_machine_that_never_had_it() {
         let text = run(&fleet, &format!("rollback {arguments} --key keys/release.key"), code);
         assert!(text.contains(expected), "{arguments}: {text}");
     }
+    let shown = report(&fleet, "rollback files --key keys/release.key --dry-run", 0);
     let back = report(&fleet, "rollback files --key keys/release.key --yes", 0);
+    assert_eq!((&shown["rollout"], &shown["outline"]), (&back["rollout"], &back["outline"]));
     assert_eq!((&back["outcome"], &back["review"]["targets"]), (&json!("published"), &json!([4])));
     fleet.until_installed("1.0", &fleet.all());
 }

@@ -24,14 +24,14 @@ const RECORD_MAX: usize = 4_096;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Published {
     pub component: ComponentName,
-    pub(super) version: String,
+    pub version: String,
     pub(super) order: ReleaseOrder,
-    pub(super) rollout: RolloutId,
+    pub rollout: RolloutId,
     /// This is `None` in the notes of older programs.
     #[serde(default)]
     pub(super) encrypted: Option<bool>,
     #[serde(default, skip_serializing_if = "Select::is_everybody")]
-    pub(super) select: Select,
+    pub select: Select,
     /// All machines of its environments were asked for, so they may all read its secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) everywhere: bool,

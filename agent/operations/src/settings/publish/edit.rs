@@ -3,37 +3,27 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::audiences;
 use groundswell_release::disk::{parent, write_atomic};
 use groundswell_release::problem::Problem;
+use groundswell_settings::check::Findings;
 use groundswell_settings::folder::File;
 use groundswell_settings::overlay::Overlay;
-use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::formatting::truncated_list;
 
 use super::report::PublishReport;
-use super::{PublishArgs, UNPUBLISHED};
+use super::{PublishOptions, PublishSettings, UNPUBLISHED};
 use crate::context::Context;
+use crate::operation::Proposal;
 use crate::release::overlays::refuse_findings;
 use crate::settings::folder::Settings;
 
-/// For commands that change the folder.
-#[derive(Args, Clone, Debug)]
-pub(in crate::settings) struct SaveArgs {
-    /// Also build, sign and publish the directory
-    #[arg(long)]
-    publish: bool,
-    #[command(flatten)]
-    pub(in crate::settings) how: PublishArgs,
-}
-
 /// New content for some files.
-pub(in crate::settings) struct Edit {
+pub struct Edit {
     pub(in crate::settings) files: Vec<EditedFile>,
     /// Each change has a line here, which never holds a secret.
-    pub(in crate::settings) lines: Vec<String>,
+    pub lines: Vec<String>,
     /// The release's note, where the lines will not do because they hold a setting's value.
     pub(in crate::settings) note: Option<String>,
     /// Nothing is lost if it is taken back, should the fleet not take it.
@@ -55,74 +45,60 @@ struct Backup {
     file: Option<File>,
 }
 
-impl SaveArgs {
-    /// Checks the edit, writes it to the folder, and publishes that if the options ask for it.
-    pub(in crate::settings) fn save(
-        &self,
-        mut settings: Settings,
-        edit: &Edit,
-        screen: Screen,
-    ) -> Result<CommandOutput, Problem> {
-        let publish_command = settings.publish_command();
-        let publishes = self.publish || self.how.wait;
-
+impl Edit {
+    /// Checks the edit, and writes it to the folder. Returns the warnings that it adds.
+    pub fn save(&self, settings: &mut Settings, force: bool) -> Result<Vec<String>, Problem> {
         let before = settings.check();
-        let backups = edit.apply_in_memory(&mut settings);
+        self.apply_in_memory(settings);
         let mut findings = settings.check();
-        if !publishes {
-            // Only a mistake that the edit adds is refused. Others may be on their way to being corrected.
-            findings.mistakes.retain(|mistake| !before.mistakes.contains(mistake) && !mistake.lacks_secret);
-            findings.doubts.retain(|doubt| !before.doubts.contains(doubt));
-        }
-        let warnings = refuse_findings(&findings, "nothing was changed", self.how.force)?;
-        for EditedFile { file, .. } in &edit.files {
-            write_file(&settings.path.join(&file.origin), &file.bytes)?;
-        }
-
-        let mut text: String = edit.lines.iter().map(|line| format!("{line}\n")).collect();
-        let mut published = None;
-        if publishes {
-            let report = self.publish_or_undo(&settings, edit, &backups)?;
-            text += &report.render(&settings.context);
-            if report.was_stopped() {
-                text += &format!("{}\n", edit.state_after_failure());
-            }
-            published = Some(report);
-        } else {
-            text += &render_warnings(&warnings, screen);
-            text += &settings.context.next(&publish_command);
-        }
-        let json = serde_json::json!({ "changes": edit.lines, "warnings": warnings, "published": published });
-        Ok(CommandOutput::new(text, &json).with_failure(published.and_then(|report| report.failure())))
+        // Only a mistake that the edit adds is refused. Others may be on their way to being corrected.
+        findings.mistakes.retain(|mistake| !before.mistakes.contains(mistake) && !mistake.lacks_secret);
+        findings.doubts.retain(|doubt| !before.doubts.contains(doubt));
+        self.write(&findings, settings, force)
     }
 
-    fn publish_or_undo(
+    /// Saves the edit and publishes the folder. Returns the folder's warnings, and what became of the release.
+    pub fn publish(
         &self,
-        settings: &Settings,
-        edit: &Edit,
-        backups: &[Backup],
-    ) -> Result<PublishReport, Problem> {
-        let result = self.how.publish(settings, Some(edit));
+        settings: &mut Settings,
+        options: &PublishOptions,
+    ) -> Result<(Vec<String>, PublishReport), Problem> {
+        let backups = self.apply_in_memory(settings);
+        let warnings = self.write(&settings.check(), settings, options.force)?;
+
+        let settings = &*settings;
+        let context = &settings.context;
+        let request = PublishSettings { settings, options, edit: Some(self) };
+        let result = Proposal::new(request, context).and_then(|proposal| proposal.finish(context));
         let has_failed = match &result {
-            Ok(report) => report.was_stopped(),
+            Ok(finished) => finished.outcome.was_stopped(),
             Err(_) => true,
         };
-        if has_failed && edit.may_undo {
-            for Backup { path, file } in backups {
+        if has_failed && self.may_undo {
+            for Backup { path, file } in &backups {
                 match file {
                     Some(file) => write_file(path, &file.bytes)?,
                     None => std::fs::remove_file(path).map_err(|error| Problem::writing(path, &error))?,
                 }
             }
         }
-        result.map_err(|error| Problem {
-            todo: format!("{}; {}", error.todo, edit.state_after_failure()),
-            ..error
-        })
+        match result {
+            Ok(finished) => Ok((warnings, finished.outcome)),
+            Err(error) => {
+                Err(Problem { todo: format!("{}; {}", error.todo, self.state_after_failure()), ..error })
+            }
+        }
     }
-}
 
-impl Edit {
+    /// Writes the files, unless the findings forbid it. Returns the warnings among those.
+    fn write(&self, findings: &Findings, settings: &Settings, force: bool) -> Result<Vec<String>, Problem> {
+        let warnings = refuse_findings(findings, "nothing was changed", force)?;
+        for EditedFile { file, .. } in &self.files {
+            write_file(&settings.path.join(&file.origin), &file.bytes)?;
+        }
+        Ok(warnings)
+    }
+
     fn apply_in_memory(&self, settings: &mut Settings) -> Vec<Backup> {
         let mut backups = Vec::new();
         for EditedFile { overlay, name, file } in &self.files {
@@ -133,7 +109,7 @@ impl Edit {
         backups
     }
 
-    fn state_after_failure(&self) -> &'static str {
+    pub fn state_after_failure(&self) -> &'static str {
         if self.may_undo { "the directory is as it was" } else { "the directory keeps the new value" }
     }
 
