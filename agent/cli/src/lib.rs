@@ -3,12 +3,14 @@
 mod access;
 mod component;
 mod control_bridge;
+mod deploy;
 mod doctor;
 mod fleet;
 mod following;
 mod history;
 mod identity;
 mod incident;
+mod init;
 mod operate;
 pub mod options;
 mod pin;
@@ -27,8 +29,8 @@ use groundswell_terminal::screen::Screen;
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {
-    Init(groundswell_operations::init::InitArgs),
-    Deploy(Box<groundswell_operations::deploy::DeployArgs>),
+    Init(init::InitArgs),
+    Deploy(Box<deploy::DeployArgs>),
     #[command(subcommand)]
     Fleet(fleet::FleetVerb),
     Identity(identity::IdentityArgs),
@@ -45,7 +47,7 @@ pub enum Verb {
     #[command(subcommand)]
     Flag(settings::flag::FlagVerb),
     #[command(subcommand)]
-    Env(groundswell_operations::deploy::variables::EnvVerb),
+    Env(deploy::variables::EnvVerb),
     Logs(groundswell_operations::component::logs::LogsArgs),
     Run(access::run::RunCommandArgs),
     Forward(access::forward::ForwardArgs),
@@ -80,13 +82,13 @@ pub fn run(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, Pr
 
 fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
     let answer = match verb {
-        Verb::Init(args) => groundswell_operations::init::run(&args, context)?,
-        Verb::Deploy(args) => return groundswell_operations::deploy::run(&args, context),
+        Verb::Init(args) => init::run(args, context, screen)?,
+        Verb::Deploy(args) => deploy::run(&args, context, screen)?,
         Verb::Fleet(verb) => return fleet::run(verb, context, screen),
         Verb::Config(verb) => settings::config::run(verb, context, screen)?,
         Verb::Secret(verb) => settings::secret::run(verb, context, screen)?,
         Verb::Flag(verb) => settings::flag::run(verb, context, screen)?,
-        Verb::Env(verb) => return groundswell_operations::deploy::variables::run(&verb, context),
+        Verb::Env(verb) => deploy::variables::run(&verb, context, screen)?,
         Verb::Identity(args) => identity::run(&args, context, screen)?,
         Verb::Busy(args) => groundswell_operations::busy::run(&args, context)?,
         Verb::Reload(_) => groundswell_operations::reload::run(context)?,

@@ -1,9 +1,8 @@
-//! `swell init`: writes a project's first definition, and later updates the files that it has written.
+//! Writes a project's first definition, and later updates the files that it has written.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, value_parser};
 use groundswell_project::companion::Companion;
 use groundswell_project::compose;
 use groundswell_project::postgres::{self, Postgres, Programs};
@@ -12,58 +11,86 @@ use groundswell_project::renewal::{Renewal, Rewrite};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, FRONT_PORTS, Host, read_text, template};
 use groundswell_release::disk::{write_atomic, write_new};
-use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::shell_word;
+use serde::Serialize;
 
-use crate::context::{Context, path_word};
+use crate::context::path_word;
 
 const FIRST_PORT: u16 = 8080;
 const NO_DATABASE: &str = "cannot describe the database";
 
-/// Writes a project's component.toml: how to build and run it
-#[derive(Args, Debug)]
-#[command(
-    after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node (Next.js, Nuxt, SvelteKit, Nest,
-Astro, Vite), Go, Rust, a static site, a Procfile, a GGUF file and Ollama's Modelfile.
-If several match, it picks one and lists the others. A Compose file needs no component.toml.
-
-It can also write a PostgreSQL for an application: `--use postgres` runs Debian's package, and
-`--use postgres:image` the official image.
-
-Run it again to update the scripts that it has written. It never replaces one that you have edited.
-
-EXAMPLES:
-  swell init
-  swell init --host shop.example
-  swell init ./shop --name web --port 80
-  swell init --use node                # although there is a Dockerfile
-  swell init db --use postgres --for shop"
-)]
-pub struct InitArgs {
-    /// The project's directory
-    #[arg(default_value = ".")]
-    folder: PathBuf,
-    /// The component's name [default: the directory's name]
-    #[arg(long, value_parser = ComponentName::new)]
-    name: Option<ComponentName>,
-    /// Serve it over HTTPS at this host name, such as shop.example or shop.example/api; can be repeated
-    #[arg(long = "host", value_name = "NAME", value_delimiter = ',')]
-    hosts: Vec<Host>,
-    /// The port that clients connect to [default: none with --host, a database's usual one, else the first from 8080
-    /// that no neighbouring project uses]
-    #[arg(long, value_parser = value_parser!(u16).range(1..))]
-    port: Option<u16>,
-    /// The project type, such as dockerfile, node, python or go:cmd/server; `template` writes a generic file
-    #[arg(long = "use", value_name = "CANDIDATE")]
-    choice: Option<String>,
-    /// With --use postgres: the application that may connect to it
-    #[arg(long = "for", value_name = "APPLICATION", value_parser = ComponentName::new, conflicts_with = "hosts")]
-    client: Option<ComponentName>,
+pub struct Request {
+    pub folder: PathBuf,
+    pub name: Option<ComponentName>,
+    pub hosts: Vec<Host>,
+    pub port: Option<u16>,
+    /// The kind of project, such as `node`, if several match.
+    pub choice: Option<String>,
+    /// The application that may connect to a database.
+    pub client: Option<ComponentName>,
 }
 
-impl InitArgs {
+pub enum Outcome {
+    Written(Written),
+    Renewed(Renewed),
+    /// The project has a Compose file, which needs no definition.
+    Compose(ComposeFile),
+}
+
+#[derive(Serialize)]
+pub struct Written {
+    #[serde(serialize_with = "lossy")]
+    pub file: PathBuf,
+    name: ComponentName,
+    /// The kind of project, in words.
+    pub found: String,
+    text: String,
+    pub notes: Vec<String>,
+    candidates: Vec<String>,
+    /// These scripts were written beside the definition.
+    #[serde(skip)]
+    pub companions: Vec<PathBuf>,
+    /// A command of `swell` that must follow the first deployment.
+    #[serde(skip)]
+    pub sequel: Option<String>,
+}
+
+#[derive(Serialize)]
+pub struct Renewed {
+    #[serde(serialize_with = "lossy")]
+    file: PathBuf,
+    name: Option<ComponentName>,
+    found: Option<String>,
+    /// These paths in the project were written, whether they were there or not.
+    pub updated: Vec<String>,
+    /// Those of them that were not there.
+    #[serde(skip)]
+    pub added: Vec<String>,
+    /// These are outdated, and were left alone.
+    pub edited: Vec<String>,
+    pub notes: Vec<String>,
+    /// A command of `swell` that must follow the next deployment.
+    #[serde(skip)]
+    pub sequel: Option<String>,
+}
+
+#[derive(Serialize)]
+pub struct ComposeFile {
+    #[serde(serialize_with = "lossy")]
+    file: PathBuf,
+    /// The file's name.
+    pub found: String,
+    pub notes: Vec<String>,
+}
+
+/// A path need not be text.
+fn lossy<S: serde::Serializer>(path: &Path, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&path.display())
+}
+
+impl Request {
     fn describes_project(&self) -> bool {
         self.name.is_some() || self.port.is_some() || self.choice.is_some() || !self.hosts.is_empty()
     }
@@ -99,36 +126,34 @@ impl Project {
     }
 }
 
-pub fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let database = wanted_database(args)?;
-    if database.is_some() && !args.folder.exists() {
-        std::fs::create_dir_all(&args.folder).map_err(|error| Problem::writing(&args.folder, &error))?;
+pub fn run(request: &Request) -> Result<Outcome, Problem> {
+    let database = wanted_database(request)?;
+    if database.is_some() && !request.folder.exists() {
+        std::fs::create_dir_all(&request.folder)
+            .map_err(|error| Problem::writing(&request.folder, &error))?;
     }
-    let folder = args.folder.canonicalize().map_err(|error| Problem::reading(&args.folder, &error))?;
+    let folder = request.folder.canonicalize().map_err(|error| Problem::reading(&request.folder, &error))?;
     if folder.is_file() {
-        let what = format!("cannot describe {}", args.folder.display());
+        let what = format!("cannot describe {}", request.folder.display());
         return Err(Problem::usage(what, "it is a file", "name the directory that it is in"));
     }
-    let place =
-        if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
-    let next = context.next(&format!("deploy{place}"));
 
     // Options ask for a new definition. They may also be the first command, repeated to get the current scripts.
     if let Some(renewal) = Renewal::of(&folder)
-        && (!args.describes_project() || !renewal.is_empty())
+        && (!request.describes_project() || !renewal.is_empty())
     {
-        return renew(&renewal, args, &next, context);
+        return renew(&renewal, request).map(Outcome::Renewed);
     }
 
-    let wants_definition = args.name.is_some()
-        || args.port.is_some()
-        || args.choice.is_some()
+    let wants_definition = request.name.is_some()
+        || request.port.is_some()
+        || request.choice.is_some()
         || folder.join(DEFINITION_FILE).exists();
     if !wants_definition && let Some(file) = compose::file_in(&folder) {
-        return Ok(report_compose_file(&file, &args.hosts, &next));
+        return Ok(Outcome::Compose(describe_compose_file(file, &request.hosts)));
     }
 
-    let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
+    let name = request.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
         Problem::usage(
             "cannot name the component",
             "the directory's name is not a valid component name",
@@ -137,100 +162,75 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, Problem>
     })?;
     let Draft { what, text, notes, choices, companions, sequel } = match database {
         Some((programs, client)) => {
-            let port = args.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
+            let port = request.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
             let variable = free_variable_beside(&folder, &name, client);
             draft_database(
                 &Postgres { programs, name: name.clone(), client: client.clone(), port, variable },
-                &args.folder,
+                &request.folder,
             )?
         }
-        None => draft(&folder, &name, args)?,
+        None => draft(&folder, &name, request)?,
     };
-    let file = write_definition(&args.folder, &text)?;
-
-    let mut lines = format!("found   {what}\nwrote   {}\n", file.trim_prefix(".").display());
-    lines += &write_companions(&args.folder, companions)?;
-    lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
-    lines += &next;
-    lines.extend(sequel.map(|command| context.next(&command)));
-    let report = serde_json::json!({
-        "file": file.to_string_lossy(),
-        "name": name,
-        "found": what,
-        "text": text,
-        "notes": notes,
-        "candidates": choices,
-    });
-    Ok(CommandOutput::new(lines, &report))
+    let file = write_definition(&request.folder, &text)?;
+    let companions = write_companions(&request.folder, companions)?;
+    Ok(Outcome::Written(Written {
+        file,
+        name,
+        found: what,
+        text,
+        notes,
+        candidates: choices,
+        companions,
+        sequel,
+    }))
 }
 
-/// Writes those that are missing, and returns a line for each.
-fn write_companions(folder: &Path, companions: Vec<Companion>) -> Result<String, Problem> {
-    let mut lines = String::new();
+/// Writes those that are missing, and returns their paths.
+fn write_companions(folder: &Path, companions: Vec<Companion>) -> Result<Vec<PathBuf>, Problem> {
+    let mut written = Vec::new();
     for companion in companions {
         let path = folder.join(&companion.path);
         // One from an earlier run may have been edited.
         if path.symlink_metadata().is_err() {
             write_new(&path, companion.stamped().as_bytes(), 0o644)?;
-            lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
+            written.push(path);
         }
     }
-    Ok(lines)
+    Ok(written)
 }
 
 /// Updates the files of an existing project, but for those that have been edited.
-fn renew(
-    renewal: &Renewal,
-    args: &InitArgs,
-    deploy: &str,
-    context: &Context,
-) -> Result<CommandOutput, Problem> {
-    let folder = &args.folder;
+fn renew(renewal: &Renewal, request: &Request) -> Result<Renewed, Problem> {
+    let folder = &request.folder;
     let had_tls = std::fs::read(folder.join(postgres::SCRIPT))
         .is_ok_and(|script| !postgres::is_script_without_tls(&script));
 
-    let mut lines = String::new();
     for Rewrite { path, text } in &renewal.missing {
-        let path = folder.join(path);
-        write_new(&path, text.as_bytes(), 0o644)?;
-        lines += &format!("wrote   {}\n", path.trim_prefix(".").display());
+        write_new(&folder.join(path), text.as_bytes(), 0o644)?;
     }
     for Rewrite { path, text } in &renewal.outdated {
-        let path = folder.join(path);
-        replace(&path, text)?;
-        lines += &format!("updated {}\n", path.trim_prefix(".").display());
+        replace(&folder.join(path), text)?;
     }
 
     let mut notes: Vec<String> = renewal.edited.iter().map(|path| describe_edited(folder, path)).collect();
-    if args.describes_project() {
+    if request.describes_project() {
         notes.push(format!("the options had no effect, since {DEFINITION_FILE} exists"));
     }
-    lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
 
     let project = Project::read(folder);
     let database = project.as_ref().and_then(Project::database);
-    if renewal.is_empty() {
-        lines += "The files that `swell init` has written are up to date.\n";
-    } else if renewal.edited.is_empty() {
-        lines += deploy;
-        // The server must offer TLS before a URL requires it.
-        if !had_tls && let Some(database) = &database {
-            lines += &context.next(&set_url(database, folder));
-        }
-    }
-
-    let written: Vec<&str> =
-        renewal.missing.iter().chain(&renewal.outdated).map(|file| file.path.as_str()).collect();
-    let report = serde_json::json!({
-        "file": folder.join(DEFINITION_FILE).to_string_lossy(),
-        "name": project.and_then(|project| project.definition.name),
-        "found": database.as_ref().map(describe_database),
-        "updated": written,
-        "edited": renewal.edited,
-        "notes": notes,
-    });
-    let failure = if renewal.edited.is_empty() { None } else { Some(ProblemKind::Refused) };
-    Ok(CommandOutput::new(lines, &report).with_failure(failure))
+    // The server must offer TLS before a URL requires it.
+    let sequel = if had_tls { None } else { database.as_ref().map(|database| set_url(database, folder)) };
+    Ok(Renewed {
+        file: folder.join(DEFINITION_FILE),
+        name: project.and_then(|project| project.definition.name),
+        found: database.as_ref().map(describe_database),
+        updated: renewal.missing.iter().chain(&renewal.outdated).map(|file| file.path.clone()).collect(),
+        added: renewal.missing.iter().map(|file| file.path.clone()).collect(),
+        edited: renewal.edited.clone(),
+        notes,
+        sequel,
+    })
 }
 
 /// Keeps the file's permissions, and any link that leads to it.
@@ -271,27 +271,21 @@ fn command_for(folder: &Path) -> String {
     }
 }
 
-fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput {
-    let found = file.file_name().unwrap_or_default().to_string_lossy();
-    let mut lines = format!(
-        "found   {found}, which needs no component.toml; with --name or --use, one is written for this directory's \
-         own program\n"
-    );
+fn describe_compose_file(file: PathBuf, hosts: &[Host]) -> ComposeFile {
     let mut notes = Vec::new();
     if !hosts.is_empty() {
         let names: Vec<String> = hosts.iter().map(ToString::to_string).collect();
-        let note =
-            format!("give the service that takes the clients `x-swell: {{ host: [{}] }}`", names.join(", "));
-        lines += &format!("note: {note}\n");
-        notes.push(note);
+        notes.push(format!(
+            "give the service that takes the clients `x-swell: {{ host: [{}] }}`",
+            names.join(", ")
+        ));
     }
-    let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": notes });
-    CommandOutput::new(lines + next, &report)
+    ComposeFile { found: file.file_name().unwrap_or_default().to_string_lossy().into_owned(), file, notes }
 }
 
-/// Returns the database that the arguments ask for, and its client.
-fn wanted_database(args: &InitArgs) -> Result<Option<(Programs, &ComponentName)>, Problem> {
-    match (args.choice.as_deref().and_then(Programs::named), &args.client) {
+/// Returns the database that the request asks for, and its client.
+fn wanted_database(request: &Request) -> Result<Option<(Programs, &ComponentName)>, Problem> {
+    match (request.choice.as_deref().and_then(Programs::named), &request.client) {
         (Some(programs), Some(client)) => Ok(Some((programs, client))),
         (None, None) => Ok(None),
         _ => {
@@ -334,13 +328,13 @@ fn set_url(database: &Postgres, folder: &Path) -> String {
 }
 
 /// Drafts the definition of a recognised project, or else a template to fill in.
-fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, Problem> {
-    if let Some(found) = recognise(folder, args.choice.as_deref())? {
-        let mut port = args.port.or(found.fixed_port);
+fn draft(folder: &Path, name: &ComponentName, request: &Request) -> Result<Draft, Problem> {
+    if let Some(found) = recognise(folder, request.choice.as_deref())? {
+        let mut port = request.port.or(found.fixed_port);
         let mut what = found.what.clone();
-        if !args.hosts.is_empty() {
+        if !request.hosts.is_empty() {
             check_takes_host(&found, port)?;
-            let urls: Vec<String> = args.hosts.iter().map(Host::url).collect();
+            let urls: Vec<String> = request.hosts.iter().map(Host::url).collect();
             what += &format!(", for clients at {}", urls.join(", "));
         } else if !found.has_no_port {
             port = port.or(found.backend_port);
@@ -349,7 +343,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
         }
         return Ok(Draft {
             what,
-            text: found.definition(name, Clients { hosts: &args.hosts, port }),
+            text: found.definition(name, Clients { hosts: &request.hosts, port }),
             companions: found.companions(name),
             notes: found.notes,
             choices: found.choices,
@@ -367,7 +361,7 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
     let note = "edit it to say what to run, and how; its comments show the keys".to_owned();
     Ok(Draft {
         what: "no known project type".to_owned(),
-        text: heading(name) + &Clients { hosts: &args.hosts, port: None }.host_keys() + &template,
+        text: heading(name) + &Clients { hosts: &request.hosts, port: None }.host_keys() + &template,
         notes: vec![note],
         choices: Vec::new(),
         companions: Vec::new(),

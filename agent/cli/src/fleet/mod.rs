@@ -34,8 +34,8 @@ pub enum FleetVerb {
     Confine(confine::ConfineArgs),
     Drain(groundswell_operations::replicas::drain::DrainArgs),
     Rebalance(groundswell_operations::replicas::rebalance::RebalanceArgs),
-    Upgrade(groundswell_operations::deploy::upgrade::UpgradeArgs),
-    Reboot(groundswell_operations::deploy::upgrade::RebootArgs),
+    Upgrade(crate::deploy::upgrade::UpgradeArgs),
+    Reboot(crate::deploy::upgrade::RebootArgs),
     Replace(groundswell_operations::fleet::recovery::replace::ReplaceArgs),
     Backup(groundswell_operations::fleet::recovery::backup::BackupArgs),
     Restore(groundswell_operations::fleet::recovery::restore::RestoreArgs),
@@ -50,8 +50,8 @@ pub enum FleetVerb {
 
 pub(crate) fn run(verb: FleetVerb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {
     let output = match verb {
-        FleetVerb::Upgrade(args) => return groundswell_operations::deploy::upgrade::upgrade(&args, context),
-        FleetVerb::Reboot(args) => return groundswell_operations::deploy::upgrade::reboot(&args, context),
+        FleetVerb::Upgrade(args) => crate::deploy::upgrade::upgrade(&args, context, screen),
+        FleetVerb::Reboot(args) => crate::deploy::upgrade::reboot(&args, context, screen),
         FleetVerb::Init(args) => init::run(args, context, screen),
         FleetVerb::Token(args) => token::run(&args, context, screen),
         FleetVerb::Admit(args) => admit::run(&args, context, screen),

@@ -40,7 +40,7 @@ impl CertificateSecret {
             let Some(file) = choose_file(&settings.folder, name, audience)? else { continue };
             if let Some(first) = &found {
                 let why = format!("both {} and {} have it", first.folder.display(), settings.path.display());
-                return Err(unusable(name, why, "remove one").into());
+                return Err(unusable(name, why, "remove one"));
             }
             let stored = Stored::read(file)
                 .map_err(|mistake| unusable(name, mistake.why, how_to_set(name, &settings.path)))?;
@@ -77,7 +77,7 @@ pub fn holds_certificate(settings: &Settings, definition: &Definition) -> Result
         let why = format!("it is in the settings {component}, which go to the application's machines");
         let todo =
             format!("move {} to a settings directory that `config` does not name", secrets::path_of(name));
-        return Err(unusable(name, why, todo).into());
+        return Err(unusable(name, why, todo));
     }
     Ok(true)
 }

@@ -14,12 +14,12 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::source::KeySource;
+use groundswell_release::observer::Observer;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_settings::certificates::SECRET;
+use groundswell_settings::certificates::{Certified, SECRET};
 use groundswell_settings::secrets::{self, Stored};
-use groundswell_terminal::prompt::print_note;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::when;
 
@@ -33,17 +33,46 @@ use crate::certificates::secret::{CertificateSecret, missing};
 use crate::release::build::{Draft, Purpose};
 use crate::settings::secret::about;
 
+/// A root of which the fleet directory lacks a file. It is written only once its certificate is signed.
+pub(super) struct UnsavedRoot {
+    /// The names whose certificates it has issued.
+    names: Vec<String>,
+    files: RootFiles,
+    stored: Stored,
+    root: Certified,
+    is_new: bool,
+    lacks_key: bool,
+}
+
+impl UnsavedRoot {
+    pub(super) fn save(&self, observer: &dyn Observer) -> Result<(), Problem> {
+        if self.lacks_key {
+            self.files.write_private(&self.stored)?;
+        }
+        if self.is_new {
+            observer.alert(&format!("made a root for {} and the names below it", self.files.scope));
+        }
+        if !self.files.public.exists() {
+            self.files.write_public(&self.root)?;
+            for name in &self.names {
+                tell_trust(name, &self.files, observer);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Parts<'_> {
     /// Puts the certificates that are new or due before all other parts, whether or not their application has changed.
     pub(super) fn add_certificates(&mut self, project: &Path) -> Result<(), Problem> {
         let audience = self.audience.clone();
-        let others = self.built.len();
-        let all = wanted_for(claims_of(self), &audience).map_err(|error| {
+        let others = self.contents.built.len();
+        let all = wanted_for(claims_of(&self.contents, self.session), &audience).map_err(|error| {
             Problem::bad_input(UNDEPLOYED, error.to_string(), "give them the same `fronts`")
         })?;
         for wanted in &all {
-            if self.built.len() >= MANIFEST_LIST_MAX {
-                self.warnings.push(format!("a deployment has at most {MANIFEST_LIST_MAX} parts: deploy again for the certificates from {} on", wanted.name));
+            if self.contents.built.len() >= MANIFEST_LIST_MAX {
+                self.contents.warnings.push(format!("a deployment has at most {MANIFEST_LIST_MAX} parts: deploy again for the certificates from {} on", wanted.name));
                 break;
             }
             self.audience = self.session.require_members(wanted.fronts.clone())?;
@@ -54,14 +83,14 @@ impl Parts<'_> {
             }
         }
         self.audience = audience;
-        self.built.rotate_left(others);
+        self.contents.built.rotate_left(others);
         Ok(())
     }
 
     /// Refuses if the agent that is asked would front the name, and not take its certificate. Other fronts report that.
     fn refuse_unlisted(&self, wanted: &Wanted) -> Result<(), Problem> {
         let node = &self.session.node;
-        if self.args.force || node.takes_all {
+        if self.options.force || node.takes_all {
             return Ok(());
         }
         let lists = |name: &ComponentName| node.components.iter().any(|local| local.component == *name);
@@ -81,9 +110,11 @@ impl Parts<'_> {
         let Some(found) = CertificateSecret::find(secret, &wanted.audience, project, &session.context)?
         else {
             if !self.fleet_already_has(component, &before, is_supplied) {
-                return Err(missing(secret, project).into());
+                return Err(missing(secret, project));
             }
-            self.warnings.push(format!("the secret {secret} is not here, so {name} keeps its certificate"));
+            self.contents
+                .warnings
+                .push(format!("the secret {secret} is not here, so {name} keeps its certificate"));
             return Ok(());
         };
 
@@ -93,9 +124,9 @@ impl Parts<'_> {
                 && self.is_sealed_beyond(&release.manifest.select, release, &before)
         };
         if before.in_force.iter().any(has_leaked) {
-            self.warnings.push(format!("a former front has had the key of {name}: set a new certificate as {secret}, and revoke this one"));
+            self.contents.warnings.push(format!("a former front has had the key of {name}: set a new certificate as {secret}, and revoke this one"));
         }
-        if !self.args.force && self.fleet_already_has(component, &before, |other| other.version == version) {
+        if !self.needs_release(component, &before, |other| other.version == version) {
             self.note_running_rollouts(component);
             return Ok(());
         }
@@ -103,11 +134,11 @@ impl Parts<'_> {
         let key = self.secrets_key.needed(&session.context)?;
         let certified = found.open(name, key.as_ref())?;
         if certified.lacks_issuer() {
-            self.warnings.push(format!(
+            self.contents.warnings.push(format!(
                 "the certificate {secret} comes without its issuer's, so clients must have that"
             ));
         }
-        print_note(&format!(
+        session.context.observer.alert(&format!(
             "the new certificate of {name} expires {}",
             when(certified.not_after, unix_seconds())
         ));
@@ -126,18 +157,23 @@ impl Parts<'_> {
             is_complete: self.fleet_already_has(component, &before, |_| true),
             has_leaked: before.in_force.iter().any(|release| self.is_sealed_beyond(fronts, release, &before)),
         };
-        let known_root = match files.read()? {
-            Some(stored) => Some(stored),
-            None => self.released_root(&files)?,
+        let saved_root = files.read()?;
+        let lacks_key = saved_root.is_none();
+        let unsaved =
+            self.contents.unsaved_roots.iter().position(|unsaved| unsaved.files.scope == files.scope);
+        let known_root = match (saved_root, unsaved) {
+            (Some(stored), _) => Some(stored),
+            (None, Some(index)) => Some(self.contents.unsaved_roots[index].stored.clone()),
+            (None, None) => self.released_root(&files)?,
         };
-        match on_fronts.renewal(now, known_root.is_some(), self.args.force) {
+        match on_fronts.renewal(now, known_root.is_some(), self.options.force) {
             Renewal::NotDue => {
                 self.note_running_rollouts(component);
-                print_trust(name, &files);
+                tell_trust(name, &files, &*session.context.observer);
                 return Ok(());
             }
             Renewal::Postponed => {
-                self.warnings.push(format!(
+                self.contents.warnings.push(format!(
                     "the certificate of {name} is not renewed: deploy where its root's key is"
                 ));
                 return Ok(());
@@ -156,20 +192,30 @@ impl Parts<'_> {
         } else {
             self.secrets_key.existing_or_new(&session.context)?
         };
+        let is_new = known_root.is_none();
         let stored_root = self.check_or_make_root(wanted, &files, known_root, key.as_ref())?;
         let root = files.open(&stored_root, key.as_ref())?;
-        if !self.args.dry_run && !files.private.exists() {
-            files.write_private(&stored_root)?;
-        }
-        if !self.args.dry_run && !files.public.exists() {
-            files.write_public(&root)?;
-        }
-        print_trust(name, &files);
+        tell_trust(name, &files, &*session.context.observer);
 
         let pem = files.issue(&root, name, now)?;
         let stored = Stored::new(pem.into_bytes(), about(None, false)?, key.as_ref())?;
         let version = Issued { root: &id_of(&root), unix_s: now }.to_string();
-        self.build_certificate(wanted, version, &stored, &files.carrying(&stored_root), &before)
+        self.build_certificate(wanted, version, &stored, &files.carrying(&stored_root), &before)?;
+
+        if let Some(index) = unsaved {
+            self.contents.unsaved_roots[index].names.push(name.clone());
+        } else if lacks_key || !files.public.exists() {
+            let names = vec![name.clone()];
+            self.contents.unsaved_roots.push(UnsavedRoot {
+                names,
+                files,
+                stored: stored_root,
+                root,
+                is_new,
+                lacks_key,
+            });
+        }
+        Ok(())
     }
 
     /// Returns the root that a release carries, if the key that opens it is here.
@@ -230,11 +276,7 @@ impl Parts<'_> {
             );
             return Err(Problem::refused(UNDEPLOYED, why, todo));
         }
-
-        if !self.args.dry_run {
-            print_note(&format!("made a root for {} and the names below it", files.scope));
-        }
-        Ok(files.generate(key)?)
+        files.generate(key)
     }
 
     /// Whether the release is known to be sealed for a machine that is not among `fronts` now.
@@ -258,17 +300,17 @@ impl Parts<'_> {
         let tree = self.session.new_tree();
         write_file(&tree.join(DEFINITION_FILE), format!("{comments}kind = \"config\"\n").as_bytes())?;
         write_file(&tree.join(secrets::path_of(SECRET)), &stored.to_bytes())?;
-        let args = Draft {
+        let draft = Draft {
             purpose: Purpose::UnreadSettings,
-            ..self.build_args(&wanted.component, version, &tree, before)
+            ..self.draft(&wanted.component, version, &tree, before)
         };
-        self.build(&args, before)?;
+        self.build(&draft, before)?;
         Ok(())
     }
 }
 
-fn print_trust(name: &str, files: &RootFiles) {
+fn tell_trust(name: &str, files: &RootFiles, observer: &dyn Observer) {
     if files.public.exists() {
-        print_note(&format!("clients of {name} must trust {}", files.public.display()));
+        observer.alert(&format!("clients of {name} must trust {}", files.public.display()));
     }
 }

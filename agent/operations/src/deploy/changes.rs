@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use groundswell_delta::{Entry, EntryKind, Tree};
-use groundswell_release::contents::name_some;
-use groundswell_units::formatting::count;
 use serde::Serialize;
 
 /// Each of these folders counts as one path.
 const PACKAGE_FOLDERS: [&str; 3] = [".packages/", "node_modules/", ".workspace/node_modules/"];
 
 /// The paths that differ between two versions.
-#[derive(Default, Serialize)]
-pub(super) struct Changes {
-    added: Vec<String>,
-    changed: Vec<String>,
-    removed: Vec<String>,
+#[derive(Clone, Default, Serialize)]
+pub struct Changes {
+    pub added: Vec<String>,
+    pub changed: Vec<String>,
+    pub removed: Vec<String>,
 }
 
 impl Changes {
@@ -36,18 +34,6 @@ impl Changes {
             }
         }
         changes
-    }
-
-    pub(super) fn describe(&self) -> String {
-        let mut text = String::new();
-        for (verb, paths) in [("changes", &self.changed), ("adds", &self.added), ("removes", &self.removed)] {
-            match paths.len() {
-                0 => {}
-                1..=8 => text += &format!("{verb:8}{}\n", name_some(paths)),
-                many => text += &format!("{verb:8}{}: {}\n", count(many as u64, "file"), name_some(paths)),
-            }
-        }
-        text
     }
 }
 

@@ -1,4 +1,4 @@
-//! The part of a deployment that is code or an image: whether it has changed, its version, and the base of its delta.
+//! Builds a project, and adds its code or image: whether that has changed, its version, and the base of its delta.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,11 +9,12 @@ use groundswell_delta::Tree;
 use groundswell_project::django::WantedKey;
 use groundswell_project::image::CachedImage;
 use groundswell_project::image::cache::Cache;
-use groundswell_project::{BuildOutput, credentials, git};
+use groundswell_project::{BuildOutput, Project, Targets, credentials, git};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::build::{PlatformTree, ScratchTree, scan_tree};
 use groundswell_release::definition::{Definition, read_text};
 use groundswell_release::forecast::{ChangedBytes, NoDelta};
@@ -21,17 +22,18 @@ use groundswell_release::image::{CONFIG_FILE, FOLDER, ImageConfig};
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::{DEFINITION_FILE, Directory};
 use groundswell_release::{audiences, size};
-use groundswell_terminal::progress::ProgressDisplay;
 
 use super::changes::Changes;
-use super::parts::{Part, Parts};
+use super::parts::{Contents, Part, Parts};
 use super::processes::Processes;
+use super::session::{ScratchLocation, Session};
+use super::{Options, ProjectRequest, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
-use crate::release::build::Draft;
-use crate::release::build::report_progress;
-use crate::release::build::withheld;
+use crate::context::Context;
+use crate::release::build::{Draft, report_progress, withheld};
 use crate::risks::Risk;
+use crate::settings::folder::FolderArgs;
 
 /// No delta is made if other components have brought all but this part of what is new.
 const SHARED_DIVISOR: u64 = 20;
@@ -45,9 +47,9 @@ const TAG_BYTES_MAX: usize = 48;
 
 /// Code that the fleet does not have yet, ready to be built.
 pub(super) struct ChangedCode<'a> {
-    /// The version is still to be set in these.
-    pub(super) args: Draft,
-    /// Each of `args.trees` has its index here.
+    /// The version is still to be set in it.
+    pub(super) draft: Draft,
+    /// Each of `draft.trees` has its index here.
     indexes: Vec<Tree>,
     before: Predecessors<'a>,
     processes: Processes,
@@ -69,7 +71,85 @@ struct MissingBytes {
     from_machine: u64,
 }
 
+/// Builds the releases of a project that has a `component.toml`, as far as it has changed.
+pub(super) fn gather(
+    request: &ProjectRequest,
+    options: &Options,
+    context: &Context,
+) -> Result<(Session, Contents), Problem> {
+    if !request.services.is_empty() {
+        let why = "--service is for a Compose project, and this is not one";
+        return Err(Problem::usage(
+            UNDEPLOYED,
+            why,
+            "leave it out, or name a Compose file with --definition",
+        ));
+    }
+
+    let mut project = request.open_project()?;
+    let name = request.component_name(project.as_ref())?;
+    let may_be_large = project.as_ref().is_some_and(|project| !project.definition.is_settings());
+    let scratch = if may_be_large { ScratchLocation::Cache } else { ScratchLocation::Temporary };
+    let session = Session::open(options.fleet, &request.folder, scratch, context)?;
+    let audience = session.audience(options, &name)?;
+    let mut subjects = vec![Subject::new(&audience.rings, Some(&name))];
+    for settings in project.iter().flat_map(|project| &project.definition.config) {
+        subjects.push(Subject::new(&audience.rings, Some(settings)));
+    }
+    session.check_key_limits(options, &subjects)?;
+
+    let mut parts = Parts::new(&session, options, name.as_str(), audience);
+    if let Some(environment) = &request.same_as {
+        parts.add_same(&name, environment, project.as_ref().map(|project| &project.definition), request)?;
+    } else if let Some(project) = &mut project {
+        parts.add_project(&name, project, request)?;
+    }
+    parts.add_certificates(&request.folder)?;
+    let contents = parts.contents;
+    Ok((session, contents))
+}
+
 impl<'a> Parts<'a> {
+    /// Builds the project, and adds its settings and its code as far as they have changed.
+    fn add_project(
+        &mut self,
+        name: &ComponentName,
+        project: &mut Project,
+        request: &ProjectRequest,
+    ) -> Result<(), Problem> {
+        let session = self.session;
+        if project.definition.is_settings() {
+            let settings = FolderArgs::at(&request.folder, Some(name.clone())).open(&session.context)?;
+            return self.add_settings(&settings, self.secrets_key.clone());
+        }
+
+        self.refuse_taken(name, &project.definition)?;
+        let targets = if project.needs_platforms() {
+            session.targets(name, &self.audience)?
+        } else {
+            Targets::default()
+        };
+        self.add_project_settings(&project.definition, request)?;
+
+        let withheld = self.add_variables_to_build(project, name)?;
+        let outdated = crate::init::outdated_files(&request.folder);
+        let output =
+            project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.observer.clone());
+        let output = output.map_err(|mut error| {
+            // An outdated script may be why the build has failed.
+            for warning in &outdated {
+                error.todo += &format!("; {warning}");
+            }
+            error
+        })?;
+        self.contents.warnings.extend(outdated);
+        if let Some(image) = &output.image {
+            self.refuse_moved_tag(name, &project.definition, image)?;
+        }
+        withheld.refuse_use(project, &output.trees)?;
+        self.add_project_output(name, output, &project.folder, request.version.as_deref())
+    }
+
     /// Adds what the project in `folder` has made, if that has changed. Its version is `given_version`, else its image's
     /// tag, else that of its commit.
     pub(super) fn add_project_output(
@@ -94,22 +174,22 @@ impl<'a> Parts<'a> {
         let Some(mut code) = self.scan_code(component, &definition, trees)? else {
             // A file that was left out may be the reason that nothing has changed.
             if image.is_none() {
-                self.warnings.extend(warnings);
+                self.contents.warnings.extend(warnings);
             }
             return Ok(());
         };
-        self.warnings.extend(warnings);
+        self.contents.warnings.extend(warnings);
 
         let commit =
             image.as_ref().and_then(tag_as_commit).or_else(|| git::head(folder, &set_aside, &borrowed));
         if let Some(commit) = &commit {
             if commit.has_changes {
-                self.warnings.push("it has changes that are not committed".to_owned());
-            } else if code.args.note.is_empty() {
-                code.args.note.clone_from(&commit.subject);
+                self.contents.warnings.push("it has changes that are not committed".to_owned());
+            } else if code.draft.note.is_empty() {
+                code.draft.note.clone_from(&commit.subject);
             }
         }
-        code.args.version = match given_version {
+        code.draft.version = match given_version {
             Some(version) => version.to_owned(),
             None => self.choose_version(component, commit, code.digest()),
         };
@@ -130,7 +210,7 @@ impl<'a> Parts<'a> {
         let Some(commit) = commit else {
             let warning =
                 "git has no commit here, so its version is the time; --release-version gives another";
-            self.warnings.push(warning.to_owned());
+            self.contents.warnings.push(warning.to_owned());
             return jiff::Timestamp::now().strftime("%Y.%m.%d-%H%M%S").to_string();
         };
         let digits = files.to_string();
@@ -158,7 +238,7 @@ impl<'a> Parts<'a> {
 
     fn request<'r>(&'r self, name: &'r ComponentName, definition: &'r Definition) -> deploy::Request<'r> {
         let takes_names = self.session.context.accepts(Risk::TakenName);
-        deploy::Request { name, audience: &self.audience, definition, force: self.args.force, takes_names }
+        deploy::Request { name, audience: &self.audience, definition, force: self.options.force, takes_names }
     }
 
     /// Refuses a name or a port that is another component's, before time is spent on a build.
@@ -174,10 +254,10 @@ impl<'a> Parts<'a> {
         mut trees: Vec<PlatformTree>,
     ) -> Result<Option<ChangedCode<'a>>, Problem> {
         let session = self.session;
-        let progress = ProgressDisplay::new(session.context.screen);
+        let progress = session.context.observer.meter();
         let mut indexes = Vec::new();
         for tree in &trees {
-            let index = scan_tree(&tree.path, &|at| report_progress(&progress, at));
+            let index = scan_tree(&tree.path, &|at| report_progress(&*progress, at));
             indexes.push(index.map_err(|problem| session.error_with_project_paths(problem.into()))?);
         }
 
@@ -203,7 +283,7 @@ impl<'a> Parts<'a> {
         }
 
         let plan = deploy::plan(&session.model, self.request(component, definition), &builds, &due)?;
-        self.warnings.extend(plan.warnings);
+        self.contents.warnings.extend(plan.warnings);
         if !plan.has_changed {
             self.mark_unchanged(component);
             for process in processes.keys() {
@@ -214,22 +294,22 @@ impl<'a> Parts<'a> {
         }
 
         if let Some(wanted) = WantedKey::of(&trees[0].path) {
-            self.missing_keys.look_for(&wanted, component, &self.audience, session)?;
+            self.contents.missing_keys.look_for(&wanted, component, &self.audience, session)?;
         }
         let before = session.predecessors(component, &self.audience);
-        let mut args = self.build_args(component, String::new(), &trees[0].path, &before);
-        args.trees = trees;
-        args.home = home;
-        Ok(Some(ChangedCode { args, indexes, before, processes, process_changes: plan.processes }))
+        let mut draft = self.draft(component, String::new(), &trees[0].path, &before);
+        draft.trees = trees;
+        draft.home = home;
+        Ok(Some(ChangedCode { draft, indexes, before, processes, process_changes: plan.processes }))
     }
 
     /// Fetches the version before as the base of a delta, where that pays, and builds the release.
     pub(super) fn build_code(&mut self, code: ChangedCode<'_>) -> Result<&mut Part, Problem> {
-        let ChangedCode { mut args, indexes, before, processes, process_changes } = code;
+        let ChangedCode { mut draft, indexes, before, processes, process_changes } = code;
         // An encrypted release is built from other files than those that were indexed.
-        if !args.encrypt {
-            for (tree, index) in args.trees.iter().zip(&indexes) {
-                args.scratch_trees.push(ScratchTree { path: tree.path.clone(), index: index.clone() });
+        if !draft.encrypt {
+            for (tree, index) in draft.trees.iter().zip(&indexes) {
+                draft.scratch_trees.push(ScratchTree { path: tree.path.clone(), index: index.clone() });
             }
         }
 
@@ -237,11 +317,11 @@ impl<'a> Parts<'a> {
         let mut changes = None;
         let mut new_bytes = None;
 
-        for (tree, index) in args.trees.iter().zip(&indexes) {
+        for (tree, index) in draft.trees.iter().zip(&indexes) {
             let old =
                 before.in_force.first().and_then(|release| before.holders.open_for(release, &tree.platform));
             let old = old.filter(|old| !old.is_encrypted());
-            let missing = self.missing_bytes(&args.component, tree, index, old.as_ref());
+            let missing = self.missing_bytes(&draft.component, tree, index, old.as_ref());
             new_bytes.get_or_insert(missing.from_machine);
 
             let Some(mut old) = old else { continue };
@@ -260,11 +340,11 @@ impl<'a> Parts<'a> {
                 continue;
             }
             if changed.compared > LARGE_BYTES {
-                args.smallest_delta_seconds = Some(0);
+                draft.smallest_delta_seconds = Some(0);
             }
             // Given the whole index, the build reads unchanged files from the new tree, so they need not be written.
             let mut whole = None;
-            if !args.scratch_trees.is_empty()
+            if !draft.scratch_trees.is_empty()
                 && let Some(differing) = differing
             {
                 whole = Some(std::mem::replace(&mut old.tree, differing));
@@ -272,22 +352,22 @@ impl<'a> Parts<'a> {
             match self.fetch_delta_base(&old, tree, index) {
                 Ok(base) => {
                     if let Some(index) = whole {
-                        args.scratch_trees.push(ScratchTree { path: base.path.clone(), index });
+                        draft.scratch_trees.push(ScratchTree { path: base.path.clone(), index });
                     }
-                    args.from_by_platform.push(base);
+                    draft.from_by_platform.push(base);
                 }
                 Err(error) => self.warn_of_no_delta(&error),
             }
         }
 
-        let position = self.built.len();
-        self.build(&args, &before)?;
-        for base in &args.from_by_platform {
+        let position = self.contents.built.len();
+        self.build(&draft, &before)?;
+        for base in &draft.from_by_platform {
             // The rollout may take hours. What cannot be removed now goes with the scratch folder.
             let _ = fs::remove_dir_all(&base.path);
         }
-        self.add_processes(&args, &processes, &process_changes)?;
-        let part = &mut self.built[position];
+        self.add_processes(&draft, &processes, &process_changes)?;
+        let part = &mut self.contents.built[position];
         part.changes = changes;
         part.new_bytes = new_bytes;
         Ok(part)
@@ -327,7 +407,7 @@ impl<'a> Parts<'a> {
         tree: &PlatformTree,
         index: &Tree,
     ) -> io::Result<PlatformTree> {
-        let progress = ProgressDisplay::new(self.session.context.screen);
+        let progress = self.session.context.observer.meter();
         let path = self.session.new_tree();
         let local = LocalFiles { cached: cached_layers(old), by_digest: files_by_digest(&tree.path, index) };
         old.write(&path, &local, &|done| progress.set_bytes("fetching the version before", done, None))?;

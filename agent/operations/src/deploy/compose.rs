@@ -1,7 +1,6 @@
-//! Deploys a Compose project: chooses each service's machines, and adds the services that have changed to one bundle.
+//! Gathers a Compose project: chooses each service's machines, and adds the services that have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::ExitCode;
 
 use groundswell_application::compose::{Deployed, Leftover, audience_of_project, volume_owners};
 use groundswell_application::homes::project::ProjectHomes;
@@ -25,21 +24,20 @@ use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
-use super::parts::Parts;
+use super::parts::{Contents, Parts};
 use super::present_images::PresentImage;
-use super::publication::roll_out;
 use super::session::{ScratchLocation, Session, unclear_audience};
 use super::shared_volumes::lasting_owner;
 use super::takeover::Candidate;
 use super::variables::building::refuse_promotion;
-use super::{DeployArgs, FleetArgs, UNDEPLOYED};
+use super::{Options, ProjectRequest, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
 use crate::risks::Risk;
 
 /// A Compose project, and the machines that its services go to.
-struct Deployment<'a> {
-    args: &'a DeployArgs,
+struct Services<'a> {
+    request: &'a ProjectRequest,
     session: &'a Session,
     project: &'a Compose,
     /// These services are deployed. The others stay as they are.
@@ -57,10 +55,14 @@ struct Resolved<'a> {
     image: CachedImage,
 }
 
-pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, Problem> {
-    let name = args.component.as_ref().map(ComponentName::as_str);
-    let mut project = Compose::open(&args.folder, args.definition.as_deref(), name)?;
-    let session = Session::open(&args.fleet, &args.folder, ScratchLocation::Cache, context)?;
+pub(super) fn gather(
+    request: &ProjectRequest,
+    options: &Options,
+    context: &Context,
+) -> Result<(Session, Contents), Problem> {
+    let name = request.component.as_ref().map(ComponentName::as_str);
+    let mut project = Compose::open(&request.folder, request.definition.as_deref(), name)?;
+    let session = Session::open(options.fleet, &request.folder, ScratchLocation::Cache, context)?;
 
     let deployed = find_deployed(&project, &session)?;
     let owners = volume_owners(&deployed);
@@ -70,35 +72,36 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, Prob
         .collect();
     project.keep_components(&component_by_service, &owners);
 
-    let deployment = Deployment::new(args, &session, &project, &deployed)?;
-    deployment.check_key_limits()?;
+    let services = Services::new(request, options, &session, &project, &deployed)?;
+    services.check_key_limits(options)?;
     let fleet = Fleet {
-        machines: &|service| deployment.machines(service).len(),
-        runs_beside: &|service, other| deployment.runs_beside(service, other),
+        machines: &|service| services.machines(service).len(),
+        runs_beside: &|service, other| services.runs_beside(service, other),
         owners: owners.clone().into(),
     };
 
     // A translation without the images finds mistakes before anything is fetched. It must leave no owners behind.
     let rough: Vec<Translated> =
-        deployment.chosen.iter().map(|service| project.translate_roughly(service, &fleet)).collect();
+        services.chosen.iter().map(|service| project.translate_roughly(service, &fleet)).collect();
     project.check()?;
     fleet.owners.replace(owners);
-    deployment.refuse_absent_needs(&rough)?;
+    services.refuse_absent_needs(&rough)?;
 
-    let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, deployment.audience.clone());
-    deployment.assign_homes(&mut parts, &rough);
-    match &args.same_as {
+    let mut parts = Parts::new(&session, options, &project.name, services.audience.clone());
+    services.assign_homes(&mut parts, &rough);
+    match &request.same_as {
         Some(environment) => {
-            deployment.look_for_same(&mut parts, environment)?;
-            deployment.add_same(&mut parts, &rough, environment)?;
+            services.look_for_same(&mut parts, environment)?;
+            services.add_same(&mut parts, &rough, environment)?;
         }
-        None => deployment.add_new(&mut parts, &fleet)?,
+        None => services.add_new(&mut parts, &fleet)?,
     }
-    parts.warnings.splice(..0, project.check()?);
-    parts.warnings.extend(deployment.describe_leftovers(&deployed, &rough));
-    parts.audience = deployment.audience.clone();
-    parts.add_certificates(&args.folder)?;
-    roll_out(&parts, &project.name)
+    parts.contents.warnings.splice(..0, project.check()?);
+    parts.contents.warnings.extend(services.describe_leftovers(&deployed, &rough));
+    parts.audience = services.audience.clone();
+    parts.add_certificates(&request.folder)?;
+    let contents = parts.contents;
+    Ok((session, contents))
 }
 
 /// Finds the project's releases in the fleet. Refuses to take a component's name from something else.
@@ -133,14 +136,14 @@ fn find_deployed(project: &Compose, session: &Session) -> Result<Vec<Deployed>, 
 
 /// Returns the audience that the options name, or else the one that the project has.
 fn project_audience(
-    args: &FleetArgs,
+    options: &Options,
     project: &Compose,
     deployed: &[Deployed],
     session: &Session,
 ) -> Result<Select, Problem> {
-    if args.names_audience() || deployed.is_empty() {
-        let selected = session.selected(args, &project.services[0].component)?;
-        if args.everywhere {
+    if options.names_audience() || deployed.is_empty() {
+        let selected = session.selected(options, &project.services[0].component)?;
+        if options.everywhere {
             return Ok(selected);
         }
         let before = Vec::from_iter(deployed.iter().map(|service| &service.project_audience));
@@ -161,29 +164,30 @@ fn service_audience(service: &Service, whole: &Select, session: &Session) -> Res
         .map_err(|error| Problem { why: format!("{} has no machine: {}", service.name, error.why), ..error })
 }
 
-impl<'a> Deployment<'a> {
+impl<'a> Services<'a> {
     fn new(
-        args: &'a DeployArgs,
+        request: &'a ProjectRequest,
+        options: &Options,
         session: &'a Session,
         project: &'a Compose,
         deployed: &[Deployed],
     ) -> Result<Self, Problem> {
-        let audience = project_audience(&args.fleet, project, deployed, session)?;
+        let audience = project_audience(options, project, deployed, session)?;
         let mut audience_by_service = BTreeMap::new();
         for service in &project.services {
             audience_by_service.insert(service.name.as_str(), service_audience(service, &audience, session)?);
         }
-        let chosen = project.choose_services(&args.service)?;
+        let chosen = project.choose_services(&request.services)?;
         let homes = session.project_homes(&project.services, &audience_by_service);
-        Ok(Self { args, session, project, chosen, audience, audience_by_service, homes })
+        Ok(Self { request, session, project, chosen, audience, audience_by_service, homes })
     }
 
-    fn check_key_limits(&self) -> Result<(), Problem> {
+    fn check_key_limits(&self, options: &Options) -> Result<(), Problem> {
         let mut subjects = Vec::new();
         for service in &self.chosen {
             subjects.push(Subject::new(&self.audience_of(&service.name).rings, Some(&service.component)));
         }
-        Ok(self.session.check_key_limits(&self.args.fleet, &subjects)?)
+        self.session.check_key_limits(options, &subjects)
     }
 
     fn audience_of(&self, service: &str) -> &Select {
@@ -264,7 +268,7 @@ impl<'a> Deployment<'a> {
             }
             candidate
         });
-        parts.look_for_compose(self.args.takeover, &Vec::from_iter(candidates))?;
+        parts.look_for_compose(self.request.takeover, &Vec::from_iter(candidates))?;
 
         let mut digests = BTreeMap::new();
         for service in self.left_out() {
@@ -279,8 +283,11 @@ impl<'a> Deployment<'a> {
             self.add_service(parts, resolved, &images)?;
         }
         // Whoever has pushed an image under the same tag would wonder.
-        if parts.built.is_empty() {
-            parts.warnings.extend(self.chosen.iter().filter_map(|service| self.describe_kept_image(service)));
+        if parts.contents.built.is_empty() {
+            parts
+                .contents
+                .warnings
+                .extend(self.chosen.iter().filter_map(|service| self.describe_kept_image(service)));
         }
         Ok(())
     }
@@ -378,7 +385,7 @@ impl<'a> Deployment<'a> {
             candidates
                 .push(self.candidate(service, original.manifest.definition.clone().unwrap_or_default()));
         }
-        parts.look_for_compose(self.args.takeover, &candidates)
+        parts.look_for_compose(self.request.takeover, &candidates)
     }
 
     /// Fetches or builds each image once, and translates the services.
@@ -479,7 +486,7 @@ impl<'a> Deployment<'a> {
             image: Some(image),
             ..BuildOutput::default()
         };
-        parts.add_project_output(&service.component, output, folder, self.args.release_version.as_deref())
+        parts.add_project_output(&service.component, output, folder, self.request.version.as_deref())
     }
 
     /// Adds the services as they are done in another environment, with the values that the project has now.
@@ -519,7 +526,7 @@ impl<'a> Deployment<'a> {
             if !definition.config.is_empty() {
                 parts.add_values(&service.values, &translated.values)?;
             }
-            parts.add_same(&service.component, environment, None, self.args)?;
+            parts.add_same(&service.component, environment, None, self.request)?;
         }
         Ok(())
     }

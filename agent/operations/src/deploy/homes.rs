@@ -111,7 +111,7 @@ impl Parts<'_> {
         component: &ComponentName,
         definition: &Definition,
     ) -> Result<Home, Problem> {
-        let built = self.built.iter().map(|part| part.release.manifest().as_ref());
+        let built = self.contents.built.iter().map(|part| part.release.manifest.as_ref());
         let wish = Wish {
             definition,
             given: self.homes.get(component).copied(),
@@ -120,9 +120,9 @@ impl Parts<'_> {
         };
         let resident = self.session.resident(component, &self.audience);
         let choice = resident.choose(wish).map_err(|refusal| self.home_error(component, refusal))?;
-        self.warnings.extend(resident.survey.warnings.take());
+        self.contents.warnings.extend(resident.survey.warnings.take());
         if choice.diverges {
-            self.warnings.push(self.describe_divergence(component));
+            self.contents.warnings.push(self.describe_divergence(component));
         }
         Ok(choice.home)
     }
@@ -201,7 +201,7 @@ impl Parts<'_> {
         for (service, audience, _) in services.iter().filter(|(.., translated)| translated.is_none()) {
             let resident = session.resident(&service.component, audience);
             if service.placement.may_have_home() && is_left_unbound(&resident, &with_data) {
-                self.warnings.push(format!(
+                self.contents.warnings.push(format!(
                     "{} would start without the project's data on a machine that joins: deploy it too before one does",
                     service.name
                 ));
@@ -217,7 +217,7 @@ impl Parts<'_> {
                 && home == Home::AsBefore
                 && service.placement.may_have_home()
             {
-                self.warnings.push(format!(
+                self.contents.warnings.push(format!(
                     "{}: unlike in Swarm, `deploy.replicas: {replicas}` counts on each machine, which is {} now; \
                      for {replicas} in the whole fleet, write `x-swell: {{ replicas: {replicas} }}` instead",
                     service.name,

@@ -1,9 +1,8 @@
-//! Ends a deployment with the addresses of its hosts once their fronts serve them, or with what is in the way.
+//! Waits until the fronts serve a deployment's hosts, or finds what is in the way.
 //!
 //! The fronts are asked, and not the name itself, which the operator's computer may be unable to reach.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::request;
@@ -13,15 +12,14 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Host;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::progress::spinner;
 use groundswell_units::formatting::literal;
 use serde::Serialize;
 
-use super::parts::Parts;
+use super::parts::Contents;
+use super::session::Session;
 use crate::catalog::claims;
 use crate::context::Context;
-use crate::following::MACHINES_SHOWN;
-use crate::members::{describe_members, machines_to_ask};
+use crate::members::machines_to_ask;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// What only a person can remove is waited for this long, since the report may be older than the release.
@@ -32,13 +30,13 @@ const FOR_ORDER: Duration = Duration::from_secs(90);
 
 /// Whether a host is served, as its fronts say.
 #[derive(Serialize)]
-pub(super) struct Address {
-    url: String,
+pub struct Address {
+    pub url: String,
     component: ComponentName,
     /// At least one front has a certificate and a ready instance.
-    pub(super) is_served: bool,
+    pub is_served: bool,
     /// The fronts that do not serve it, by the reason.
-    obstacles: BTreeMap<String, Vec<NodeId>>,
+    pub obstacles: BTreeMap<String, Vec<NodeId>>,
 }
 
 /// What one front says of one host.
@@ -118,13 +116,11 @@ impl Watched {
 }
 
 /// Waits until each front serves the deployment's hosts, or has had its time.
-pub(super) fn wait_until_served(parts: &Parts<'_>) -> Result<Vec<Address>, Problem> {
-    let claims = claims_of(parts);
+pub(super) fn wait_until_served(claims: &[Claim], context: &Context) -> Result<Vec<Address>, Problem> {
     if claims.is_empty() {
         return Ok(Vec::new());
     }
-    let context = &parts.session.context;
-    let _spinner = spinner("waiting for HTTPS", context.screen);
+    let _spinner = context.observer.spinner("waiting for HTTPS");
     let daemon = context.daemon()?;
     let node = daemon.status()?.node;
 
@@ -132,7 +128,7 @@ pub(super) fn wait_until_served(parts: &Parts<'_>) -> Result<Vec<Address>, Probl
     for claim in claims {
         let fronts = machines_to_ask(&node, &claim.site.fronts).into_iter();
         let answers = fronts.map(|front| (front, Answer::not_yet("it does not answer", BRIEF))).collect();
-        hosts.push(Watched { claim, answers });
+        hosts.push(Watched { claim: claim.clone(), answers });
     }
 
     let began = Instant::now();
@@ -159,42 +155,17 @@ fn open_fronts(hosts: &[Watched], waited: Duration) -> Vec<NodeId> {
 }
 
 /// Unchanged components count too, so that deploying again shows whether a remedy has helped.
-pub(super) fn claims_of(parts: &Parts<'_>) -> Vec<Claim> {
-    let session = parts.session;
+pub(super) fn claims_of(contents: &Contents, session: &Session) -> Vec<Claim> {
     let mut found = Vec::new();
-    for component in &parts.unchanged {
-        for release in session.predecessors(component, &parts.audience).in_force {
-            found.extend(claims::of_release(&release.manifest, &parts.audience, &session.node));
+    for component in &contents.unchanged {
+        for release in session.predecessors(component, &contents.audience).in_force {
+            found.extend(claims::of_release(&release.manifest, &contents.audience, &session.node));
         }
     }
-    for manifest in parts.built.iter().map(|part| part.release.manifest()) {
+    for manifest in contents.built.iter().map(|part| &part.release.manifest) {
         found.extend(claims::of_release(manifest, &manifest.select, &session.node));
     }
     found
-}
-
-pub(super) fn describe(addresses: &[Address], context: &Context) -> String {
-    let screen = context.screen;
-    let mut text = String::new();
-    for address in addresses {
-        let url = screen.strong(&address.url);
-        let _ = if address.is_served {
-            writeln!(text, "{} {url}", screen.good("serves "))
-        } else {
-            writeln!(text, "{} {url} does not work yet", screen.warn("waits  "))
-        };
-        if !address.is_served && address.obstacles.is_empty() {
-            text += "        all its fronts are off\n";
-        }
-        for (why, fronts) in address.obstacles.iter().take(MACHINES_SHOWN) {
-            let _ = writeln!(text, "        not on {}: {why}", describe_members(fronts, &context.names()));
-        }
-    }
-    if addresses.iter().any(|address| !address.is_served) {
-        text += "        the machines keep trying\n";
-        text += &context.next("status");
-    }
-    text
 }
 
 #[cfg(test)]

@@ -1,53 +1,52 @@
-//! Says before signing who will be able to connect, and what is doubtful about that.
+//! Finds before signing who will be able to connect, and what is doubtful about that.
 
-use std::fmt::Write;
-use std::sync::Arc;
+use groundswell_application::{Fleet, Release};
 
-use groundswell_application::{Release, Stage};
+use super::parts::Contents;
+use super::session::Session;
+use crate::ingress::{Concern, clients, machines, old_defaults};
 
-use super::overview::Report;
-use super::parts::Parts;
-use crate::ingress::{Concern, clients, endpoints, machines, old_defaults};
+/// The fleet as a deployment leaves it.
+pub(super) struct Outlook {
+    /// The parts that have not changed count too, since they stay open.
+    pub(super) releases: Vec<Release>,
+    after: Fleet,
+}
 
-/// Adds the endpoints and their warnings. The parts that have not changed count too, since they stay open.
-pub(super) fn review(parts: &Parts<'_>, report: &mut Report<'_>) {
-    let session = parts.session;
-    let mut after = session.model.clone();
-    let mut releases = Vec::new();
-    for part in &parts.built {
-        let manifest = Arc::clone(part.release.manifest());
-        let release = Release::new(part.release.rollout(), manifest, Stage::Waiting);
-        after.insert(release.clone());
-        releases.push(release);
+impl Outlook {
+    pub(super) fn of(contents: &Contents, before: &Fleet) -> Self {
+        let mut after = before.clone();
+        let mut releases = Vec::new();
+        for part in &contents.built {
+            after.insert(part.release.clone());
+            releases.push(part.release.clone());
+        }
+        for component in &contents.unchanged {
+            releases.extend(before.present(component, &contents.audience).into_iter().cloned());
+        }
+        Self { releases, after }
     }
-    for component in &parts.unchanged {
-        releases.extend(session.model.present(component, &parts.audience).into_iter().cloned());
-    }
 
-    report.endpoints = endpoints::list(&releases);
-    let agent = session.agent();
-    let names = session.context.names();
-    let concerns = [
-        old_defaults::in_force(&releases),
-        clients::unknown(&releases, &after),
-        clients::shut_out(&session.model, &after),
-        &clients::sharing_a_user(&after) - &clients::sharing_a_user(&session.model),
-        machines::unprotected(&releases, agent, &names),
-        releases
-            .iter()
-            .flat_map(|release| machines::unfiltered_clients(release, &after, agent, &names))
-            .collect(),
-    ];
-    for Concern { what, remedy } in concerns.into_iter().flatten() {
-        report.warnings.push(format!("{what}: {remedy}"));
+    /// Returns those that follow from the definitions alone.
+    pub(super) fn concerns(&self, before: &Fleet) -> Vec<Concern> {
+        let Self { releases, after } = self;
+        let concerns = [
+            old_defaults::in_force(releases),
+            clients::unknown(releases, after),
+            clients::shut_out(before, after),
+            &clients::sharing_a_user(after) - &clients::sharing_a_user(before),
+        ];
+        concerns.into_iter().flatten().collect()
     }
 }
 
-pub(super) fn describe(report: &Report<'_>) -> String {
-    let mut text = String::new();
-    for endpoint in &report.endpoints {
-        let label = if endpoint.open_to_everyone { "public " } else { "private" };
-        let _ = writeln!(text, "{label} {}", endpoint.describe());
+/// Returns the concerns about machines that cannot filter packets.
+pub(super) fn ask_machines(contents: &Contents, session: &Session) -> Vec<Concern> {
+    let Outlook { releases, after } = Outlook::of(contents, &session.model);
+    let names = session.context.names();
+    let mut concerns = Vec::from_iter(machines::unprotected(&releases, session.agent(), &names));
+    for release in &releases {
+        concerns.extend(machines::unfiltered_clients(release, &after, session.agent(), &names));
     }
-    text
+    concerns
 }

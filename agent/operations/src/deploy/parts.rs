@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use groundswell_application::routes::Claim;
+use groundswell_application::{Release, Stage};
 use groundswell_explain::behind::is_everybody_fetching;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -18,11 +21,12 @@ use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use serde::Serialize;
 
+use super::certificates::UnsavedRoot;
 use super::changes::Changes;
 use super::session::Session;
 use super::takeover::Takeover;
 use super::variables::django_key::MissingKeys;
-use super::{FleetArgs, UNDEPLOYED};
+use super::{Options, UNDEPLOYED};
 use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::catalog::{is_removal, tracked_rollout};
 use crate::following::{has_only_failed, is_failing};
@@ -35,23 +39,26 @@ const SMALLEST_DELTA_SECONDS: u32 = 20;
 /// Nobody misses the delta of a smaller release.
 const NOTABLE_BYTES: u64 = 1 << 20;
 
-/// The unsigned release of one component, and what the overview says of it.
-#[derive(Serialize)]
-pub(super) struct Part {
+/// The unsigned release of one component, and how it came about.
+#[derive(Clone, Serialize)]
+pub struct Part {
     #[serde(skip)]
-    pub(super) release: ReleaseDirectory,
+    pub release: Release,
     /// It replaces this version.
-    pub(super) before: Option<String>,
-    pub(super) changes: Option<Changes>,
+    pub before: Option<String>,
+    pub changes: Option<Changes>,
     /// Git ignores these paths, and they go along as the build's output.
     #[serde(skip)]
-    pub(super) built: Vec<String>,
+    pub built: Vec<String>,
     /// This is the image's name with its digest, and where it comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) image: Option<(String, &'static str)>,
+    pub image: Option<(String, &'static str)>,
     /// How much its machines must fetch if it has no delta.
     #[serde(skip)]
-    pub(super) new_bytes: Option<u64>,
+    pub new_bytes: Option<u64>,
+    /// Only a dry run asks for these.
+    #[serde(skip)]
+    pub set_variables: Vec<SetVariables>,
     #[serde(skip)]
     pub(super) is_encrypted: bool,
     /// A folder of settings notes its last publication in this file.
@@ -59,43 +66,75 @@ pub(super) struct Part {
     pub(super) published_note: Option<PathBuf>,
 }
 
-/// The parts so far, in the order in which they go live.
+/// The variables that an application has from `swell env` in one environment.
+#[derive(Clone)]
+pub struct SetVariables {
+    /// It is `None` in a fleet whose environments have no names.
+    pub environment: Option<String>,
+    pub names: Result<Vec<String>, Problem>,
+}
+
+impl Part {
+    pub(super) fn of(release: Release) -> Self {
+        Self {
+            release,
+            before: None,
+            changes: None,
+            built: Vec::new(),
+            image: None,
+            new_bytes: None,
+            set_variables: Vec::new(),
+            is_encrypted: false,
+            published_note: None,
+        }
+    }
+}
+
+pub(super) fn unpublished(directory: &ReleaseDirectory) -> Release {
+    Release::new(directory.rollout(), Arc::clone(directory.manifest()), Stage::Waiting)
+}
+
+/// All that a deployment consists of.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// This is the name of the project, or of what is removed.
+    pub(super) name: String,
+    pub(super) audience: Select,
+    /// The parts go live in this order.
+    pub(super) built: Vec<Part>,
+    pub(super) directories: BTreeMap<ComponentName, ReleaseDirectory>,
+    pub(super) unchanged: Vec<ComponentName>,
+    /// These rollouts of unchanged components have not ended. They are followed if nothing is built.
+    pub(super) under_way: Vec<RolloutId>,
+    /// The hosts of all components, changed or not.
+    pub(super) claims: Vec<Claim>,
+    pub(super) warnings: Vec<String>,
+    pub(super) takeover: Takeover,
+    pub(super) missing_keys: MissingKeys,
+    pub(super) unsaved_roots: Vec<UnsavedRoot>,
+}
+
+/// Builds the parts of a deployment, one after the other.
 pub(super) struct Parts<'a> {
     pub(super) session: &'a Session,
-    pub(super) args: &'a FleetArgs,
+    pub(super) options: &'a Options,
     pub(super) secrets_key: SecretsKey,
     /// The next part is for these machines.
     pub(super) audience: Select,
     /// Where the services of a Compose project run, which is decided for all of them together.
     pub(super) homes: BTreeMap<ComponentName, Home>,
-    pub(super) built: Vec<Part>,
-    pub(super) unchanged: Vec<ComponentName>,
-    /// These rollouts of unchanged components have not ended. They are followed if nothing is built.
-    pub(super) under_way: Vec<RolloutId>,
-    pub(super) warnings: Vec<String>,
-    pub(super) takeover: Takeover,
-    pub(super) missing_keys: MissingKeys,
+    pub(super) contents: Contents,
 }
 
 impl<'a> Parts<'a> {
-    pub(super) fn new(
-        session: &'a Session,
-        args: &'a FleetArgs,
-        secrets_key: &SecretsKey,
-        audience: Select,
-    ) -> Self {
+    pub(super) fn new(session: &'a Session, options: &'a Options, name: &str, audience: Select) -> Self {
         Self {
             session,
-            args,
-            secrets_key: secrets_key.for_run(args.dry_run),
+            options,
+            secrets_key: options.secrets_key.for_run(options.dry_run),
+            contents: Contents { name: name.to_owned(), audience: audience.clone(), ..Contents::default() },
             audience,
             homes: BTreeMap::new(),
-            built: Vec::new(),
-            unchanged: Vec::new(),
-            under_way: Vec::new(),
-            warnings: Vec::new(),
-            takeover: Takeover::default(),
-            missing_keys: MissingKeys::default(),
         }
     }
 
@@ -113,29 +152,39 @@ impl<'a> Parts<'a> {
             && !self.is_due(component)
     }
 
+    /// Whether a release is forced, or the fleet lacks one for which `is_same` holds.
+    pub(super) fn needs_release(
+        &self,
+        component: &ComponentName,
+        before: &Predecessors<'_>,
+        is_same: impl Fn(&Manifest) -> bool,
+    ) -> bool {
+        self.options.force || !self.fleet_already_has(component, before, is_same)
+    }
+
     /// Whether the component needs a release even if its files are the same.
     pub(super) fn is_due(&self, component: &ComponentName) -> bool {
         let present = self.present(component);
-        self.takeover.involves(component)
+        self.contents.takeover.involves(component)
             || present.iter().any(|rollout| self.is_stuck(rollout))
             || present.iter().any(|rollout| is_everybody_fetching(&self.session.node, rollout.rollout))
     }
 
     pub(super) fn mark_unchanged(&mut self, component: &ComponentName) {
-        self.unchanged.push(component.clone());
+        self.contents.unchanged.push(component.clone());
         self.note_running_rollouts(component);
     }
 
     pub(super) fn note_running_rollouts(&mut self, component: &ComponentName) {
         for rollout in self.present(component) {
             if rollout.ending.is_none() {
-                self.under_way.push(rollout.rollout);
+                self.contents.under_way.push(rollout.rollout);
             }
         }
     }
 
-    /// Returns the arguments for a build, with all that the options and the fleet decide.
-    pub(super) fn build_args(
+    /// Returns the draft of a release, with all that the options and the fleet decide.
+    pub(super) fn draft(
         &self,
         component: &ComponentName,
         version: String,
@@ -143,14 +192,14 @@ impl<'a> Parts<'a> {
         before: &Predecessors<'_>,
     ) -> Draft {
         Draft {
-            plan: self.args.plan.clone(),
-            lane: self.args.lane,
-            note: self.args.note.clone().unwrap_or_default(),
+            plan: self.options.plan.clone(),
+            lane: self.options.lane,
+            note: self.options.note.clone().unwrap_or_default(),
             audience: self.audience.clone(),
             out: Some(self.session.path(&format!("{component}.release"))),
             smallest_delta_seconds: Some(SMALLEST_DELTA_SECONDS),
-            force: self.args.force,
-            allow_refusals: self.args.allow_refusals,
+            force: self.options.force,
+            allow_refusals: self.options.allow_refusals,
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
             secrets_key: self.secrets_key.clone(),
             purpose: Purpose::Deploy { is_first: self.runs_nowhere(component, before) },
@@ -159,13 +208,15 @@ impl<'a> Parts<'a> {
     }
 
     /// Builds a release, and adds it as the last part.
-    pub(super) fn build(&mut self, args: &Draft, before: &Predecessors<'_>) -> Result<&mut Part, Problem> {
-        self.refuse_second_rollout(&args.component)?;
+    pub(super) fn build(&mut self, draft: &Draft, before: &Predecessors<'_>) -> Result<&mut Part, Problem> {
+        self.refuse_second_rollout(&draft.component)?;
         let session = self.session;
-        let built = args
+        let built = draft
             .build(Some(&session.daemon), &session.context)
             .map_err(|error| session.error_with_project_paths(error))?;
-        self.warnings.extend(built.warnings.iter().map(|warning| session.with_project_paths(warning)));
+        self.contents
+            .warnings
+            .extend(built.warnings.iter().map(|warning| session.with_project_paths(warning)));
         if built.output.release.manifest().bytes >= NOTABLE_BYTES {
             for why in built.output.deltas.iter().filter_map(|delta| delta.why_none.as_ref()) {
                 self.warn_of_no_delta(why);
@@ -173,27 +224,22 @@ impl<'a> Parts<'a> {
         }
 
         let replaced = before.in_force.iter().find(|release| !self.has_only_failed(release));
-        let index = self.built.len();
-        self.built.push(Part {
-            release: built.output.release,
+        let part = Part {
             before: replaced.map(|release| release.manifest.version.clone()),
-            changes: None,
-            built: Vec::new(),
-            image: None,
-            new_bytes: None,
-            is_encrypted: args.encrypt,
-            published_note: None,
-        });
-        Ok(&mut self.built[index])
+            is_encrypted: draft.encrypt,
+            ..Part::of(unpublished(&built.output.release))
+        };
+        self.contents.directories.insert(draft.component.clone(), built.output.release);
+        Ok(self.contents.built.push_mut(part))
     }
 
     pub(super) fn warn_of_no_delta(&mut self, why: &impl std::fmt::Display) {
-        self.warnings.push(format!("it has no delta from the version before: {why}"));
+        self.contents.warnings.push(format!("it has no delta from the version before: {why}"));
     }
 
     /// Refuses to take the place of a rollout that somebody may be watching.
     pub(super) fn refuse_second_rollout(&self, component: &ComponentName) -> Result<(), Problem> {
-        if self.args.force {
+        if self.options.force {
             return Ok(());
         }
         let Some(other) = self.present(component).into_iter().find(|rollout| self.is_advancing(rollout))

@@ -59,7 +59,7 @@ impl PresentImage {
     ) -> Result<CachedImage, Problem> {
         let mut why = match self.fetch_from_machines(session, wanted, images) {
             Ok(image) => return Ok(image),
-            Err(why) => format!("it keeps {}, and {why}", self.pinned),
+            Err(error) => format!("it keeps {}, and {}", self.pinned, error.why),
         };
         if policy != PullPolicy::Never {
             match images.fetch_by(PullPolicy::Always, &self.pinned, wanted) {
@@ -67,9 +67,7 @@ impl PresentImage {
                 Err(error) => why = format!("{why}; {}", error.why),
             }
         }
-        let todo =
-            "start one of its machines, deploy the others with --service, or write `pull_policy: always`";
-        Err(Problem::not_found(UNDEPLOYED, why, todo))
+        Err(unavailable(why))
     }
 
     fn fetch_from_machines(
@@ -77,18 +75,18 @@ impl PresentImage {
         session: &Session,
         wanted: &WantedPlatforms,
         images: &Images<'_>,
-    ) -> Result<CachedImage, String> {
+    ) -> Result<CachedImage, Problem> {
         let manifest = &self.release.manifest;
         if let Some(platform) = wanted.known.iter().find(|platform| manifest.for_platform(platform).is_none())
         {
-            return Err(format!("the fleet does not have that for {platform}"));
+            return Err(unavailable(format!("the fleet does not have that for {platform}")));
         }
         let current = session.predecessors(&manifest.component, &manifest.select);
         let Some(original) = Original::open(self.release.rollout, &current) else {
-            return Err("no machine that answers has that".to_owned());
+            return Err(unavailable("no machine that answers has that".to_owned()));
         };
-        let trees = original.fetch(session).map_err(|problem| problem.why)?;
-        images.load_released(&self.pinned, &trees).map_err(|error| error.why)
+        let trees = original.fetch(session)?;
+        images.load_released(&self.pinned, &trees)
     }
 }
 
@@ -119,6 +117,11 @@ impl Parts<'_> {
         );
         Err(Problem::refused(UNDEPLOYED, why, todo))
     }
+}
+
+fn unavailable(why: String) -> Problem {
+    let todo = "start one of its machines, deploy the others with --service, or write `pull_policy: always`";
+    Problem::not_found(UNDEPLOYED, why, todo)
 }
 
 fn writes_data(definition: &Definition) -> bool {

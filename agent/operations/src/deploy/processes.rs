@@ -60,18 +60,17 @@ impl Parts<'_> {
 
         let before = session.predecessors(component, &self.audience);
         let home = self.choose_home(component, &process.definition)?;
-        let built = self.built.iter().find(|part| part.release.manifest().component == main.component);
-        let args = Draft {
+        let draft = Draft {
             definition: Some(file),
             home,
             trees: main.trees.clone(),
             scratch_trees: main.scratch_trees.clone(),
-            same_files: built.map(|part| Box::new(part.release.clone())),
+            same_files: self.contents.directories.get(&main.component).cloned().map(Box::new),
             encrypt: main.encrypt,
             note: main.note.clone(),
-            ..self.build_args(component, main.version.clone(), main.tree(), &before)
+            ..self.draft(component, main.version.clone(), main.tree(), &before)
         };
-        self.build(&args, &before)?;
+        self.build(&draft, &before)?;
         Ok(())
     }
 }

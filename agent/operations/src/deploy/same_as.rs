@@ -17,13 +17,12 @@ use groundswell_release::contents::credentials::unasked;
 use groundswell_release::definition::{Definition, ImageSource, keep_closed};
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_settings::variables::component_of;
-use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_units::formatting::truncated_list;
 
 use super::code::cached_layers;
 use super::parts::Parts;
 use super::session::Session;
-use super::{DeployArgs, UNDEPLOYED};
+use super::{ProjectRequest, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles};
 use crate::catalog::variables::Record;
@@ -48,7 +47,7 @@ impl<'a> Parts<'a> {
         component: &ComponentName,
         environment: &str,
         written: Option<&Definition>,
-        args: &DeployArgs,
+        request: &ProjectRequest,
     ) -> Result<(), Problem> {
         let original = self.find_original(component, environment)?;
         let trees = original.fetch(self.session)?;
@@ -65,10 +64,10 @@ impl<'a> Parts<'a> {
             refuse_wider_ports(manifest, written, environment)?;
         }
         self.refuse_lost_failover(manifest, written, environment)?;
-        let project = args.has_definition_file().then_some(args.folder.as_path());
+        let project = request.has_definition_file().then_some(request.folder.as_path());
         self.refuse_built_in(manifest, environment, &trees, project)?;
-        refuse_credentials(&trees, &definition, &args.folder, environment)?;
-        self.add_project_settings(&definition, args)?;
+        refuse_credentials(&trees, &definition, &request.folder, environment)?;
+        self.add_project_settings(&definition, request)?;
         self.name_lacking_variables(component, &definition, environment)?;
 
         let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };
@@ -77,10 +76,10 @@ impl<'a> Parts<'a> {
             let todo = "set $TMPDIR to a case-sensitive file system";
             return Err(Problem::local(UNDEPLOYED, why, todo));
         }
-        code.args.version = manifest.version.clone();
-        code.args.kind = Some(manifest.kind);
-        code.args.no_definition = manifest.definition.is_none();
-        code.args.note = self.args.note.clone().unwrap_or_else(|| manifest.note.clone());
+        code.draft.version = manifest.version.clone();
+        code.draft.kind = Some(manifest.kind);
+        code.draft.no_definition = manifest.definition.is_none();
+        code.draft.note = self.options.note.clone().unwrap_or_else(|| manifest.note.clone());
         self.build_code(code)?;
         Ok(())
     }
@@ -136,7 +135,7 @@ impl<'a> Parts<'a> {
             if lacking.is_empty() {
                 continue;
             }
-            self.warnings.push(format!(
+            self.contents.warnings.push(format!(
                 "{application} will run in {} without {} of {origin}: set what it needs with `swell env set {application}{}`",
                 target.rings.concat(),
                 truncated_list(&lacking, NAMES_SHOWN),
@@ -163,7 +162,7 @@ impl<'a> Parts<'a> {
             .map_err(|reason| no_original(reason, component, &there, environment))?;
         for newest in audiences::newest_for_members(&session.node, component, &there, |_| true) {
             if newest.rollout != rollout {
-                self.warnings.push(format!(
+                self.contents.warnings.push(format!(
                     "{component} {} was stopped in {environment}, so this is the version before it",
                     newest.version
                 ));
@@ -197,7 +196,7 @@ impl<'a> Original<'a> {
 
     /// Writes each build into a new tree of the session.
     pub(super) fn fetch(&self, session: &Session) -> Result<Vec<PlatformTree>, Problem> {
-        let progress = ProgressDisplay::new(session.context.screen);
+        let progress = session.context.observer.meter();
         let mut trees = Vec::new();
         for (platform, files) in &self.builds {
             let path = session.new_tree();

@@ -24,7 +24,7 @@ use groundswell_release::unfinished;
 use groundswell_units::formatting::truncated_list;
 use tempfile::TempDir;
 
-use super::{FleetArgs, UNDEPLOYED};
+use super::{Options, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, model, newest_documents};
 use crate::context::Context;
@@ -39,7 +39,7 @@ pub(super) struct Session {
     pub(super) context: Context,
     pub(super) daemon: Daemon,
     pub(super) fleet: FleetBundle,
-    /// This is the agent's status at the start of the command.
+    /// This is the agent's status at the start of the command, or at the last refresh.
     pub(super) node: Status,
     /// These are the applications at that moment.
     pub(super) model: Fleet,
@@ -63,7 +63,7 @@ struct Scratch {
     _in_use: Option<File>,
 }
 
-pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
+pub fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
     let id = text.trim().to_lowercase().parse();
     id.map(FleetId).map_err(|_| "a fleet's id is 64 hexadecimal digits, as `swell fleet show` prints them")
 }
@@ -71,13 +71,13 @@ pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
 impl Session {
     /// Finds the fleet, and asks its agent for the status.
     pub(super) fn open(
-        args: &FleetArgs,
+        fleet: Option<FleetId>,
         project: &Path,
         scratch: ScratchLocation,
         context: &Context,
     ) -> Result<Self, Problem> {
         let scratch = Scratch::create(scratch)?;
-        let id = named_fleet(args)?;
+        let id = named_fleet(fleet)?;
         // A fleet that is named by its id may be another than that of a parent directory.
         let mut context = if id.is_some() {
             with_project_directory(&context.without_parents(), project)
@@ -117,6 +117,17 @@ impl Session {
             scratch,
             trees: RefCell::default(),
         })
+    }
+
+    /// Opens a session for an operation that has no project.
+    pub(super) fn without_project(fleet: Option<FleetId>, context: &Context) -> Result<Self, Problem> {
+        Self::open(fleet, Path::new("."), ScratchLocation::Temporary, context)
+    }
+
+    pub(super) fn refresh(&mut self) -> Result<(), Problem> {
+        self.node = self.daemon.live_status()?.node;
+        self.model = model::read(self.agent())?;
+        Ok(())
     }
 
     /// Returns a path in the scratch folder.
@@ -177,20 +188,20 @@ impl Session {
     }
 
     /// Returns the audience that the options name, or else the one that the component has.
-    pub(super) fn audience(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, Problem> {
-        let selected = self.selected(args, component)?;
-        if args.everywhere {
+    pub(super) fn audience(&self, options: &Options, component: &ComponentName) -> Result<Select, Problem> {
+        let selected = self.selected(options, component)?;
+        if options.everywhere {
             return Ok(selected);
         }
         self.model.on_same_machines(component, selected).map_err(|error| unclear_audience(&error))
     }
 
     /// Returns all machines that the options select, whichever of them have the component.
-    pub(super) fn selected(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, Problem> {
-        let choice = if args.everywhere && args.audience.rings().is_empty() {
+    pub(super) fn selected(&self, options: &Options, component: &ComponentName) -> Result<Select, Problem> {
+        let choice = if options.everywhere && options.audience.rings.is_empty() {
             AudienceChoice::Everywhere
-        } else if args.names_audience() {
-            AudienceChoice::Labels(args.audience.select())
+        } else if options.names_audience() {
+            AudienceChoice::Labels(options.audience.clone())
         } else {
             AudienceChoice::AsBefore
         };
@@ -200,9 +211,13 @@ impl Session {
     }
 
     /// Refuses keys that may sign none of these, before time is spent on a build. Only the build shows which have changed.
-    pub(super) fn check_key_limits(&self, args: &FleetArgs, subjects: &[Subject<'_>]) -> Result<(), Problem> {
+    pub(super) fn check_key_limits(
+        &self,
+        options: &Options,
+        subjects: &[Subject<'_>],
+    ) -> Result<(), Problem> {
         let policy = self.fleet.newest_policy();
-        if args.dry_run || policy.limited_keys().next().is_none() {
+        if options.dry_run || policy.limited_keys().next().is_none() {
             return Ok(());
         }
         // A deployment that changes nothing needs no key, so a missing one is reported when it has to sign.
@@ -304,10 +319,10 @@ impl Scratch {
     }
 }
 
-/// Returns the fleet's id from `--fleet`, or else from the environment.
-fn named_fleet(args: &FleetArgs) -> Result<Option<FleetId>, Problem> {
-    if args.fleet.is_some() {
-        return Ok(args.fleet);
+/// Returns the fleet's id as it is given, or else from the environment.
+fn named_fleet(given: Option<FleetId>) -> Result<Option<FleetId>, Problem> {
+    if given.is_some() {
+        return Ok(given);
     }
     let text = std::env::var(FLEET_VARIABLE).unwrap_or_default();
     if text.is_empty() {

@@ -8,8 +8,9 @@ use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
-use super::parts::Parts;
-use super::{DeployArgs, UNDEPLOYED};
+use super::parts::{Contents, Parts};
+use super::session::Session;
+use super::{ProjectRequest, UNDEPLOYED};
 use crate::catalog::rollouts_of;
 use crate::certificates::secret::holds_certificate;
 use crate::release::build::Draft;
@@ -28,9 +29,9 @@ impl Parts<'_> {
     pub(super) fn add_project_settings(
         &mut self,
         definition: &Definition,
-        args: &DeployArgs,
+        request: &ProjectRequest,
     ) -> Result<(), Problem> {
-        for folder in FolderArgs::inside(&args.folder) {
+        for folder in FolderArgs::inside(&request.folder) {
             let settings = folder.open(&self.session.context)?;
             if holds_certificate(&settings, definition)? {
                 continue;
@@ -38,43 +39,25 @@ impl Parts<'_> {
             let name = settings.component()?;
             if !definition.config.contains(&name) {
                 let path = settings.path.display();
-                self.warnings.push(format!(
+                self.contents.warnings.push(format!(
                     "the settings in {path} stay here: they go with it once its definition has config = [\"{name}\"]"
                 ));
                 continue;
             }
 
-            let parts_before = self.built.len();
+            let parts_before = self.contents.built.len();
             self.add_settings(&settings, self.secrets_key.clone())?;
-            let has_changed = self.built.len() > parts_before;
-            if has_changed && let Some(environment) = &args.same_as {
+            let has_changed = self.contents.built.len() > parts_before;
+            if has_changed && let Some(environment) = &request.same_as {
                 let version = version_of(&settings);
                 let was_tried =
                     rollouts_of(&self.session.node, &name).any(|rollout| rollout.version == version);
                 if !was_tried {
-                    self.warnings.push(format!("{name} has changed since it was deployed to {environment}"));
+                    self.contents
+                        .warnings
+                        .push(format!("{name} has changed since it was deployed to {environment}"));
                 }
             }
-        }
-        Ok(())
-    }
-
-    /// Refuses settings whose secrets would reach machines that run none of their readers.
-    pub(super) fn refuse_strangers(&self) -> Result<(), Problem> {
-        if self.args.everywhere {
-            return Ok(());
-        }
-        let Some(census) = self.session.fleet.census() else { return Ok(()) };
-        let coming: Vec<&Manifest> = self.built.iter().map(|part| &**part.release.manifest()).collect();
-        for part in self.built.iter().filter(|part| part.published_note.is_some()) {
-            let Manifest { component, select, definition, .. } = &**part.release.manifest();
-            if !is_directory(component, definition.as_deref().unwrap_or_default()) {
-                continue;
-            }
-            let tree = part.release.read_tree()?;
-            let paths = tree.entries().iter().map(|entry| entry.path.as_str());
-            let readership = Readership::new(component, select, census, &self.session.model, &coming);
-            readership.refuse_strangers(paths, UNDEPLOYED, "`swell deploy`")?;
         }
         Ok(())
     }
@@ -89,7 +72,7 @@ impl Parts<'_> {
         let component = settings.component()?;
         let version = version_of(settings);
         let before = session.predecessors(&component, &self.audience);
-        if !self.args.force && self.fleet_already_has(&component, &before, |other| other.version == version) {
+        if !self.needs_release(&component, &before, |other| other.version == version) {
             self.mark_unchanged(&component);
             return Ok(());
         }
@@ -108,9 +91,28 @@ impl Parts<'_> {
             )?;
         }
 
-        let args = Draft { secrets_key, ..self.build_args(&component, version, &settings.path, &before) };
-        let part = self.build(&args, &before)?;
+        let draft = Draft { secrets_key, ..self.draft(&component, version, &settings.path, &before) };
+        let part = self.build(&draft, &before)?;
         part.published_note = Some(settings.published_path());
+        Ok(())
+    }
+}
+
+impl Contents {
+    /// Refuses settings whose secrets would reach machines that run none of their readers.
+    pub(super) fn refuse_strangers(&self, session: &Session) -> Result<(), Problem> {
+        let Some(census) = session.fleet.census() else { return Ok(()) };
+        let coming: Vec<&Manifest> = self.built.iter().map(|part| &*part.release.manifest).collect();
+        for part in self.built.iter().filter(|part| part.published_note.is_some()) {
+            let Manifest { component, select, definition, .. } = &*part.release.manifest;
+            if !is_directory(component, definition.as_deref().unwrap_or_default()) {
+                continue;
+            }
+            let tree = self.directories[component].read_tree()?;
+            let paths = tree.entries().iter().map(|entry| entry.path.as_str());
+            let readership = Readership::new(component, select, census, &session.model, &coming);
+            readership.refuse_strangers(paths, UNDEPLOYED, "`swell deploy`")?;
+        }
         Ok(())
     }
 }

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::{CallErrorKind, Reply};
 use groundswell_api::takeover::{Decision, Project, Service, Survey};
@@ -16,7 +15,6 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
-use groundswell_terminal::prompt;
 use groundswell_units::formatting::literal;
 
 use super::UNDEPLOYED;
@@ -28,14 +26,22 @@ use crate::orders::{Command, call_error_with_name};
 const CHOICES: &str = "add --take-over to move in with that data, or --no-take-over to start without it; both need the enrol key";
 const TERMS: &str = "a takeover stops the project until its new services run, and starts the old containers again if it fails; they and their volumes stay until you remove them";
 
-#[derive(Args, Clone, Copy, Debug, Default)]
-pub(super) struct TakeoverArgs {
-    /// Copy this project's existing Docker Compose data on the machines, and stop its containers
-    #[arg(long)]
-    take_over: bool,
-    /// Start without the existing Docker Compose data, and leave its containers alone
-    #[arg(long, conflicts_with = "take_over")]
-    no_take_over: bool,
+/// What becomes of the containers and the data that Docker Compose has of the project.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TakeoverChoice {
+    Take,
+    Leave,
+    /// The plan proposes a takeover, and a person will see that before agreeing.
+    Propose,
+    /// Nobody will see the plan, so the deployment is refused if there is anything to decide.
+    #[default]
+    Refuse,
+}
+
+impl TakeoverChoice {
+    fn is_decided(self) -> bool {
+        matches!(self, Self::Take | Self::Leave)
+    }
 }
 
 /// A service as it is about to be released.
@@ -51,7 +57,7 @@ pub(super) struct Candidate<'a> {
 /// The orders that the machines get before the releases are published.
 #[derive(Default)]
 pub(super) struct Takeover {
-    args: TakeoverArgs,
+    choice: TakeoverChoice,
     orders: Vec<MachineOrder>,
     /// The machines that each sentence is about.
     remarks: BTreeMap<String, Vec<NodeId>>,
@@ -68,7 +74,7 @@ impl Parts<'_> {
     /// Finds what Compose has of the services. It must be called before they are added.
     pub(super) fn look_for_compose(
         &mut self,
-        args: TakeoverArgs,
+        choice: TakeoverChoice,
         candidates: &[Candidate<'_>],
     ) -> Result<(), Problem> {
         let session = self.session;
@@ -90,10 +96,10 @@ impl Parts<'_> {
             }
         }
 
-        let mut takeover = Takeover { args, ..Takeover::default() };
+        let mut takeover = Takeover { choice, ..Takeover::default() };
         let mut replies = ask(&projects, session);
         for (node, project) in projects {
-            let is_new = with_news.contains(&node) || args.take_over || args.no_take_over;
+            let is_new = with_news.contains(&node) || choice.is_decided();
             match replies.remove(&node) {
                 Some(Ok(survey)) if is_new || survey.needs_decision() => {
                     takeover.check_images(node, &survey, candidates);
@@ -117,14 +123,14 @@ impl Parts<'_> {
             return Err(Problem::refused(UNDEPLOYED, why, todo));
         }
         // `--yes` in a pipeline was written without knowing of this.
-        if takeover.must_ask() && !self.args.dry_run && (self.args.yes || !prompt::is_interactive()) {
+        if takeover.is_undecided() && choice == TakeoverChoice::Refuse {
             return Err(Problem::refused(UNDEPLOYED, remarks.join("\n  "), CHOICES));
         }
-        self.warnings.extend(remarks);
-        if !takeover.orders.is_empty() && !args.no_take_over {
-            self.warnings.push(TERMS.to_owned());
+        self.contents.warnings.extend(remarks);
+        if takeover.takes_any() {
+            self.contents.warnings.push(TERMS.to_owned());
         }
-        self.takeover = takeover;
+        self.contents.takeover = takeover;
         Ok(())
     }
 }
@@ -183,13 +189,17 @@ impl Takeover {
             .any(|service| service.component == *component)
     }
 
-    fn must_ask(&self) -> bool {
-        !self.orders.is_empty() && !self.args.take_over && !self.args.no_take_over
+    pub(super) fn is_undecided(&self) -> bool {
+        !self.orders.is_empty() && !self.choice.is_decided()
+    }
+
+    pub(super) fn takes_any(&self) -> bool {
+        !self.orders.is_empty() && self.choice != TakeoverChoice::Leave
     }
 
     fn add_survey(&mut self, node: NodeId, project: Project, survey: Survey) {
         let needs_order = survey.needs_decision() || !survey.missing.is_empty();
-        if self.args.no_take_over {
+        if self.choice == TakeoverChoice::Leave {
             for name in survey.names() {
                 add(&mut self.remarks, node, format!("{name} of Compose is left alone, and not used"));
             }
@@ -210,7 +220,7 @@ impl Takeover {
             remarks.push(format!("Compose runs {}, which a takeover stops", survey.containers.join(", ")));
         }
         remarks.extend(survey.failure.map(|why| format!("the last takeover was rolled back, since {why}")));
-        if self.args.take_over && !needs_order {
+        if self.choice == TakeoverChoice::Take && !needs_order {
             remarks.push(format!("there is nothing of a Compose project {} to take over", project.name));
         }
         for text in remarks {
@@ -226,7 +236,7 @@ impl Takeover {
     }
 
     fn add_unknown(&mut self, node: NodeId, project: Project, kind: CallErrorKind, why: &str) {
-        if kind == CallErrorKind::Failed && self.args.no_take_over {
+        if kind == CallErrorKind::Failed && self.choice == TakeoverChoice::Leave {
             // Its agent answers, and an engine does not.
             self.orders.push(MachineOrder { node, project, decision: Decision::Leave });
         } else {
@@ -239,7 +249,7 @@ impl Takeover {
 
     /// Warns if a service's data would meet another image than under Compose, and refuses that against its `pull_policy`.
     fn check_images(&mut self, node: NodeId, survey: &Survey, candidates: &[Candidate<'_>]) {
-        if self.args.no_take_over || !survey.needs_decision() {
+        if self.choice == TakeoverChoice::Leave || !survey.needs_decision() {
             return;
         }
         for old in &survey.images {
@@ -266,7 +276,7 @@ impl Takeover {
         for candidate in candidates {
             let has_replicas =
                 Definition::parse(&candidate.definition).is_ok_and(|parsed| parsed.replicas.is_some());
-            if self.args.no_take_over || !has_replicas || candidate.machines.len() < 2 {
+            if self.choice == TakeoverChoice::Leave || !has_replicas || candidate.machines.len() < 2 {
                 continue;
             }
             for order in self.orders.iter().filter(|order| candidate.machines.contains(&order.node)) {
@@ -279,13 +289,10 @@ impl Takeover {
         }
     }
 
-    /// Asks unless an option has decided, and gives the orders. The old containers serve on until the releases come.
+    /// Gives the orders. The old containers serve on until the releases come.
     pub(super) fn give_orders(&self, session: &Session) -> Result<(), Problem> {
         if self.orders.is_empty() {
             return Ok(());
-        }
-        if self.must_ask() && prompt::confirm("Take over what Compose has?", UNDEPLOYED).is_err() {
-            return Err(Problem::refused(UNDEPLOYED, "the takeover was not confirmed", CHOICES));
         }
 
         let Session { context, daemon, .. } = session;
@@ -296,8 +303,8 @@ impl Takeover {
         let names = context.wording(&session.node).names;
         for MachineOrder { node, project, decision } in &self.orders {
             let machine = Machine::of(*node, &names);
-            if *decision != Decision::Leave && !context.screen.json {
-                prompt::print_note(&format!("copying ahead on {machine}; nothing is stopped yet"));
+            if *decision != Decision::Leave {
+                context.observer.say(&format!("copying ahead on {machine}; nothing is stopped yet"));
             }
             let order = Order::TakeOver { project: project.clone(), decision: decision.clone() };
             let command =
@@ -321,13 +328,12 @@ mod tests {
     #[test]
     fn a_machine_that_cannot_say_is_named() {
         let node = KeyPair::from_seed(&[1; 32]).public();
-        let count = |take_over, kind| {
-            let args = TakeoverArgs { take_over, no_take_over: false };
-            let mut takeover = Takeover { args, ..Takeover::default() };
+        let count = |choice, kind| {
+            let mut takeover = Takeover { choice, ..Takeover::default() };
             takeover.add_unknown(node, Project { name: "shop".into(), services: Vec::new() }, kind, "");
             [takeover.remarks.len(), takeover.obstacles.len(), takeover.orders.len()]
         };
-        assert_eq!(count(true, CallErrorKind::TimedOut), [1, 0, 0]);
-        assert_eq!(count(false, CallErrorKind::Failed), [1, 0, 0]);
+        assert_eq!(count(TakeoverChoice::Take, CallErrorKind::TimedOut), [1, 0, 0]);
+        assert_eq!(count(TakeoverChoice::Propose, CallErrorKind::Failed), [1, 0, 0]);
     }
 }

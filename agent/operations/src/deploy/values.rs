@@ -35,7 +35,7 @@ use super::parts::Parts;
 use crate::catalog::plain_values::{self, Opener};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::variables::fetch_folder;
-use crate::secrets_key::Handover;
+use crate::secrets_key::{Handover, SecretsKey};
 use crate::settings::folder::FolderArgs;
 
 impl Parts<'_> {
@@ -49,28 +49,38 @@ impl Parts<'_> {
         let before = session.predecessors(component, &self.audience);
         let subject = Subject::new(&self.audience.rings, Some(component));
         let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys;
-        let parts_before = self.built.len();
-        if values.values().all(|value| value.is_plain) {
-            self.add_plain_values(component, values, &before, &deployers)?;
+        let parts_before = self.contents.built.len();
+        let folder = session.path(&format!("{component}.values"));
+        let build_key = if values.values().all(|value| value.is_plain) {
+            self.write_plain_values(component, values, &before, &deployers, &folder)?
         } else {
-            self.add_secret_values(component, values, &before, &deployers)?;
+            self.write_secret_values(component, values, &before, &deployers, &folder)?
+        };
+        match build_key {
+            Some(key) => {
+                let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
+                self.add_settings(&settings, key)?;
+            }
+            None => self.note_running_rollouts(component),
         }
 
-        let version = match (self.built.get(parts_before), before.in_force.first()) {
-            (Some(part), _) => part.release.manifest().version.as_str(),
+        let version = match (self.contents.built.get(parts_before), before.in_force.first()) {
+            (Some(part), _) => part.release.manifest.version.as_str(),
             (None, Some(release)) => release.manifest.version.as_str(),
             (None, None) => "",
         };
         Ok(version.to_owned())
     }
 
-    fn add_plain_values(
-        &mut self,
+    /// Writes the settings into `folder`, and returns the key to build them with. Returns `None` if the fleet has them.
+    fn write_plain_values(
+        &self,
         component: &ComponentName,
         values: &BTreeMap<String, Sealed>,
         before: &Predecessors<'_>,
         deployers: &[PublicKey],
-    ) -> Result<(), Problem> {
+        folder: &Path,
+    ) -> Result<Option<SecretsKey>, Problem> {
         let session = self.session;
         let mut wanted = Variables::new();
         for (name, sealed) in values {
@@ -81,18 +91,17 @@ impl Parts<'_> {
         let mut same_trees = Vec::new();
         let mut earlier = Folder::default();
         for release in before.in_force.iter().rev() {
-            let Some(folder) = fetch_folder(release, session.agent()) else { continue };
+            let Some(released) = fetch_folder(release, session.agent()) else { continue };
             let mut opened = Variables::new();
-            opener.open(&mut opened, &folder, release);
-            if opened == wanted && secrets::names(&folder).len() == wanted.len() {
+            opener.open(&mut opened, &released, release);
+            if opened == wanted && secrets::names(&released).len() == wanted.len() {
                 same_trees.push(release.manifest.tree);
             }
-            earlier = folder;
+            earlier = released;
         }
         let is_same = |manifest: &Manifest| same_trees.contains(&manifest.tree);
-        if !self.args.force && self.fleet_already_has(component, before, is_same) {
-            self.note_running_rollouts(component);
-            return Ok(());
+        if !self.needs_release(component, before, is_same) {
+            return Ok(None);
         }
 
         let no_census = || Problem::not_found(UNDEPLOYED, "no machine is known", "run `swell fleet sync`");
@@ -112,20 +121,20 @@ impl Parts<'_> {
             sealer.seal_plain(&mut files, name, &text, None, keeper.as_deref())?;
         }
 
-        let folder = session.path(&format!("{component}.values"));
         write_file(&folder.join(DEFINITION_FILE), VALUES_WITHOUT_DIGEST.as_bytes())?;
-        files.write(&folder)?;
-        let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
-        self.add_settings(&settings, self.secrets_key.clone())
+        files.write(folder)?;
+        Ok(Some(self.secrets_key.clone()))
     }
 
-    fn add_secret_values(
+    /// Works like [`Self::write_plain_values`].
+    fn write_secret_values(
         &mut self,
         component: &ComponentName,
         values: &BTreeMap<String, Sealed>,
         before: &Predecessors<'_>,
         deployers: &[PublicKey],
-    ) -> Result<(), Problem> {
+        folder: &Path,
+    ) -> Result<Option<SecretsKey>, Problem> {
         let session = self.session;
         let keeper = self.keeper_of_values(&before.in_force, deployers)?;
         let mut own_keys = if keeper.can_unwrap() { Vec::new() } else { release_keys(session)? };
@@ -140,32 +149,27 @@ impl Parts<'_> {
             keeper_of(manifest) == Some(keeper.id())
                 && digest_in(manifest, &readers).is_some_and(|other| other == digest.0)
         };
-        if !self.args.force && self.fleet_already_has(component, before, is_same) {
-            self.note_running_rollouts(component);
-            return Ok(());
+        if !self.needs_release(component, before, is_same) {
+            return Ok(None);
         }
         let is_unreadable =
             |manifest: &Manifest| keeper_of(manifest).is_some() && digest_in(manifest, &readers).is_none();
         if before.in_force.iter().any(|release| is_unreadable(&release.manifest)) {
-            self.warnings.push(format!(
+            self.contents.warnings.push(format!(
                 "no key here can tell whether {component} has changed, so it is released again"
             ));
         }
 
-        let folder = session.path(&format!("{component}.values"));
-        write_definition(&folder, digest, &readers)?;
-        let mut build_key = self.secrets_key.clone();
+        write_definition(folder, digest, &readers)?;
         if !keeper.can_unwrap()
             && let Ok(keeper) = keeper.id().parse()
         {
             let temporary = keys::generate()?;
-            write_secrets(&folder, values, &FileSource::of_key(temporary.clone()))?;
-            build_key = Handover { temporary, keeper }.into();
-        } else {
-            write_secrets(&folder, values, keeper.as_ref())?;
+            write_secrets(folder, values, &FileSource::of_key(temporary.clone()))?;
+            return Ok(Some(Handover { temporary, keeper }.into()));
         }
-        let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
-        self.add_settings(&settings, build_key)
+        write_secrets(folder, values, keeper.as_ref())?;
+        Ok(Some(self.secrets_key.clone()))
     }
 
     /// Returns the operators' key, of which the public half may be all that is known.

@@ -47,8 +47,8 @@ pub enum Until {
     End,
 }
 
-/// Estimates the steps and times of a release that is published now.
-pub fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate> {
+/// Estimates the steps and times of a release that is published at `now`, in Unix seconds.
+pub fn estimate_for(manifest: &Manifest, fleet: &FleetBundle, now: u64) -> Option<Estimate> {
     let machines = Fleet::with_replicas(
         fleet.census()?,
         (&manifest.select, manifest.placement.as_deref()),
@@ -59,7 +59,7 @@ pub fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate
     if manifest.is_upgrade() {
         return None;
     }
-    estimate(&manifest.plan, &machines, unix_seconds())
+    estimate(&manifest.plan, &machines, now)
 }
 
 /// What a rollout's manifest adds to its status.
@@ -74,7 +74,7 @@ fn expectation(daemon: &Daemon, rollout: RolloutId) -> Option<Expectation> {
     let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
     let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet))?;
     Some(Expectation {
-        estimate: estimate_for(&release.manifest, &fleet),
+        estimate: estimate_for(&release.manifest, &fleet, unix_seconds()),
         is_further_process: application_of(&release.manifest).is_some(),
     })
 }

@@ -33,14 +33,14 @@ enum Kind {
 
 /// One remark, with all machines that it is true of.
 #[derive(Debug, Serialize)]
-pub(super) struct Gap {
+pub struct Gap {
     kind: Kind,
     machines: Vec<NodeId>,
     why: String,
 }
 
 impl Gap {
-    pub(super) fn describe(&self, wording: &Wording) -> String {
+    pub fn describe(&self, wording: &Wording) -> String {
         format!("on {}, {}", wording.machines(&self.machines), literal(&self.why))
     }
 
@@ -60,7 +60,7 @@ impl Gap {
 }
 
 /// Says what to do about gaps that count.
-pub(super) fn remedy(gaps: &[Gap]) -> String {
+pub fn remedy(gaps: &[Gap]) -> String {
     let options = BTreeSet::from_iter(gaps.iter().filter_map(Gap::risk).map(|risk| risk.to_string()));
     if options.is_empty() {
         return "fix that, and run the command again".to_owned();

@@ -11,8 +11,8 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
+use groundswell_release::observer::Observer;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::Screen;
 
 use super::UNCHANGED;
 use crate::context::Context;
@@ -25,7 +25,7 @@ const RETURN_PATIENCE: Duration = Duration::from_secs(45);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub enum Wanted {
     AllUpdates,
     Security,
     NeededReboots,
@@ -33,7 +33,7 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
-    pub(super) fn describe_nothing(self) -> &'static str {
+    pub fn describe_nothing(self) -> &'static str {
         match self {
             Self::AllUpdates => "no update is pending",
             Self::Security => "no security update is pending",
@@ -102,13 +102,13 @@ impl Survey {
             offers: BTreeMap::new(),
             errors: BTreeMap::new(),
         };
-        survey.ask(&session.daemon, &asked, wanted.has_packages(), session.context.screen);
-        survey.ask(&session.daemon, &other_voters, false, session.context.screen);
+        survey.ask(&session.daemon, &asked, wanted.has_packages(), &*session.context.observer);
+        survey.ask(&session.daemon, &other_voters, false, &*session.context.observer);
         Ok(survey)
     }
 
-    fn ask(&mut self, daemon: &Daemon, nodes: &[NodeId], with_packages: bool, screen: Screen) {
-        for (node, reply) in daemon.survey(nodes, &request::Upgrades { with_packages }, &screen) {
+    fn ask(&mut self, daemon: &Daemon, nodes: &[NodeId], with_packages: bool, observer: &dyn Observer) {
+        for (node, reply) in daemon.survey(nodes, &request::Upgrades { with_packages }, observer) {
             match reply {
                 Ok(offer) => {
                     self.offers.insert(node, offer);
@@ -157,7 +157,7 @@ impl Survey {
         let status = daemon.status()?.node;
         self.errors.retain(|node, _| !nodes.contains(node));
         let asked = Vec::from_iter(nodes.iter().copied().filter(|node| is_on(node, &status)));
-        self.ask(&daemon, &asked, self.wanted.has_packages(), context.screen);
+        self.ask(&daemon, &asked, self.wanted.has_packages(), &*context.observer);
         Ok(())
     }
 }

@@ -23,8 +23,8 @@ const ID_DIGITS_MIN: usize = 8;
 /// More would leave too little room for packages.
 const MACHINES_NAMED_MAX: usize = 1_000;
 
-#[derive(Default, Serialize)]
-pub(super) struct Work {
+#[derive(Clone, Default, Serialize)]
+pub struct Work {
     /// All that have something to do.
     pub(super) machines: Vec<NodeId>,
     /// These are off, or have an obstacle. They take their system's versions once they can.
@@ -34,7 +34,7 @@ pub(super) struct Work {
     systems: BTreeMap<String, System>,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Clone, Default, Serialize)]
 struct System {
     machines: Vec<NodeId>,
     packages: BTreeMap<String, PackageUpdate>,
@@ -169,7 +169,7 @@ impl Work {
         to_note(&format!("installs {}", truncated_list(&packages, PACKAGES_SHOWN)))
     }
 
-    pub(super) fn describe(&self, plan: &Plan, wording: &Wording) -> String {
+    pub(super) fn describe(&self, plan: &Plan, wording: &Wording) -> Vec<String> {
         let mut lines = Vec::new();
         for (name, system) in &self.systems {
             lines.push(format!("upgrade {} ({name})", wording.machines(&system.machines)));
@@ -207,7 +207,7 @@ impl Work {
             let names = Vec::from_iter(plan.rings.iter().map(|ring| ring.name.as_str()));
             lines.push(format!("order   {}", names.join(", then ")));
         }
-        lines.iter().map(|line| literal(line) + "\n").collect()
+        lines.iter().map(|line| literal(line)).collect()
     }
 }
 

@@ -54,7 +54,7 @@ impl<'a> Source<'a> {
         let (variables, _) = self.record.open(release, &self.opener)?;
         if let Some(name) = first_closed(&variables) {
             let value = format!("the build's variable {name}{}", audiences::suffix(environment));
-            return Err(self.opener.refusal(UNDEPLOYED, &value).into());
+            return Err(self.opener.refusal(UNDEPLOYED, &value));
         }
         Ok(plain_values(variables))
     }

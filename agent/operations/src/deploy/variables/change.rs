@@ -1,9 +1,8 @@
-//! What an operator wants changed: from the command line, a `.env` file or standard input.
+//! What an operator wants changed: from single words, a `.env` file, or values that are read apart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_application::variables::{Change, Wanted};
 use groundswell_project::compose::is_password;
 use groundswell_release::disk::read_bounded;
@@ -13,56 +12,48 @@ use groundswell_settings::formats::{Expanded, decode, read_variables};
 use groundswell_settings::variables::{check_name, check_value};
 
 use super::UNCHANGED;
-use crate::settings::secret_value::ValueArgs;
 
 /// So many letters and digits in a row are more likely a token than a word.
 const TOKEN_BYTES_MIN: usize = 20;
 /// These are no passwords under any name, and masking them would make the logs unreadable.
 const SWITCHES: [&str; 9] = ["", "0", "1", "true", "false", "yes", "no", "on", "off"];
 
-#[derive(Args, Debug)]
-pub(super) struct InputArgs {
-    /// NAME=VALUE, or the NAME of a secret
-    #[arg(value_name = "VARIABLE", required_unless_present_any = ["env_file", "force"])]
-    variables: Vec<String>,
-    /// Also set the variables of this .env file, in which ${NAME} stands for an earlier line's value
-    #[arg(long, value_name = "FILE")]
-    env_file: Option<PathBuf>,
-    /// Store all the variables as secrets
-    #[arg(long)]
-    secret: bool,
-    /// Store none of the variables as a secret, so that the build gets them and `swell env list` shows them
-    #[arg(long, conflicts_with = "secret")]
-    plain: bool,
-    #[command(flatten)]
-    source: ValueArgs,
+pub struct Input {
+    /// Each is `NAME=VALUE`, or the name of a secret.
+    pub words: Vec<String>,
+    pub env_file: Option<PathBuf>,
+    /// All are secrets.
+    pub secret: bool,
+    /// None is a secret.
+    pub plain: bool,
 }
 
-impl InputArgs {
-    pub(super) fn read(&self) -> Result<Change, Problem> {
+impl Input {
+    /// Returns the names that have no value.
+    pub fn bare_names(&self) -> Vec<&String> {
+        self.words.iter().filter(|word| !word.contains('=')).collect()
+    }
+
+    /// `value_of` gets the value of each bare name.
+    pub fn read(&self, value_of: impl Fn(&str) -> Result<Vec<u8>, Problem>) -> Result<Change, Problem> {
         let mut given = match &self.env_file {
             Some(path) => read_env_file(path)?,
             None => BTreeMap::new(),
         };
-        let mut bare = Vec::new();
-        for word in &self.variables {
-            if let Some((name, value)) = word.split_once('=') {
-                given.insert(name.to_owned(), literal(value.to_owned()));
-            } else {
-                bare.push(word.clone());
-            }
+        for (name, value) in self.words.iter().filter_map(|word| word.split_once('=')) {
+            given.insert(name.to_owned(), literal(value.to_owned()));
         }
-        self.check_bare(bare.len())?;
-        for name in given.keys().chain(&bare) {
+        let bare = self.bare_names();
+        for name in given.keys().chain(bare.iter().copied()) {
             check_name(name).map_err(bad_input)?;
         }
-        for name in &bare {
-            let text = String::from_utf8(self.source.read_trimmed(name)?);
+        for &name in &bare {
+            let text = String::from_utf8(value_of(name)?);
             let text = text.map_err(|_| bad_input(format!("{name} is not text")))?;
             given.insert(name.clone(), literal(text));
         }
 
-        let is_secret = |name: &String| bare.contains(name) || looks_secret(name, &given[name].text);
+        let is_secret = |name: &String| bare.contains(&name) || looks_secret(name, &given[name].text);
         let mut change = Change::default();
         for (name, Expanded { text, sources }) in &given {
             check_value(name, text).map_err(bad_input)?;
@@ -78,30 +69,13 @@ impl InputArgs {
         }
         Ok(change)
     }
-
-    /// Checks the number of names without a value against the source of their values.
-    fn check_bare(&self, count: usize) -> Result<(), Problem> {
-        if count == 0 && self.source.is_given() {
-            let why = "--generate, --file and --from-command give the value of a NAME that stands alone";
-            return Err(Problem::usage(UNCHANGED, why, "add that name; --env-file reads a .env file"));
-        }
-        if count > 1 && !self.source.generate {
-            let todo = "write NAME=VALUE without spaces, or use --env-file";
-            return Err(Problem::usage(
-                UNCHANGED,
-                "several names have no value, and only one can be read",
-                todo,
-            ));
-        }
-        Ok(())
-    }
 }
 
 fn literal(text: String) -> Expanded {
     Expanded { text, ..Expanded::default() }
 }
 
-fn bad_input(why: String) -> Problem {
+fn bad_input(why: impl std::fmt::Display) -> Problem {
     Problem::bad_input(UNCHANGED, why, "correct it")
 }
 

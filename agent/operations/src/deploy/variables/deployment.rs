@@ -1,25 +1,23 @@
 //! Moves the variables to the machines of a deployment. That never changes their values.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use groundswell_application::variables::{Goal, environments_by_size};
-use groundswell_application::{Fleet, Release, Role, Stage};
+use groundswell_application::{Fleet, Release, Role, environment};
+use groundswell_explain::environments;
 use groundswell_project::compose::Mark;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_settings::variables::component_of;
-use groundswell_terminal::prompt::print_note;
+use groundswell_settings::variables::{component_of, read_by};
 
-use super::releasing::{Progress, ReleaseArgs, Releaser};
+use super::releasing::Releaser;
 use super::targets::Target;
+use crate::catalog::variables::Record;
 use crate::catalog::{Agent, model, rollouts_of};
 use crate::context::Context;
-use crate::deploy::session::{ScratchLocation, Session};
-use crate::deploy::{FleetArgs, UNDEPLOYED};
+use crate::deploy::parts::{SetVariables, unpublished};
+use crate::deploy::session::Session;
 use crate::secrets_key::SecretsKey;
 
 /// Sends the variables ahead to machines that the application has not been for so far.
@@ -44,13 +42,11 @@ pub fn try_sending_ahead(set: &ReleaseSet, secrets_key: &SecretsKey, node: &Stat
     if !components.any(|component| rollouts_of(node, &component).next().is_some()) {
         return;
     }
-    let Ok(session) =
-        Session::open(&FleetArgs::default(), Path::new("."), ScratchLocation::Temporary, context)
-    else {
+    let Ok(session) = Session::without_project(None, context) else {
         return;
     };
     if let Err(error) = pursue(Goal::SendAhead(&releases), &releases, &session.model, secrets_key, &session) {
-        warn("some machines may lack the variables", &error);
+        warn("some machines may lack the variables", &error, &session.context);
     }
 }
 
@@ -63,12 +59,35 @@ pub(in crate::deploy) fn withdraw(set: &ReleaseSet, secrets_key: &SecretsKey, se
     let daemon = &session.daemon;
     let now = daemon.status().and_then(|status| model::read(Agent { daemon, node: &status.node }));
     if let Err(error) = now.and_then(|now| pursue(Goal::Withdraw, &releases, &now, secrets_key, session)) {
-        warn("other machines may still be able to read the variables", &error);
+        warn("other machines may still be able to read the variables", &error, &session.context);
     }
 }
 
-fn warn(what: &str, error: &Problem) {
-    print_note(&format!("warning: {what}: {}; `swell env set APPLICATION --force` tries again", error.why));
+/// Finds the names that an application has from `swell env`, in each environment that its release is for.
+pub(in crate::deploy) fn set_for(release: &Release, session: &Session) -> Vec<SetVariables> {
+    let Some(component) = read_by(release.component(), &release.definition) else { return Vec::new() };
+    if release.definition.application.is_some() || session.model.releases(&component).is_empty() {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    for name in session.model.environments(release.audience()) {
+        let record = Record::read(&component, session.agent(), &session.fleet);
+        let variables = record.and_then(|record| record.variables(&environment(name)));
+        found.push(SetVariables {
+            environment: environments::are_named(&session.node).then(|| name.to_owned()),
+            names: variables.map(|variables| variables.into_keys().collect()),
+        });
+    }
+    found
+}
+
+fn warn(what: &str, error: &Problem, context: &Context) {
+    let remedy = match error.kind {
+        // The release exists, and lacks only signatures or an approval.
+        ProblemKind::Waiting => error.todo.as_str(),
+        _ => "`swell env set APPLICATION --force` tries again",
+    };
+    context.observer.alert(&format!("warning: {what}: {}; {remedy}", error.why));
 }
 
 fn pursue(
@@ -78,23 +97,15 @@ fn pursue(
     secrets_key: &SecretsKey,
     session: &Session,
 ) -> Result<(), Problem> {
-    let args = ReleaseArgs { secrets_key: secrets_key.clone(), ..ReleaseArgs::default() };
-    let mut releaser = Releaser::new(session, model, &args);
+    let releaser = Releaser::for_deployment(session, model, secrets_key);
     for target in targets_of(releases, model) {
-        let kind = match releaser.pursue(&target, goal)? {
-            Progress::Done => continue,
-            Progress::Unsigned => ProblemKind::Waiting,
-            Progress::Halted(code) => code,
-        };
-        let why = format!("the variables of {target} have not reached its machines");
-        return Err(Problem::new(kind, UNDEPLOYED, why, "deploy again once they have"));
+        releaser.reach(&target, goal, &format!("the variables of {target} have not reached its machines"))?;
     }
     Ok(())
 }
 
 fn releases_in(set: &ReleaseSet) -> Vec<Release> {
-    let parts = set.releases().iter();
-    parts.map(|part| Release::new(part.rollout(), Arc::clone(part.manifest()), Stage::Waiting)).collect()
+    set.releases().iter().map(unpublished).collect()
 }
 
 /// Returns the application, if the release is that of one of its processes.
@@ -131,7 +142,7 @@ fn warn_of_unread(manifest: &Manifest, session: &Session) {
         && component_of(&project).is_some_and(|variables| known.contains(&variables))
     {
         let service = &manifest.component;
-        print_note(&format!(
+        session.context.observer.alert(&format!(
             "warning: {service} does not get the variables of {project}: use `swell env set {service}`"
         ));
     }

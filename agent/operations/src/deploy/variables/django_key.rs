@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use groundswell_application::Fleet;
 use groundswell_application::variables::{Change, Goal, Wanted, environments_by_size};
 use groundswell_project::django::{KEY_VARIABLE, WantedKey};
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
-use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_release::problem::Problem;
 use groundswell_settings::secrets;
 use groundswell_settings::variables::component_of;
 
-use super::releasing::{Progress, ReleaseArgs, Releaser};
+use super::releasing::Releaser;
 use super::targets::Target;
 use crate::catalog::variables::Record;
 use crate::catalog::{Agent, model};
@@ -47,7 +48,7 @@ impl MissingKeys {
                 continue;
             }
             let is_running =
-                session.model.done(application, &environment).iter().any(|one| !one.is_removal());
+                session.model.done(application, &environment).iter().any(|release| !release.is_removal());
             self.0.push(MissingKey {
                 may_replace_another: is_running && wanted.unless_set.is_none(),
                 target: Target {
@@ -61,13 +62,13 @@ impl MissingKeys {
     }
 
     /// Refuses to change the key of an application that runs. Its sessions depend on that, and its stored data may too.
-    pub(in crate::deploy) fn refuse_replacing(&self, session: &Session) -> Result<(), Problem> {
+    pub(in crate::deploy) fn refuse_replacing(&self, node: &Status) -> Result<(), Problem> {
         let Some(MissingKey { target, .. }) = self.0.iter().find(|key| key.may_replace_another) else {
             return Ok(());
         };
         let beside = self.0.iter().filter(|key| key.target.environment == target.environment);
         let names: Vec<&str> = beside.map(|key| key.target.application.as_str()).collect();
-        let ring = audiences::options(&audiences::as_named(&session.node, &target.environment));
+        let ring = audiences::options(&audiences::as_named(node, &target.environment));
         let command = format!("swell env set {} {KEY_VARIABLE}{ring}", names.join(","));
         let why = format!(
             "if the source of {target} contains its SECRET_KEY, another takes its place: its users must then log in \
@@ -90,21 +91,15 @@ impl MissingKeys {
         if self.0.is_empty() {
             return Ok(session.model.clone());
         }
-        let args = ReleaseArgs { secrets_key: secrets_key.clone(), ..ReleaseArgs::default() };
-        let mut releaser = Releaser::new(session, &session.model, &args);
+        let releaser = Releaser::for_deployment(session, &session.model, secrets_key);
         let mut keys = BTreeMap::new();
         for MissingKey { target, .. } in &self.0 {
             // Django asks for 50 characters.
             let new = secrets::generate()? + &secrets::generate()?;
             let key = keys.entry(&target.environment.rings).or_insert(new);
             let change = Change([(KEY_VARIABLE.to_owned(), Wanted::Secret(key.clone()))].into());
-            let kind = match releaser.pursue(target, Goal::Change { change: &change, repeats: false })? {
-                Progress::Done => continue,
-                Progress::Unsigned => ProblemKind::Waiting,
-                Progress::Halted(code) => code,
-            };
-            let why = format!("the secret {KEY_VARIABLE} of {target} has not reached its machines");
-            return Err(Problem::new(kind, UNDEPLOYED, why, "deploy again once it has"));
+            let missed = format!("the secret {KEY_VARIABLE} of {target} has not reached its machines");
+            releaser.reach(target, Goal::Change { change: &change, repeats: false }, &missed)?;
         }
         let daemon = &session.daemon;
         model::read(Agent { daemon, node: &daemon.status()?.node })

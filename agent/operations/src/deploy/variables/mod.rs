@@ -1,4 +1,4 @@
-//! `swell env`: sets, removes and lists the variables of an application.
+//! Sets, removes and lists the variables of an application.
 //!
 //! A change fetches the present variables from the fleet, and releases them again as settings. Each environment has one
 //! set of them, which goes to the machines that the application is for. [`groundswell_application::variables`] plans
@@ -7,8 +7,9 @@
 //! | module | job |
 //! |---|---|
 //! | `change` | reads what the operator wants, and tells secrets from plain values |
-//! | `targets` | turns the arguments into applications and environments |
+//! | `targets` | turns the request into applications and environments |
 //! | `databases` | refuses a URL that would cut an application off from its database |
+//! | `situation` | gathers what one target has, and plans its releases |
 //! | `files` | makes a release's files, and finds the keys for its values |
 //! | `releasing` | builds, signs, publishes and follows a plan's releases |
 //! | `building` | gives a build its variables, and keeps what it has built in from other environments |
@@ -22,217 +23,219 @@ pub mod deployment;
 pub(super) mod django_key;
 mod files;
 mod releasing;
+mod situation;
 mod targets;
 
-use std::path::Path;
-use std::process::ExitCode;
-
-use clap::{Args, Subcommand};
-use groundswell_application::variables::{Change, Goal, SECRET, environments_by_size};
+use groundswell_application::variables::{Change, Goal, Wanted, environments_by_size};
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_settings::variables::{Value, check_name};
-use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::screen::{CommandOutput, table};
-use serde_json::json;
+use groundswell_settings::variables::{Variables, check_name};
 
-use self::change::InputArgs;
-use self::releasing::{Progress, ReleaseArgs, Releaser};
-use self::targets::{Target, variables_component};
-use super::FleetArgs;
-use super::session::{ScratchLocation, Session};
+pub use self::change::Input;
+pub use self::releasing::Changed;
+use self::releasing::Releaser;
+use self::situation::{Situation, TargetPlan};
+use self::targets::variables_component;
+pub use self::targets::{Scope, Target};
+use super::Options;
+use super::session::Session;
 use crate::catalog::plain_values::{Opener, first_closed};
 use crate::catalog::variables::Record;
 use crate::context::Context;
+use crate::operation::{self, Operation};
 use crate::secrets_key::SecretsKey;
 
-const UNCHANGED: &str = "the variables were not changed";
+pub const UNCHANGED: &str = "the variables were not changed";
 
-/// Sets, removes and lists an application's variables and secrets
-#[derive(Subcommand, Debug)]
-pub enum EnvVerb {
-    Set(Box<SetArgs>),
-    Unset(Box<UnsetArgs>),
-    List(ListArgs),
+pub struct ChangeVariables {
+    pub scope: Scope,
+    pub change: Change,
+    /// The audience in these is not used, since variables go where their application is.
+    pub options: Options,
 }
 
-/// Sets variables, and restarts the application with them in waves
-#[derive(Args, Debug)]
-#[command(after_help = "Every value is sealed for the machines that may run the application.
-A secret is also masked in output, and neither `swell env list` nor a build gets it.
-A NAME without a value is a secret: you are prompted for the value, or it is read from standard input.
-A value that looks like a password becomes a secret too.
-
-EXAMPLES:
-  swell env set web LOG_LEVEL=debug WORKERS=4
-  swell env set web --env-file .env --ring staging
-  swell env set web API_TOKEN
-  swell env set db,web PASSWORD --generate")]
-pub struct SetArgs {
-    /// The application, or several separated by commas
-    application: String,
-    #[command(flatten)]
-    input: InputArgs,
-    #[command(flatten)]
-    scope: ScopeArgs,
-    #[command(flatten)]
-    how: ReleaseArgs,
+pub struct Facts {
+    session: Session,
+    situations: Vec<Situation>,
 }
 
-/// Removes variables, and restarts the application without them in waves
-#[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
-  swell env unset web LOG_LEVEL
-  swell env unset web API_TOKEN --ring staging")]
-pub struct UnsetArgs {
-    /// The application, or several separated by commas
-    application: String,
-    /// The variables
-    #[arg(value_name = "NAME", required = true)]
-    names: Vec<String>,
-    #[command(flatten)]
-    scope: ScopeArgs,
-    #[command(flatten)]
-    how: ReleaseArgs,
-}
+/// The targets change in this order.
+pub struct Plan(Vec<TargetPlan>);
 
-/// Lists the variables, without the values of secrets
-#[derive(Args, Debug)]
-#[command(
-    after_help = "The other values take a key that may deploy the application there, or the key for secrets.
-
-EXAMPLES:
-  swell env list web
-  swell env list web --ring staging --json"
-)]
-pub struct ListArgs {
-    /// The application
-    #[arg(value_parser = ComponentName::new)]
-    application: ComponentName,
-    /// Only the variables of this environment; may be repeated
-    #[arg(long, visible_alias = "environment", value_name = "RING")]
-    ring: Vec<String>,
-    #[command(flatten)]
-    secrets_key: SecretsKey,
-}
-
-/// The environments that a change is for.
-#[derive(Args, Debug)]
-struct ScopeArgs {
-    /// Only in this environment; may be repeated
-    #[arg(long, visible_alias = "environment", value_name = "RING")]
-    ring: Vec<String>,
-    /// In all environments
-    #[arg(long, conflicts_with = "ring")]
-    everywhere: bool,
-}
-
-pub fn run(verb: &EnvVerb, context: &Context) -> Result<ExitCode, Problem> {
-    let session = Session::open(&FleetArgs::default(), Path::new("."), ScratchLocation::Temporary, context)
-        .map_err(|error| Problem { what: "cannot read the variables".to_owned(), ..error })?;
-    match verb {
-        EnvVerb::Set(args) => {
-            let targets = targets::choose(&args.application, &args.scope, &session)?;
-            let change = args.input.read()?;
-            databases::check(&change, &targets, &session)?;
-            apply(&change, &targets, &args.how, &session)
-        }
-        EnvVerb::Unset(args) => {
-            let targets = targets::choose(&args.application, &args.scope, &session)?;
-            refuse_unknown(&args.names, &targets, &session)?;
-            apply(&Change::removing(&args.names), &targets, &args.how, &session)
-        }
-        EnvVerb::List(args) => context.screen.print(&list(args, &session)?),
+impl Plan {
+    /// Returns what would change for each target, with nothing released.
+    pub fn foreseen(&self) -> Vec<Changed> {
+        let unreleased = |plan: &TargetPlan| Changed {
+            changes: plan.releases.changes.clone(),
+            ..Changed::nothing(&plan.target)
+        };
+        self.0.iter().map(unreleased).collect()
     }
 }
 
-/// Changes one target after the other, and ends at the first that does not take it.
-fn apply(
-    change: &Change,
-    targets: &[Target],
-    how: &ReleaseArgs,
-    session: &Session,
-) -> Result<ExitCode, Problem> {
-    let mut releaser = Releaser::new(session, &session.model, how);
-    let mut remaining = targets.iter();
-    let mut failure = None;
-    for target in remaining.by_ref() {
-        match releaser.pursue(target, Goal::Change { change, repeats: how.force })? {
-            Progress::Done => {}
-            // The others are prepared too, since a generated value exists only now.
-            Progress::Unsigned => failure = Some(ProblemKind::Waiting),
-            Progress::Halted(code) => {
-                failure = Some(code);
+impl operation::Plan for Plan {
+    fn outline(&self) -> Outline {
+        let mut outline = Outline::default();
+        for plan in &self.0 {
+            plan.add_to(&mut outline);
+        }
+        outline
+    }
+}
+
+pub struct Outcome {
+    pub changed: Vec<Changed>,
+    /// These were not tried, since an earlier one has not taken the change.
+    pub untried: Vec<Target>,
+}
+
+impl Outcome {
+    /// Returns the kind of problem that it is, unless it is a success.
+    pub fn failure(&self) -> Option<ProblemKind> {
+        self.changed.iter().rev().find_map(Changed::failure)
+    }
+}
+
+impl Operation for ChangeVariables {
+    type Facts = Facts;
+    type Plan = Plan;
+    type Outcome = Outcome;
+
+    fn gather(&self, context: &Context) -> Result<Facts, Problem> {
+        let session = open_session(context)?;
+        let targets = self.scope.targets(&session)?;
+        refuse_unknown(&self.change, &targets, &session)?;
+        databases::check(&self.change, &targets, &session)?;
+
+        let releaser = self.releaser(&session);
+        let mut situations = Vec::new();
+        for target in &targets {
+            let situation = releaser.survey(target, self.goal())?;
+            if self.options.dry_run {
+                // Only making the files shows whether a key is missing.
+                let plan = situation.plan(&session.model, self.goal(), self.options.force)?;
+                releaser.make_files(&situation, &plan)?;
+            }
+            situations.push(situation);
+        }
+        Ok(Facts { session, situations })
+    }
+
+    fn plan(&self, facts: &Facts) -> Result<Plan, Problem> {
+        let mut plans = Vec::new();
+        for situation in &facts.situations {
+            plans.push(situation.plan(&facts.session.model, self.goal(), self.options.force)?);
+        }
+        Ok(Plan(plans))
+    }
+
+    /// Changes one target after the other, and ends at the first that does not take it.
+    fn apply(&self, plan: &Plan, facts: &mut Facts, _: &Context) -> Result<Outcome, Problem> {
+        let releaser = self.releaser(&facts.session);
+        let mut remaining = facts.situations.iter().zip(&plan.0);
+        let mut changed = Vec::new();
+        for (situation, plan) in remaining.by_ref() {
+            let result = if changed.is_empty() {
+                releaser.carry_out(situation, plan)
+            } else {
+                // The rollouts so far have taken time, and sequence numbers.
+                let anew = releaser.survey_and_plan(&situation.target, self.goal());
+                anew.and_then(|(situation, plan)| releaser.carry_out(&situation, &plan))
+            };
+            let latest = result.map_err(|error| with_earlier(error, &changed))?;
+            // Without enough signatures the others are prepared too, since a generated value exists only now.
+            let has_halted = latest.failure().is_some() && !latest.is_unsigned();
+            changed.push(latest);
+            if has_halted {
                 break;
             }
         }
+        Ok(Outcome { changed, untried: remaining.map(|(situation, _)| situation.target.clone()).collect() })
+    }
+}
+
+impl ChangeVariables {
+    fn goal(&self) -> Goal<'_> {
+        Goal::Change { change: &self.change, repeats: self.options.force }
     }
 
-    let untried: Vec<String> = remaining.map(ToString::to_string).collect();
-    let text =
-        if untried.is_empty() { String::new() } else { format!("not changed: {}\n", untried.join(", ")) };
-    let report = json!({ "releases": releaser.reports, "not_changed": untried });
-    session.context.screen.print(&CommandOutput::new(text, &report).with_failure(failure))
+    fn releaser<'a>(&self, session: &'a Session) -> Releaser<'a> {
+        Releaser { session, model: &session.model, options: self.options.clone() }
+    }
+}
+
+fn open_session(context: &Context) -> Result<Session, Problem> {
+    Session::without_project(None, context)
+        .map_err(|error| Problem { what: "cannot read the variables".to_owned(), ..error })
+}
+
+/// An error must not hide that some targets have their new values.
+fn with_earlier(mut error: Problem, earlier: &[Changed]) -> Problem {
+    for changed in earlier {
+        match changed.last_shipment().map(super::Shipment::directory) {
+            Some(Some(path)) => {
+                error.why += &format!("; the change of {} waits in {}", changed.target, path.display())
+            }
+            Some(None) => error.why += &format!("; {} has its change already", changed.target),
+            None => {}
+        }
+    }
+    error
 }
 
 /// Refuses to remove what is set nowhere, since a typing error must not look like a removal.
-fn refuse_unknown(names: &[String], targets: &[Target], session: &Session) -> Result<(), Problem> {
-    let mut known = Vec::new();
+fn refuse_unknown(change: &Change, targets: &[Target], session: &Session) -> Result<(), Problem> {
+    let removed = change.0.iter().filter(|(_, wanted)| matches!(wanted, Wanted::Removed));
+    let mut unknown = Vec::from_iter(removed.map(|(name, _)| name));
+    if unknown.is_empty() {
+        return Ok(());
+    }
     for target in targets {
         let record = Record::read(&target.component, session.agent(), &session.fleet)?;
-        known.extend(record.variables(&target.environment)?.into_keys());
+        let known = record.variables(&target.environment)?;
+        unknown.retain(|name| !known.contains_key(*name));
     }
-    let Some(name) = names.iter().find(|name| !known.contains(*name)) else { return Ok(()) };
+    let Some(name) = unknown.first() else { return Ok(()) };
     // What is no name may be a whole NAME=VALUE, and is not repeated.
     let why = match check_name(name) {
         Ok(()) => format!("{name} is not set"),
-        Err(why) => why,
+        Err(why) => why.to_string(),
     };
     let todo = "see `swell env list`; one of the definition goes when you deploy without it";
     Err(Problem::not_found(UNCHANGED, why, todo))
 }
 
-fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, Problem> {
-    let component = variables_component(&args.application, session)?;
-    let record = Record::read(&component, session.agent(), &session.fleet)?;
-    targets::check_rings(&args.ring, session)?;
-    let scope = Select { rings: args.ring.clone(), ..Select::default() };
-
-    let opener = Opener::new(session.agent(), &session.fleet, &args.secrets_key, &session.context)?;
-
-    let mut rows = Vec::new();
-    let mut reports = Vec::new();
-    for environment in environments_by_size(&session.model, &scope) {
-        let ring = environment.rings.concat();
-        let (variables, _) = record.open(record.current(&environment), &opener)?;
-        if let Some(name) = first_closed(&variables) {
-            let value = format!("{name}{}", audiences::suffix(&environment));
-            let Problem { what, why, todo, .. } = opener.refusal("some values are not shown", &value);
-            print_note(&format!("{what}: {why}; {todo}"));
-        }
-        for (name, value) in variables {
-            let is_secret = matches!(value, Value::Secret(_));
-            let plain = if let Value::Plain(text) = &value { Some(text) } else { None };
-            reports.push(json!({ "environment": ring, "name": name, "secret": is_secret, "value": plain }));
-            rows.push([ring.clone(), name, describe(&value)]);
-        }
-    }
-
-    let text = if rows.is_empty() {
-        format!("{}{} has no variables\n", args.application, audiences::suffix(&scope))
-    } else {
-        table(session.context.screen, ["ENVIRONMENT", "NAME", "VALUE"], &rows)
-    };
-    Ok(CommandOutput::new(text, &json!({ "variables": reports })))
+/// The variables of an application in one environment.
+pub struct Listed {
+    pub environment: String,
+    pub variables: Variables,
+    /// Why some plain values are still sealed.
+    pub refusal: Option<Problem>,
 }
 
-/// Shows a value on one line.
-fn describe(value: &Value) -> String {
-    match value {
-        Value::Plain(text) => format!("{text:?}"),
-        Value::SealedPlain(_) => "(sealed)".to_owned(),
-        Value::Secret(_) => SECRET.to_owned(),
+/// Fetches the variables in the environments of `scope`, and opens the plain values that a key at hand can open.
+pub fn list(
+    application: &ComponentName,
+    scope: &Select,
+    secrets_key: &SecretsKey,
+    context: &Context,
+) -> Result<Vec<Listed>, Problem> {
+    let session = open_session(context)?;
+    let component = variables_component(application, &session)?;
+    let record = Record::read(&component, session.agent(), &session.fleet)?;
+    targets::check_rings(&scope.rings, &session)?;
+    let opener = Opener::new(session.agent(), &session.fleet, secrets_key, &session.context)?;
+
+    let mut listed = Vec::new();
+    for environment in environments_by_size(&session.model, scope) {
+        let (variables, _) = record.open(record.current(&environment), &opener)?;
+        let refusal = first_closed(&variables).map(|name| {
+            opener.refusal("some values are not shown", &format!("{name}{}", audiences::suffix(&environment)))
+        });
+        listed.push(Listed { environment: environment.rings.concat(), variables, refusal });
     }
+    Ok(listed)
 }

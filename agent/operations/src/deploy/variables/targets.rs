@@ -1,4 +1,4 @@
-//! Turns the arguments into the sets of variables that they mean.
+//! Turns a request into the sets of variables that it means.
 
 use std::fmt;
 
@@ -10,15 +10,16 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
 
-use super::{ScopeArgs, UNCHANGED};
+use super::{UNCHANGED, open_session};
+use crate::context::Context;
 use crate::deploy::session::Session;
 
 /// The variables of one application in one environment.
-#[derive(PartialEq, Eq)]
-pub(super) struct Target {
-    pub(super) application: ComponentName,
+#[derive(Clone, PartialEq, Eq)]
+pub struct Target {
+    pub application: ComponentName,
     pub(super) component: ComponentName,
-    pub(super) environment: Select,
+    pub environment: Select,
 }
 
 impl fmt::Display for Target {
@@ -67,35 +68,47 @@ fn compose_services(project: &ComponentName, session: &Session) -> Vec<String> {
     services
 }
 
-/// Returns the targets in the order in which they change. `applications` has commas between its names.
-pub(super) fn choose(
-    applications: &str,
-    scope: &ScopeArgs,
-    session: &Session,
-) -> Result<Vec<Target>, Problem> {
-    check_rings(&scope.ring, session)?;
-    let environments = choose_environments(&session.model, &scope.ring, scope.everywhere).map_err(|why| {
-        Problem::usage(UNCHANGED, why.to_string(), "choose with --ring, or add --everywhere")
-    })?;
-    if environments.is_empty() {
-        let todo = "admit one with `swell fleet admit`";
-        return Err(Problem::not_found(UNCHANGED, "the fleet has no machine", todo));
+/// The applications and environments that a change is for.
+pub struct Scope {
+    /// It has commas between its names.
+    pub applications: String,
+    pub rings: Vec<String>,
+    pub everywhere: bool,
+}
+
+impl Scope {
+    /// Refuses what a change would refuse of it, so that nobody types a secret in vain.
+    pub fn check(&self, context: &Context) -> Result<(), Problem> {
+        self.targets(&open_session(context)?).map(drop)
     }
 
-    let mut targets = Vec::new();
-    for name in applications.split(',') {
-        let application = ComponentName::new(name).map_err(|_| {
-            let todo = "name the application first, as in `swell env set web NAME=VALUE`";
-            Problem::usage(UNCHANGED, "the first argument is not an application's name", todo)
-        })?;
-        let component = variables_component(&application, session)?;
-        for environment in environments.iter().cloned() {
-            targets.push(Target {
-                application: application.clone(),
-                component: component.clone(),
-                environment,
-            });
+    /// Returns the targets in the order in which they change.
+    pub(super) fn targets(&self, session: &Session) -> Result<Vec<Target>, Problem> {
+        check_rings(&self.rings, session)?;
+        let environments =
+            choose_environments(&session.model, &self.rings, self.everywhere).map_err(|why| {
+                Problem::usage(UNCHANGED, why.to_string(), "choose with --ring, or add --everywhere")
+            })?;
+        if environments.is_empty() {
+            let todo = "admit one with `swell fleet admit`";
+            return Err(Problem::not_found(UNCHANGED, "the fleet has no machine", todo));
         }
+
+        let mut targets = Vec::new();
+        for name in self.applications.split(',') {
+            let application = ComponentName::new(name).map_err(|_| {
+                let todo = "name the application first, as in `swell env set web NAME=VALUE`";
+                Problem::usage(UNCHANGED, "the first argument is not an application's name", todo)
+            })?;
+            let component = variables_component(&application, session)?;
+            for environment in environments.iter().cloned() {
+                targets.push(Target {
+                    application: application.clone(),
+                    component: component.clone(),
+                    environment,
+                });
+            }
+        }
+        Ok(targets)
     }
-    Ok(targets)
 }
