@@ -2,7 +2,6 @@
 
 mod progress;
 mod report;
-mod transitional;
 mod verdict;
 
 use std::time::{Duration, Instant};
