@@ -277,8 +277,7 @@ impl Reissuer<'_> {
                 } else {
                     ProblemKind::Refused
                 };
-                let why =
-                    format!("the rollout of {component} is not done: {}", followed.why.unwrap_or_default());
+                let why = format!("the rollout of {component} is not done: {}", followed.cause());
                 let todo = format!(
                     "see `swell rollout explain {}`, and then repeat this command",
                     rollout.0.short()
