@@ -14,10 +14,13 @@ mod init;
 mod operate;
 pub mod options;
 mod pin;
+mod recovery_key;
 mod release;
 mod rollback;
 mod rollout;
+mod saving;
 mod settings;
+mod snapshot;
 pub mod status;
 
 use std::process::ExitCode;
@@ -62,7 +65,7 @@ pub enum Verb {
     Unpin(pin::UnpinArgs),
     Pins(pin::list::PinsArgs),
     #[command(subcommand)]
-    Snapshot(groundswell_operations::snapshot::SnapshotVerb),
+    Snapshot(snapshot::SnapshotVerb),
     Console(groundswell_operations::console::ConsoleArgs),
     Web(groundswell_operations::web::WebArgs),
     History(history::HistoryArgs),
@@ -101,7 +104,7 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Pin(args) => pin::pin(args, context, screen)?,
         Verb::Unpin(args) => pin::unpin(args, context, screen)?,
         Verb::Pins(args) => pin::list::run(&args, context, screen)?,
-        Verb::Snapshot(verb) => groundswell_operations::snapshot::run(verb, context)?,
+        Verb::Snapshot(verb) => snapshot::run(verb, context, screen)?,
         Verb::Notifications(args) => groundswell_operations::notifications::run(&args, context)?,
         Verb::Incident(args) => incident::run(args, context, screen)?,
         Verb::Logs(args) => return groundswell_operations::component::logs::run(&args, context),

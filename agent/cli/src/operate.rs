@@ -22,6 +22,9 @@ pub(crate) struct Question {
 
 /// How an operation appears on a terminal.
 pub(crate) trait Command: Operation + Sized {
+    /// Whether the report repeats the plan, which is then announced only to somebody who may be asked.
+    const REPORT_HAS_PLAN: bool = false;
+
     /// Returns what must be confirmed. Without a terminal and without `--yes`, a question is a refusal.
     fn question(proposal: &Proposal<Self>) -> Option<Question> {
         let asks = proposal.plan().outline().has_downtime() && prompt::is_interactive();
@@ -57,7 +60,9 @@ pub(crate) fn run<C: Command>(
         return Ok(with_outline(C::preview(&proposal, context, screen)?, &proposal.plan().outline()));
     }
 
-    C::announce(&proposal, context, screen)?;
+    if !consent.yes || !C::REPORT_HAS_PLAN {
+        C::announce(&proposal, context, screen)?;
+    }
     if !consent.yes
         && let Some(mut question) = C::question(&proposal)
     {

@@ -247,7 +247,7 @@ impl Command for RollbackCommand {
             }
             RolledBack::Restored { review, followed, saved } => {
                 text += &following::describe(followed, context, screen);
-                text += &saved.describe(screen);
+                text += &crate::saving::describe(saved, screen);
                 Outcome::Published { review }
             }
         };

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use groundswell_api::calls::request;
+use groundswell_api::messages::AgentStatus;
+use groundswell_application::homes::is_bound_elsewhere;
 use groundswell_application::homes::location::Owners;
 use groundswell_explain::Wording;
+use groundswell_explain::health::components::installations;
 use groundswell_explain::health::member;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
@@ -60,6 +63,24 @@ fn newest_claims(claims: impl IntoIterator<Item = Claim>) -> Vec<Claim> {
         ledger.merge(claim, ());
     }
     ledger.entries().map(|(claim, ())| claim.clone()).collect()
+}
+
+/// Returns the machines on which a component's state is in use.
+pub fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<NodeId> {
+    let mut machines = Vec::new();
+    for group in &status.node.placement.groups {
+        if group.component == *component {
+            machines.extend(group.fixed.iter().flatten().copied());
+        }
+    }
+    // Another environment may run it without a placement.
+    for installation in installations(status, &[]) {
+        let has_it = installation.component == component && installation.version.is_some();
+        if has_it && !is_bound_elsewhere(&status.node, component, &installation.node()) {
+            machines.push(installation.node());
+        }
+    }
+    machines
 }
 
 /// What is known of the data of one component that is bound to machines.

@@ -10,33 +10,29 @@ use groundswell_state::copies::Head;
 use groundswell_units::formatting::literal;
 
 use crate::backups::timestamp;
-use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::risks::Risk;
 
 /// A copy says only that it is incomplete, since not every member may know the names of files.
 pub const UNNAMED: &str = "a part of the state, which `swell snapshot list` names on its own machine";
 
-/// Refuses `subject`, such as "snapshot 7", unless the operator accepts what it `lacks`.
-pub fn refuse(what: &str, subject: &str, lacks: &str, context: &Context) -> Result<(), Problem> {
-    if context.accepts(Risk::LostData) {
-        return Ok(());
-    }
+/// Refuses `subject`, such as "snapshot 7", for what it `lacks`.
+pub fn refusal(what: &str, subject: &str, lacks: &str) -> Problem {
     let why = format!("{subject} is incomplete: it lacks {}", literal(lacks));
     let todo = format!(
         "use a complete one, or take it anyway with {}; a database may be corrupt without that part",
         Risk::LostData
     );
-    Err(Problem::refused(what, why, todo))
+    Problem::refused(what, why, todo)
 }
 
-/// Like [`refuse`], for a copy. A complete one passes.
-pub fn check_copy(what: &str, head: &Head, context: &Context) -> Result<(), Problem> {
-    if !head.is_incomplete {
+/// Refuses an incomplete copy, unless the operator accepts lost data.
+pub fn check_copy(what: &str, head: &Head, accepts_loss: bool) -> Result<(), Problem> {
+    if !head.is_incomplete || accepts_loss {
         return Ok(());
     }
     let subject = format!("the copy of {} from {}", head.component, timestamp(head.unix_ms));
-    refuse(what, &subject, UNNAMED, context)
+    Err(refusal(what, &subject, UNNAMED))
 }
 
 /// Returns what a machine's latest copy of the component lacks, and the time of that copy.

@@ -5,10 +5,8 @@ use std::time::{Duration, Instant};
 use groundswell_api::calls::request;
 use groundswell_api::snapshots::{Saving, Unsaved};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_terminal::progress::spinner;
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_release::observer::Observer;
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::members::Machine;
@@ -23,7 +21,7 @@ const STEP_PATIENCE: Duration = Duration::from_secs(120);
 const SLOWEST_BYTES_PER_SECOND: u64 = 1_000_000;
 
 /// Whether the component is to run on the machine that has got its data.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// The command has seen to that, although the machine may not know yet.
     Ordered,
@@ -34,18 +32,18 @@ pub enum Start {
 /// What has become of the restored data of one command.
 #[derive(Default)]
 pub struct Saved {
-    notes: Vec<String>,
-    gaps: Vec<Gap>,
+    pub notes: Vec<String>,
+    pub gaps: Vec<Gap>,
 }
 
 /// Restored data that was not seen to be safe.
 #[derive(Serialize)]
-struct Gap {
-    machine: Machine,
-    component: ComponentName,
+pub struct Gap {
+    pub machine: Machine,
+    pub component: ComponentName,
     /// It is `None` if the machine has not answered.
-    left: Option<Unsaved>,
-    why: String,
+    pub left: Option<Unsaved>,
+    pub why: String,
 }
 
 impl Saved {
@@ -56,9 +54,9 @@ impl Saved {
         machine: &Machine,
         start: Start,
         daemon: &Daemon,
-        screen: Screen,
+        observer: &dyn Observer,
     ) {
-        let shown = spinner(&format!("saving the restored data of {component}"), screen);
+        let shown = observer.spinner(&format!("saving the restored data of {component}"));
         let mut step = None;
         let mut step_began = Instant::now();
         let mut last_without_problem = Instant::now();
@@ -84,7 +82,7 @@ impl Saved {
                 step_began = Instant::now();
                 last_without_problem = Instant::now();
                 if let Some(shown) = &shown {
-                    shown.set_message(format!("{component} is restored, and {left} yet"));
+                    shown.set_label(&format!("{component} is restored, and {left} yet"));
                 }
             }
             if problem.is_none() {
@@ -104,45 +102,6 @@ impl Saved {
     pub fn is_complete(&self) -> bool {
         self.gaps.is_empty()
     }
-
-    /// Returns the lines that follow a command's own.
-    pub fn describe(&self, screen: Screen) -> String {
-        let mut text = String::new();
-        for note in &self.notes {
-            text += &format!("note: {note}\n");
-        }
-        for Gap { machine, component, left, why } in &self.gaps {
-            let left = left.map_or_else(|| "is not known to be saved".to_owned(), |left| left.to_string());
-            text += &screen
-                .bad(&format!("unsaved: the restored data of {component} on {machine} {left}: {why}\n"));
-        }
-        if !self.is_complete() {
-            text += "hint: do not repeat the restore; the agent goes on by itself once the cause has gone, and \
-                     `swell status` shows when. Until then, the loss of that machine may undo the restore\n";
-        }
-        text
-    }
-
-    /// Adds the gaps to a command's JSON.
-    pub fn add_to(&self, report: &mut Value) {
-        if !self.is_complete() {
-            report["unsaved"] = serde_json::json!(self.gaps);
-        }
-    }
-
-    /// Completes a command's output, which is a failure if there are gaps.
-    pub fn output(&self, text: &str, mut report: Value, screen: Screen) -> CommandOutput {
-        self.add_to(&mut report);
-        CommandOutput::new(format!("{text}{}", self.describe(screen)), &report)
-            .with_success(self.is_complete())
-    }
-}
-
-/// Waits for the data that a command has put in place on one machine.
-pub fn wait_for_one(component: &ComponentName, machine: &Machine, daemon: &Daemon, screen: Screen) -> Saved {
-    let mut saved = Saved::default();
-    saved.wait_for(component, machine, Start::IfInUse, daemon, screen);
-    saved
 }
 
 fn patience(left: Unsaved, bytes: u64) -> Duration {

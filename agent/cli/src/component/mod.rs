@@ -1,5 +1,7 @@
 //! `swell component`: lists the subcommands, and hands each to its module.
 
+mod relocate;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -9,7 +11,7 @@ use groundswell_operations::component::actions::{Target, act};
 use groundswell_operations::component::{as_is, check, clean, diff, history, list, task};
 use groundswell_operations::context::Context;
 use groundswell_operations::options::ReasonArgs;
-use groundswell_operations::replicas::{GroupArgs, recommend, relocation, scale};
+use groundswell_operations::replicas::{GroupArgs, recommend, scale};
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
@@ -40,7 +42,7 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     )]
     Restart(Target),
     Scale(ScaleArgs),
-    Move(relocation::MoveArgs),
+    Move(relocate::MoveArgs),
     Recommend(recommend::RecommendArgs),
     Task(task::TaskArgs),
     Remove(crate::deploy::removal::RemoveArgs),
@@ -125,7 +127,7 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context, screen: Screen) -> Res
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", context),
         ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", context),
         ComponentVerb::Scale(args) => scale(args, context),
-        ComponentVerb::Move(args) => relocation::run(&args, context),
+        ComponentVerb::Move(args) => relocate::run(args, context, screen),
         ComponentVerb::Recommend(args) => recommend::run(&args, context),
         ComponentVerb::Task(args) => task::run(&args, context),
         ComponentVerb::Remove(args) => crate::deploy::removal::run(&args, context, screen),

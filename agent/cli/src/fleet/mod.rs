@@ -3,13 +3,18 @@
 mod admit;
 mod agent;
 mod arguments;
+mod backup;
 mod confine;
+mod drill;
 mod init;
 mod key;
 mod lines;
 mod membership;
 mod passphrase;
 mod questions;
+mod recovered;
+mod replace;
+mod restore;
 mod rotate;
 mod show;
 mod sync;
@@ -36,11 +41,11 @@ pub enum FleetVerb {
     Rebalance(groundswell_operations::replicas::rebalance::RebalanceArgs),
     Upgrade(crate::deploy::upgrade::UpgradeArgs),
     Reboot(crate::deploy::upgrade::RebootArgs),
-    Replace(groundswell_operations::fleet::recovery::replace::ReplaceArgs),
-    Backup(groundswell_operations::fleet::recovery::backup::BackupArgs),
-    Restore(groundswell_operations::fleet::recovery::restore::RestoreArgs),
+    Replace(replace::ReplaceArgs),
+    Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
     #[cfg(target_os = "linux")]
-    Drill(groundswell_operations::fleet::recovery::drill::DrillArgs),
+    Drill(drill::DrillArgs),
     Rotate(rotate::RotateArgs),
     Show(show::ShowArgs),
     Sync(sync::SyncArgs),
@@ -55,11 +60,11 @@ pub(crate) fn run(verb: FleetVerb, context: &Context, screen: Screen) -> Result<
         FleetVerb::Init(args) => init::run(args, context, screen),
         FleetVerb::Token(args) => token::run(&args, context, screen),
         FleetVerb::Admit(args) => admit::run(&args, context, screen),
-        FleetVerb::Replace(args) => groundswell_operations::fleet::recovery::replace::run(&args, context),
-        FleetVerb::Backup(args) => groundswell_operations::fleet::recovery::backup::run(&args, context),
-        FleetVerb::Restore(args) => groundswell_operations::fleet::recovery::restore::run(&args, context),
+        FleetVerb::Replace(args) => replace::run(args, context, screen),
+        FleetVerb::Backup(args) => backup::run(args, context, screen),
+        FleetVerb::Restore(args) => restore::run(args, context, screen),
         #[cfg(target_os = "linux")]
-        FleetVerb::Drill(args) => groundswell_operations::fleet::recovery::drill::run(&args, context),
+        FleetVerb::Drill(args) => drill::run(args, context, screen),
         FleetVerb::Agent(args) => agent::run(&args, context),
         FleetVerb::Enrol(args) => membership::enrol(args, context, screen),
         FleetVerb::Retire(args) => membership::retire(args, context, screen),

@@ -4,16 +4,19 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_release::problem::Problem;
 use groundswell_state::backup::BackupFolder;
 use groundswell_state::backup::s3::{Bucket, Reader, RecordName};
-use groundswell_state::copies::StateCopy;
 use groundswell_state::copies::store::Source;
-use groundswell_terminal::progress::spinner;
-use groundswell_terminal::screen::Screen;
+use groundswell_state::copies::{CopyStore, StateCopy};
 
 use super::{Place, backup_error, unlock};
+use crate::context::Context;
 use crate::copies::RecoveryKey;
 
 pub enum SavedCopies {
-    Folder(BackupFolder),
+    Folder {
+        copies: CopyStore,
+        /// It has the directory's lock, unless the caller does.
+        _folder: Option<BackupFolder>,
+    },
     Bucket(Box<InBucket>),
 }
 
@@ -25,13 +28,16 @@ pub struct InBucket {
 }
 
 impl SavedCopies {
-    pub fn open(place: &Place, recovery: &RecoveryKey<'_>, screen: Screen) -> Result<Self, Problem> {
+    pub fn open(place: &Place, recovery: &RecoveryKey, context: &Context) -> Result<Self, Problem> {
         match place {
-            Place::Folder(path) => Ok(Self::Folder(BackupFolder::for_reading(path).map_err(backup_error)?.0)),
+            Place::Folder(path) => {
+                let (folder, _) = BackupFolder::for_reading(path).map_err(backup_error)?;
+                Ok(Self::Folder { copies: folder.copies.clone(), _folder: Some(folder) })
+            }
             Place::Bucket(address) => {
                 let bucket = Bucket::open(address).map_err(backup_error)?;
-                let key = unlock(recovery)?;
-                let _spinner = spinner("reading the list of backups", screen);
+                let key = unlock(recovery, context)?;
+                let _spinner = context.observer.spinner("reading the list of backups");
                 let listed = Reader::new(&bucket, &key).and_then(|reader| reader.copies());
                 let (copies, unreadable) = listed.map_err(backup_error)?;
                 Ok(Self::Bucket(Box::new(InBucket { bucket, key, copies, unreadable })))
@@ -39,9 +45,13 @@ impl SavedCopies {
         }
     }
 
+    pub fn of(folder: &BackupFolder) -> Self {
+        Self::Folder { copies: folder.copies.clone(), _folder: None }
+    }
+
     pub fn list(&self) -> Vec<StateCopy> {
         match self {
-            Self::Folder(folder) => folder.copies.list(),
+            Self::Folder { copies, .. } => copies.list(),
             Self::Bucket(saved) => saved.copies.iter().map(|(copy, _)| copy.clone()).collect(),
         }
     }
@@ -49,7 +59,7 @@ impl SavedCopies {
     /// Returns how many backups are damaged or for another key, so that their copies are not listed.
     pub fn unreadable(&self) -> u64 {
         match self {
-            Self::Folder(_) => 0,
+            Self::Folder { .. } => 0,
             Self::Bucket(saved) => saved.unreadable,
         }
     }
@@ -57,7 +67,7 @@ impl SavedCopies {
     /// Returns the source of a copy that [`Self::list`] has.
     pub fn source(&self, copy: &StateCopy) -> Result<Box<dyn Source + '_>, Problem> {
         match self {
-            Self::Folder(folder) => Ok(Box::new(folder.copies.clone())),
+            Self::Folder { copies, .. } => Ok(Box::new(copies.clone())),
             Self::Bucket(saved) => {
                 let (_, name) = saved
                     .copies

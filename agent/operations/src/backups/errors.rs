@@ -15,7 +15,7 @@ pub fn backup_error(error: BackupError) -> Problem {
     match error {
         BackupError::Folder { path, fault } => folder_error(&path, &fault),
         BackupError::Bucket { place, fault } => bucket_error(&place, &fault),
-        BackupError::File(problem) => problem.into(),
+        BackupError::File(problem) => problem,
     }
 }
 

@@ -16,14 +16,12 @@ use groundswell_release::problem::Problem;
 use groundswell_state::backup::s3::{Bucket, Extent, Reader, RecordName};
 use groundswell_state::backup::{BackupError, BackupFolder, BucketFault, Contents};
 use groundswell_state::restore_points::At;
-use groundswell_terminal::progress::{ProgressDisplay, spinner};
-use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::screen::Screen;
 use tempfile::TempDir;
 
 pub use self::copies::SavedCopies;
 pub use self::errors::{backup_error, copy_error};
 pub use self::time::{at_text, parse_at, timestamp};
+use crate::context::Context;
 use crate::copies::RecoveryKey;
 
 #[derive(Clone, Debug)]
@@ -40,16 +38,25 @@ pub struct OpenBackup {
     _fetched: Option<TempDir>,
 }
 
-impl FromStr for Place {
-    type Err = String;
+/// Why a text names no backup.
+#[derive(Debug, thiserror::Error)]
+pub enum BadPlace {
+    #[error("name a directory, or an s3:// address")]
+    Empty,
+    #[error("{0}")]
+    Address(<S3Address as FromStr>::Err),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Place {
+    type Err = BadPlace;
+
+    fn from_str(text: &str) -> Result<Self, BadPlace> {
         // A mistyped address must not become a folder on this disk.
         if text.to_lowercase().starts_with("s3:") || text.contains("://") {
-            return Ok(Self::Bucket(Box::new(text.parse()?)));
+            return Ok(Self::Bucket(Box::new(text.parse().map_err(BadPlace::Address)?)));
         }
         if text.is_empty() {
-            return Err("name a directory, or an s3:// address".to_owned());
+            return Err(BadPlace::Empty);
         }
         Ok(Self::Folder(text.into()))
     }
@@ -71,14 +78,14 @@ impl Place {
         at: Option<At>,
         extent: Extent,
         scratch: &Path,
-        recovery: &RecoveryKey<'_>,
-        screen: Screen,
+        recovery: &RecoveryKey,
+        context: &Context,
     ) -> Result<OpenBackup, Problem> {
         match self {
             Self::Folder(_) if matches!(at, Some(At::UnixMs(_))) => {
                 let todo = "leave it out; `swell snapshot restore NAME --at TIME --backup DIRECTORY` brings back \
                     a component's earlier state";
-                Err(Problem::usage("cannot use --at", "a directory holds only one backup", todo).into())
+                Err(Problem::usage("cannot use --at", "a directory holds only one backup", todo))
             }
             Self::Folder(path) => {
                 let (folder, contents) = BackupFolder::for_reading(path).map_err(backup_error)?;
@@ -86,13 +93,13 @@ impl Place {
             }
             Self::Bucket(address) => {
                 let bucket = Bucket::open(address).map_err(backup_error)?;
-                let key = unlock(recovery)?;
+                let key = unlock(recovery, context)?;
                 let fetched = temporary_folder(scratch)?;
                 let reader = Reader::new(&bucket, &key).map_err(backup_error)?;
                 let name = reader.choose(at.unwrap_or(At::Newest)).map_err(backup_error)?;
                 let path = fetched.path().join("backup");
-                let (folder, contents) = download(&reader, name, at, extent, &path, screen)
-                    .map_err(|error| with_way_out(error, &reader, name, screen))?;
+                let (folder, contents) = download(&reader, name, at, extent, &path, context)
+                    .map_err(|error| with_way_out(error, &reader, name, context))?;
                 Ok(OpenBackup { folder, contents, _fetched: Some(fetched) })
             }
         }
@@ -105,23 +112,21 @@ fn download(
     at: Option<At>,
     extent: Extent,
     path: &Path,
-    screen: Screen,
+    context: &Context,
 ) -> Result<(BackupFolder, Contents), BackupError> {
     let backup = reader.open(name)?;
     if !matches!(at, Some(At::UnixMs(_))) {
         reader.check_against_other_senders(name, &backup)?;
     }
-    if !screen.json {
-        print_note(&format!("reading the backup of {}", timestamp(name.unix_ms)));
-    }
-    let progress = ProgressDisplay::new(screen);
+    context.observer.say(&format!("reading the backup of {}", timestamp(name.unix_ms)));
+    let progress = context.observer.meter();
     backup.download(extent, path, &mut |done, total| progress.step("parts fetched", done, total))
 }
 
 /// Adds to the error of a damaged backup which earlier one can be read.
-fn with_way_out(error: BackupError, reader: &Reader<'_>, name: &RecordName, screen: Screen) -> Problem {
+fn with_way_out(error: BackupError, reader: &Reader<'_>, name: &RecordName, context: &Context) -> Problem {
     let advice = |damaged_object: Option<&str>| {
-        let _spinner = spinner("this backup cannot be read; checking earlier ones", screen);
+        let _spinner = context.observer.spinner("this backup cannot be read; checking earlier ones");
         match reader.newest_readable_before(name, damaged_object) {
             Ok(Some(earlier)) => {
                 format!("add --at {} for the newest backup that can be read", timestamp(earlier.unix_ms))
@@ -142,8 +147,8 @@ fn with_way_out(error: BackupError, reader: &Reader<'_>, name: &RecordName, scre
     Problem { todo, ..backup_error(error) }
 }
 
-pub fn unlock(recovery: &RecoveryKey<'_>) -> Result<KeyPair, Problem> {
-    recovery.unlock("cannot use an encrypted backup", "name its key with --recovery-key")
+pub fn unlock(recovery: &RecoveryKey, context: &Context) -> Result<KeyPair, Problem> {
+    recovery.unlock("cannot use an encrypted backup", "name its key with --recovery-key", context)
 }
 
 pub fn temporary_folder(parent: &Path) -> Result<TempDir, Problem> {

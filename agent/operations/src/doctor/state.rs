@@ -14,7 +14,7 @@ use groundswell_release::problem::Problem;
 use super::{Findings, Level};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, Survey, current_copies};
+use crate::copies::{RecoveryKey, Survey, current_copies};
 use crate::members::{may_answer, members_of};
 use crate::publishing::state::{migrates_only_a_part, most_in_one};
 
@@ -91,7 +91,7 @@ fn check_recovery_keys(
     wording: &Wording,
     context: &Context,
 ) {
-    let recovery = RecoveryArgs::default().key(context);
+    let recovery = RecoveryKey::default();
     let members = members_of(node);
     for found in current_copies(survey.copies, &[]) {
         let head = &found.copy.head;
@@ -100,7 +100,9 @@ fn check_recovery_keys(
         if has_ended || !members.contains(&head.owner) {
             continue;
         }
-        let Some(missing) = recovery.missing_for(head, &wording.machine(&head.owner)) else { continue };
+        let Some(missing) = recovery.missing_for(head, &wording.machine(&head.owner), context) else {
+            continue;
+        };
         let what = format!("{} lacks {}", context.directory.keys_path().display(), missing.what);
         findings.add("recovery key", Level::Problem, what, missing.remedy);
     }

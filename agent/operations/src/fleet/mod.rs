@@ -40,7 +40,6 @@ pub mod min_agent;
 mod namesakes;
 mod notes;
 mod own_voters;
-pub mod recovery;
 mod renewal;
 pub mod rotate;
 mod second_state;

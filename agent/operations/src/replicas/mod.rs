@@ -10,7 +10,6 @@ pub mod location;
 pub mod members;
 pub mod rebalance;
 pub mod recommend;
-pub mod relocation;
 pub mod scale;
 pub mod standbys;
 

@@ -10,10 +10,10 @@ use groundswell_release::problem::Problem;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::datasets::machines_using;
 use crate::following::{Followed, Naming, Outcome, Until, follow};
 use crate::members::{Machine, may_answer};
 use crate::saving::{Saved, Start};
-use crate::snapshot::machines_using;
 
 /// Returns how the rollout went. Data is waited for only if that is done.
 pub(super) fn wait(
@@ -41,7 +41,7 @@ pub(super) fn wait(
                     &Machine::of(node, &names),
                     Start::IfInUse,
                     &daemon,
-                    context.screen,
+                    &*context.observer,
                 );
             }
         }

@@ -1,5 +1,4 @@
-//! Finds a component's restore points on its machines, on the members that keep copies, and in a backup. Lists them for
-//! `swell snapshot list --all`.
+//! Finds a component's restore points on its machines, on the members that keep copies, and in a backup.
 
 use std::collections::BTreeSet;
 
@@ -7,44 +6,42 @@ use groundswell_api::calls::{CallErrorKind, request};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::snapshots::SetAside;
 use groundswell_explain::health::components::installations;
+use groundswell_explain::health::member;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::{DatasetId, Position};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
+use groundswell_state::copies::RESTORING_RING;
 use groundswell_state::restore_points::{History, Kept, Point};
-use groundswell_terminal::progress::spinner;
-use groundswell_terminal::screen::{CommandOutput, Screen, table};
-use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, literal, when};
 use serde::Serialize;
-use serde_json::json;
 
-use super::transfer::machines_using;
 use crate::backups::{SavedCopies, timestamp};
+use crate::context::Context;
 use crate::copies::Survey;
 use crate::daemon::Daemon;
-use crate::datasets::claims_of;
+use crate::datasets::{claims_of, machines_using};
 use crate::members::{Machine, describe_members, may_answer};
 
 /// What the fleet and a backup know of one component's past.
-pub(super) struct Points {
-    pub(super) status: AgentStatus,
-    pub(super) names: Admitted,
-    pub(super) history: History,
-    /// The machines that have the component, or have had it.
-    machines: BTreeSet<NodeId>,
-    silent: Vec<NodeId>,
-    unreadable_backups: u64,
+pub struct Points {
+    pub component: ComponentName,
+    pub status: AgentStatus,
+    pub names: Admitted,
+    pub history: History,
+    pub silent: Vec<NodeId>,
+    pub unreadable_backups: u64,
     /// The snapshots whose summary is damaged, each with its machine.
-    undated: Vec<(NodeId, u64)>,
+    pub(super) undated: Vec<(NodeId, u64)>,
 }
 
 #[derive(Serialize)]
-pub(super) struct ListedPoint<'a> {
+pub struct ListedPoint<'a> {
     unix_ms: u64,
     machine: Machine,
+    environment: Option<&'a str>,
     version: &'a str,
     dataset: Option<DatasetId>,
     position: Option<Position>,
@@ -67,15 +64,15 @@ struct ListedId {
 }
 
 impl Points {
-    pub(super) fn find(
+    /// Fails if no machine has the component, or has had it.
+    pub fn find(
         component: &ComponentName,
         daemon: &Daemon,
         backup: Option<&SavedCopies>,
-        names: Admitted,
-        screen: Screen,
+        context: &Context,
     ) -> Result<Self, Problem> {
-        let status = daemon.fleet_status(&screen)?;
-        let _spinner = spinner("asking the members", screen);
+        let status = daemon.fleet_status(&*context.observer)?;
+        let _spinner = context.observer.spinner("asking the members");
         let mut machines = BTreeSet::from_iter(machines_using(&status, component));
         for installation in installations(&status, &[]) {
             if installation.component == component && installation.version.is_some() {
@@ -106,6 +103,14 @@ impl Points {
         let claims = claims_of(component, daemon, &asked);
         machines.extend(claims.iter().map(|claim| claim.owner));
 
+        if machines.is_empty() {
+            return Err(Problem::not_found(
+                format!("there is no state of {component}"),
+                "no member that answers has it, or keeps a copy",
+                "check the name in `swell status`, or name a backup with --backup",
+            ));
+        }
+
         // All are asked, since nothing names a former owner once its copies are gone.
         let mut snapshots = Vec::new();
         for (node, answer) in daemon.ask_each(&members, &request::Snapshots { component: component.clone() })
@@ -121,22 +126,32 @@ impl Points {
         let undated = snapshots.iter().filter(|(_, snapshot)| snapshot.unix_ms == 0);
         Ok(Self {
             undated: undated.map(|(node, snapshot)| (*node, snapshot.id)).collect(),
-            names: names.with_names_in(&status.node),
+            component: component.clone(),
+            names: context.names().with_names_in(&status.node),
             history: History::new(&snapshots, &copies, &saved, claims),
             unreadable_backups: backup.map_or(0, SavedCopies::unreadable),
             status,
-            machines,
             silent,
         })
     }
 
-    /// Whether any machine has the component, or has had it.
-    pub(super) fn is_known(&self) -> bool {
-        !self.machines.is_empty()
+    /// Returns the environment whose data a point is. Its machine may have been given another one since.
+    pub fn environment_of(&self, point: &Point) -> Option<&str> {
+        let of_owner = || Some(member(&self.status.node, &point.owner)?.enrolment.ring.as_str());
+        self.history.environment_of(point).or_else(of_owner)
+    }
+
+    /// Whether the members and the points are of more than one environment.
+    pub fn has_several_environments(&self) -> bool {
+        let mut environments = BTreeSet::new();
+        environments.extend(self.status.node.members.iter().map(|member| member.enrolment.ring.as_str()));
+        environments.extend(self.history.points.iter().filter_map(|point| self.environment_of(point)));
+        environments.remove(RESTORING_RING);
+        environments.len() > 1
     }
 
     /// Says where there may be more points.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if !self.silent.is_empty() {
             let silent = describe_members(&self.silent, &self.names);
@@ -156,7 +171,7 @@ impl Points {
     }
 
     /// Returns a point's machine. One that has left the fleet has the name in its copies.
-    pub(super) fn owner(&self, point: &Point) -> Machine {
+    pub fn owner(&self, point: &Point) -> Machine {
         let in_copy = point.kept.iter().find_map(|kept| match kept {
             Kept::Snapshot { .. } => None,
             Kept::Members(found) => Some(found.copy.head.name.clone()),
@@ -166,7 +181,7 @@ impl Points {
         Machine { name: member.name.or(in_copy), ..member }
     }
 
-    pub(super) fn describe_place(&self, kept: &Kept) -> String {
+    pub fn describe_place(&self, kept: &Kept) -> String {
         match kept {
             Kept::Snapshot { machine, id } => {
                 format!("snapshot {id} on {}", Machine::of(*machine, &self.names))
@@ -181,7 +196,7 @@ impl Points {
     }
 
     /// Returns what sets a point apart, such as `incomplete`.
-    pub(super) fn remarks(&self, point: &Point) -> Vec<&'static str> {
+    pub fn remarks(&self, point: &Point) -> Vec<&'static str> {
         let mut remarks = Vec::new();
         if point.set_aside.is_some() {
             remarks.push("set aside");
@@ -202,10 +217,11 @@ impl Points {
         remarks
     }
 
-    pub(super) fn listed<'a>(&self, point: &'a Point) -> ListedPoint<'a> {
+    pub fn listed<'a>(&'a self, point: &'a Point) -> ListedPoint<'a> {
         let mut listed = ListedPoint {
             unix_ms: point.made.unix_ms,
             machine: self.owner(point),
+            environment: self.environment_of(point),
             version: &point.version,
             dataset: point.dataset(),
             position: point.position(),
@@ -232,55 +248,22 @@ impl Points {
         listed
     }
 
-    fn row(&self, point: &Point) -> [String; 8] {
-        let mut places: Vec<String> = point.kept.iter().map(|kept| self.describe_place(kept)).collect();
-        places.dedup();
-        [
-            format!("{:.3}", timestamp(point.made.unix_ms)),
-            when(point.made.unix_ms / 1_000, unix_seconds()),
-            self.owner(point).to_string(),
+    /// Returns words like `the state of db 1.4 on db-1 from TIME, 3 GB`.
+    pub fn describe(&self, point: &Point) -> String {
+        let mut parts = vec![format!(
+            "the state of {} {} on {} from {}",
+            self.component,
             literal(&point.version),
-            point.position().map_or_else(|| "-".to_owned(), |position| position.generation.to_string()),
-            bytes(point.bytes),
-            places.join("; "),
-            self.remarks(point).join(", "),
-        ]
+            self.owner(point),
+            self.describe_time(point.made.unix_ms)
+        )];
+        parts.push(bytes(point.bytes));
+        parts.extend(self.remarks(point).into_iter().map(str::to_owned));
+        parts.join(", ")
     }
 
-    pub(super) fn render(&self, component: &ComponentName, screen: Screen) -> CommandOutput {
-        let points = &self.history.points;
-        let rows: Vec<_> = points.iter().map(|point| self.row(point)).collect();
-        let mut text = if rows.is_empty() {
-            format!("{component} has no restore points; a component with state gets them on its schedule\n")
-        } else {
-            table(
-                screen,
-                ["TIME", "MADE", "MACHINE", "VERSION", "GENERATION", "SIZE", "KEPT AS", "NOTE"],
-                &rows,
-            )
-        };
-        let reached = points.iter().filter(|point| point.is_reached_by_time());
-        let since_unix_ms = reached.map(|point| point.made.unix_ms).min();
-        if let Some(unix_ms) = since_unix_ms {
-            text += &format!("history reaches back to {}\n", describe_time(unix_ms));
-        }
-        for warning in self.warnings() {
-            text += &screen.warn(&format!("{warning}\n"));
-        }
-
-        let listed: Vec<_> = points.iter().map(|point| self.listed(point)).collect();
-        let report = json!({
-            "component": component,
-            "points": listed,
-            "history_since_unix_ms": since_unix_ms,
-            "silent": self.silent,
-            "unreadable_backups": self.unreadable_backups,
-        });
-        CommandOutput::new(text, &report)
+    /// Returns a time that `--at` takes, and how long ago that was.
+    pub fn describe_time(&self, unix_ms: u64) -> String {
+        format!("{} ({})", timestamp(unix_ms), when(unix_ms / 1_000, self.status.now_unix_ms / 1_000))
     }
-}
-
-/// Returns a time that `--at` takes, and how long ago that was.
-pub(super) fn describe_time(unix_ms: u64) -> String {
-    format!("{} ({})", timestamp(unix_ms), when(unix_ms / 1_000, unix_seconds()))
 }

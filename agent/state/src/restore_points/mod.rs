@@ -10,8 +10,8 @@
 mod current;
 mod found;
 mod points;
-#[cfg(test)]
-pub(crate) mod samples;
+#[cfg(any(test, feature = "testing"))]
+pub mod samples;
 mod saving;
 #[cfg(test)]
 mod tests;

@@ -277,6 +277,11 @@ impl History {
         claim.map_or(point.owner, |claim| claim.owner)
     }
 
+    /// Returns the environment of the point's dataset, if a claim to that is known.
+    pub fn environment_of(&self, point: &Point) -> Option<&str> {
+        Some(&self.claim_to(point.dataset()?)?.environment)
+    }
+
     /// Whether the dataset is from another environment than the target's, which has one of its own.
     fn is_foreign(&self, dataset: DatasetId, target: &Target) -> bool {
         let Some(environment) = target.environments.get(&target.node) else { return false };

@@ -8,25 +8,25 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use crate::copies::{Head, StateCopy};
 
-pub(crate) type Stamp = Option<(DatasetId, Position)>;
+pub type Stamp = Option<(DatasetId, Position)>;
 
-pub(crate) fn key(machine: u8) -> KeyPair {
+pub fn key(machine: u8) -> KeyPair {
     KeyPair::from_seed(&[machine; 32])
 }
 
-pub(crate) fn node(machine: u8) -> NodeId {
+pub fn node(machine: u8) -> NodeId {
     key(machine).public()
 }
 
-pub(crate) fn stamp(dataset: u64, tenure: u32, counter: u64) -> Stamp {
+pub fn stamp(dataset: u64, tenure: u32, counter: u64) -> Stamp {
     Some((DatasetId(dataset), Position { tenure, generation: tenure, counter }))
 }
 
-pub(crate) fn copy(machine: u8, unix_ms: u64, stamp: Stamp) -> StateCopy {
+pub fn copy(machine: u8, unix_ms: u64, stamp: Stamp) -> StateCopy {
     copy_with(machine, unix_ms, stamp, &[Digest::of(format!("{unix_ms} {stamp:?}").as_bytes())])
 }
 
-pub(crate) fn copy_with(machine: u8, unix_ms: u64, stamp: Stamp, names: &[Digest]) -> StateCopy {
+pub fn copy_with(machine: u8, unix_ms: u64, stamp: Stamp, names: &[Digest]) -> StateCopy {
     let head = Head {
         owner: node(machine),
         name: format!("m{machine}"),

@@ -6,7 +6,7 @@ use groundswell_api::calls::tar::Contents;
 use groundswell_release::problem::Problem;
 use groundswell_state::copies::store::Source;
 
-use crate::snapshot::destination::Destination;
+use crate::transit::destination::Destination;
 
 impl super::Unpacking<'_> {
     pub(in crate::snapshot) fn write(&self, _: &[&dyn Source], _: Destination) -> Result<Contents, Problem> {

@@ -16,12 +16,11 @@ use groundswell_state::copies::fetching::unpack;
 use groundswell_state::copies::store::{Source, TransferError, transfer};
 use groundswell_state::copies::{CopyError, CopyStore};
 use groundswell_state::snapshots::{Place, SnapshotError, Snapshots};
-use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use tempfile::TempDir;
 
 use crate::backups::copy_error;
-use crate::snapshot::destination::Destination;
-use crate::snapshot::transfer::note_lacks;
+use crate::transit::destination::{Destination, Output};
+use crate::transit::stream::alert_of_lacks;
 
 const WHAT: &str = "nothing was written";
 
@@ -32,12 +31,12 @@ impl super::Unpacking<'_> {
         sources: &[&dyn Source],
         destination: Destination,
     ) -> Result<Contents, Problem> {
-        let (scratch, _lock) = self.scratch(&destination)?;
+        let (scratch, _lock) = self.scratch()?;
         let copies = scratch.path().join("copies");
         let store = CopyStore::new(copies.clone(), None);
         self.fetch(sources, &store).map_err(|error| copy_error(WHAT, error))?;
 
-        let _spinner = spinner("unpacking", self.screen);
+        let _spinner = self.context.observer.spinner("unpacking");
         // No path of the copy is opened here, so all are allowed.
         let everywhere = [PathBuf::from("/")];
         let id = unpack(scratch.path(), self.copy, &store, &self.cipher, &everywhere)
@@ -48,18 +47,20 @@ impl super::Unpacking<'_> {
         let component = self.copy.head.component.as_str();
         let snapshots = Snapshots::new(scratch.path(), component);
         let no_such_part = |why: String| Problem::not_found(WHAT, why, "check --volume or --folder");
-        let place = Place::find(&scratch.path().join("state").join(component), &everywhere, &self.scope)
+        let place = Place::find(&scratch.path().join("state").join(component), &everywhere, self.scope)
             .map_err(|error| no_such_part(error.to_string()))?;
         let contents = snapshots.contents(id, &place).map_err(|error| no_such_part(error.to_string()))?;
-        note_lacks(&contents);
+        alert_of_lacks(&contents, self.context);
         write_snapshot(&snapshots, id, &place, destination)?;
         Ok(contents)
     }
 
     /// Creates a private directory on the disk that is to get the files. It is in use while the file is open.
-    fn scratch(&self, destination: &Destination) -> Result<(TempDir, File), Problem> {
-        let is_pipe = matches!(destination, Destination::Pipe);
-        let beside = if is_pipe { Path::new("/var/tmp") } else { parent(self.path) };
+    fn scratch(&self) -> Result<(TempDir, File), Problem> {
+        let beside = match self.output {
+            Output::Pipe(_) => Path::new("/var/tmp"),
+            Output::Path(path) => parent(path),
+        };
         let failed = |error: io::Error| Problem::writing(beside, &error);
         let (scratch, lock) = unfinished::folder(&beside.canonicalize().map_err(failed)?).map_err(failed)?;
         fs::set_permissions(scratch.path(), Permissions::from_mode(0o700)).map_err(failed)?;
@@ -67,7 +68,7 @@ impl super::Unpacking<'_> {
     }
 
     fn fetch(&self, sources: &[&dyn Source], store: &CopyStore) -> Result<(), CopyError> {
-        let progress = ProgressDisplay::new(self.screen);
+        let progress = self.context.observer.meter();
         let mut fetched = 0;
         let mut count = |bytes: usize| {
             fetched += bytes as u64;

@@ -3,18 +3,17 @@
 mod elsewhere;
 mod linux;
 
-use std::path::Path;
-
 use groundswell_api::calls::tar::Scope;
 use groundswell_state::copies::{Cipher, StateCopy};
-use groundswell_terminal::screen::Screen;
+
+use crate::context::Context;
+use crate::transit::destination::Output;
 
 #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
 pub(super) struct Unpacking<'a> {
     pub(super) copy: &'a StateCopy,
     pub(super) cipher: Cipher,
-    pub(super) scope: Scope,
-    /// Where the files go.
-    pub(super) path: &'a Path,
-    pub(super) screen: Screen,
+    pub(super) scope: &'a Scope,
+    pub(super) output: &'a Output,
+    pub(super) context: &'a Context,
 }
