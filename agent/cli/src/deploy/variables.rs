@@ -10,7 +10,6 @@ use groundswell_operations::deploy::variables::{
 };
 use groundswell_operations::deploy::{Options, Shipment};
 use groundswell_operations::operation::{Finished, Plan as _, Proposal};
-use groundswell_operations::settings::secret_value::ValueArgs;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -23,6 +22,7 @@ use serde_json::json;
 use super::report::{DRY_RUN, describe_shipment, show_unless_json};
 use crate::operate::{self, Command, Consent, Question};
 use crate::options::SecretsKeyArgs;
+use crate::settings::secret_value::ValueArgs;
 
 /// Sets, removes and lists an application's variables and secrets
 #[derive(Subcommand, Debug)]

@@ -5,6 +5,7 @@ pub(crate) mod flag;
 mod kill;
 mod published;
 pub(crate) mod secret;
+pub(crate) mod secret_value;
 
 use std::path::PathBuf;
 

@@ -12,9 +12,9 @@ use groundswell_units::clock::{local_time, unix_seconds};
 use groundswell_units::formatting::{count, when};
 use serde_json::json;
 
+use super::secret_value::ValueArgs;
 use super::{FolderArgs, OverlayArgs, SaveArgs};
 use crate::options::{SecretsKeyArgs, parse_time};
-use groundswell_operations::settings::secret_value::ValueArgs;
 
 /// Sets, rotates and lists the secrets in a settings directory
 #[derive(Subcommand, Debug)]

@@ -14,7 +14,7 @@ use groundswell_settings::secrets::{self, Stored};
 use groundswell_units::clock::unix_seconds;
 
 use crate::context::{Context, path_word};
-use crate::settings::folder::{FolderArgs, Settings};
+use crate::settings::folder::{Settings, SettingsFolder};
 
 /// Messages suggest this folder. Any other serves too.
 const USUAL_FOLDER: &str = "certificates";
@@ -35,7 +35,7 @@ impl CertificateSecret {
         context: &Context,
     ) -> Result<Option<Self>, Problem> {
         let mut found: Option<Self> = None;
-        for folder in FolderArgs::inside(project) {
+        for folder in SettingsFolder::inside(project) {
             let settings = folder.open(context)?;
             let Some(file) = choose_file(&settings.folder, name, audience)? else { continue };
             if let Some(first) = &found {

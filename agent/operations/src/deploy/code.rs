@@ -33,7 +33,7 @@ use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, diges
 use crate::context::Context;
 use crate::release::build::{Draft, report_progress, withheld};
 use crate::risks::Risk;
-use crate::settings::folder::FolderArgs;
+use crate::settings::folder::SettingsFolder;
 
 /// No delta is made if other components have brought all but this part of what is new.
 const SHARED_DIVISOR: u64 = 20;
@@ -119,7 +119,7 @@ impl<'a> Parts<'a> {
     ) -> Result<(), Problem> {
         let session = self.session;
         if project.definition.is_settings() {
-            let settings = FolderArgs::at(&request.folder, Some(name.clone())).open(&session.context)?;
+            let settings = SettingsFolder::at(&request.folder, Some(name.clone())).open(&session.context)?;
             return self.add_settings(&settings, self.secrets_key.clone());
         }
 

@@ -17,7 +17,7 @@ use crate::release::build::Draft;
 use crate::risks::Risk;
 use crate::secret_readers::{Readership, is_directory};
 use crate::secrets_key::SecretsKey;
-use crate::settings::folder::{FolderArgs, Settings};
+use crate::settings::folder::{Settings, SettingsFolder};
 use crate::settings::publish::{Published, check_base};
 
 /// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
@@ -31,7 +31,7 @@ impl Parts<'_> {
         definition: &Definition,
         request: &ProjectRequest,
     ) -> Result<(), Problem> {
-        for folder in FolderArgs::inside(&request.folder) {
+        for folder in SettingsFolder::inside(&request.folder) {
             let settings = folder.open(&self.session.context)?;
             if holds_certificate(&settings, definition)? {
                 continue;

@@ -36,7 +36,7 @@ use crate::catalog::plain_values::{self, Opener};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::variables::fetch_folder;
 use crate::secrets_key::{Handover, SecretsKey};
-use crate::settings::folder::FolderArgs;
+use crate::settings::folder::SettingsFolder;
 
 impl Parts<'_> {
     /// Adds a service's sealed values as the settings `component`, if they have changed. Returns their version.
@@ -58,7 +58,7 @@ impl Parts<'_> {
         };
         match build_key {
             Some(key) => {
-                let settings = FolderArgs::at(&folder, Some(component.clone())).open(&session.context)?;
+                let settings = SettingsFolder::at(&folder, Some(component.clone())).open(&session.context)?;
                 self.add_settings(&settings, key)?;
             }
             None => self.note_running_rollouts(component),

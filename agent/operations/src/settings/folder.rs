@@ -246,5 +246,3 @@ impl Settings {
         }
     }
 }
-
-pub type FolderArgs = SettingsFolder;

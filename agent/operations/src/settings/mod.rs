@@ -6,4 +6,3 @@ pub mod folder;
 pub mod kill;
 pub mod publish;
 pub mod secret;
-pub mod secret_value;

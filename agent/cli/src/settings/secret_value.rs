@@ -13,30 +13,30 @@ use groundswell_units::text;
 
 #[derive(Args, Debug)]
 #[group(multiple = false)]
-pub struct ValueArgs {
+pub(crate) struct ValueArgs {
     /// Generate a random value of 48 hexadecimal digits
     #[arg(long)]
-    pub generate: bool,
+    pub(crate) generate: bool,
     /// Read the value from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
-    pub file: Option<PathBuf>,
+    pub(crate) file: Option<PathBuf>,
     /// Use the output of this shell command, which gets the secret's name in $SWELL_SECRET
     #[arg(long, value_name = "COMMAND")]
     from_command: Option<String>,
 }
 
 impl ValueArgs {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.generate || self.file.is_some() || self.from_command.is_some()
     }
 
     /// Reads the value of the secret `name`, without what `echo` and editors add to it.
-    pub fn read_trimmed(&self, name: &str) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn read_trimmed(&self, name: &str) -> Result<Vec<u8>, Problem> {
         not_empty(name, trimmed(self.read_raw(name)?))
     }
 
     /// Reads the value of the secret `name`, byte for byte.
-    pub fn read_raw(&self, name: &str) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn read_raw(&self, name: &str) -> Result<Vec<u8>, Problem> {
         let bytes = self.read_source(name)?;
         if bytes.len() > VALUE_BYTES_MAX {
             let todo = "release large files with `swell release build --encrypt`";
