@@ -142,6 +142,27 @@ fn production_gets_the_bytes_of_staging_with_settings_and_secrets_that_go_along_
 }
 
 #[test]
+fn settings_that_fail_show_what_their_reader_has_printed() {
+    const CHECK: &str = "import os, sys
+if open(os.environ['SWELL_CONFIG_SETTINGS'] + '/more.txt').read() == 'nonsense':
+    sys.exit('more.txt makes no sense')
+";
+    let fleet = begin(1);
+    fleet.write_all(&[
+        ("web/component.toml", &format!("{SERVER}config = ['settings']")),
+        ("web/server.py", &format!("{CHECK}{}", include_str!("server.py"))),
+        ("web/text", "1"),
+        ("web/settings/component.toml", "kind = 'config'"),
+        ("web/settings/more.txt", " a "),
+    ]);
+    fleet.exits(DEPLOY, 0);
+
+    fleet.write("web/settings/more.txt", "nonsense");
+    let publish = "config publish --tree web/settings --wait --plan quick.toml";
+    fleet.says(publish, 1, &["| more.txt makes no sense"]);
+}
+
+#[test]
 fn settings_are_not_published_while_their_reader_waits_for_its_part_of_a_bundle() {
     let fleet = begin(2);
     fleet.write_all(&[
