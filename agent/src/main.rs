@@ -32,7 +32,6 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use groundswell_cli::options::CommonArgs;
 use groundswell_operations::context::Context;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::diagnostics::{self, LineKind};
 use groundswell_terminal::screen::Screen;
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -79,25 +78,8 @@ fn parse() -> Cli {
         let overview = help::overview(&command);
         command = command.override_help(overview);
     }
-    let matches = words::parse(command, std::env::args_os()).unwrap_or_else(|error| exit_with(&error));
-    Cli::from_arg_matches(&matches).unwrap_or_else(|error| exit_with(&error))
-}
-
-/// Prints clap's help or mistake, and exits.
-fn exit_with(error: &clap::Error) -> ! {
-    if !diagnostics::is_tagged() || !error.use_stderr() {
-        error.exit();
-    }
-
-    // clap offers a mistake only as text, whose last paragraph points to `--help`.
-    let text = error.render().to_string();
-    if let Some((mistake, pointer)) = text.trim_end().rsplit_once("\n\n") {
-        diagnostics::print(LineKind::Error, &format!("{mistake}\n"));
-        diagnostics::print(LineKind::HelpPointer, pointer);
-    } else {
-        diagnostics::print(LineKind::Error, text.trim_end());
-    }
-    std::process::exit(error.exit_code())
+    let matches = words::parse(command, std::env::args_os()).unwrap_or_else(|error| error.exit());
+    Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 
 fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, Problem> {

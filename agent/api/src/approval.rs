@@ -3,15 +3,12 @@
 //! A *ring* is a group of machines in a rollout's plan, such as staging. A *bundle* is several releases, its parts, that
 //! roll out together.
 
-use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::node::status::gates::{RingState, RingStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_release::keys::Signer;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 
-use crate::command::CommandTarget;
 use crate::rollouts::lacks_approval;
 
 /// Returns all parts of the rollout's bundle in order, or the rollout alone.
@@ -157,20 +154,6 @@ fn find_ring(rollout: &RolloutStatus, named: &str) -> Result<usize, Problem> {
 /// Returns the instruction that approves the ring at this position, and those before it.
 pub fn instruction(index: usize) -> Instruction {
     Instruction::Approve(u32::try_from(index).unwrap_or(u32::MAX))
-}
-
-/// Signs the approval for each part.
-pub fn sign<S: Signer>(
-    parts: &[CommandTarget],
-    index: usize,
-    note: &str,
-    keys: &[S],
-) -> Result<Vec<SignedFact>, Problem> {
-    let sign = |part: &CommandTarget| {
-        let (policy, signers) = part.signers(keys)?;
-        part.sign(instruction(index), note, policy, &signers)
-    };
-    parts.iter().map(sign).collect()
 }
 
 #[cfg(test)]

@@ -3,29 +3,19 @@
 use std::sync::Arc;
 
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
-use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::names::to_note;
-use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
+use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::keys::{self, AnySigner, Signer};
+use groundswell_release::keys::{self, Signer};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers_for;
 use groundswell_release::verified::VerifiedRelease;
 
 use crate::Client;
 use crate::client::{ClientError, ClientErrorKind};
-
-/// Supplies the operator's keys and fleet bundle.
-pub trait Operator {
-    /// Loads the keys. Called for each command, so that they do not stay in memory.
-    fn keys(&self) -> Result<Vec<AnySigner>, Problem>;
-
-    /// Returns the bundle to verify the agent's claims against. `None` means that the agent is trusted.
-    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem>;
-}
 
 /// The rollout that a command targets, and the documents needed to sign it.
 #[derive(Clone, Debug)]

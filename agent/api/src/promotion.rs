@@ -9,7 +9,7 @@ use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
-use groundswell_protocol::trust::command::{Instruction, Waiver};
+use groundswell_protocol::trust::command::Waiver;
 use groundswell_release::audiences::name_for_commands;
 use groundswell_release::problem::Problem;
 
@@ -51,14 +51,6 @@ fn absent_seats(rollout: &RolloutStatus) -> u64 {
         }
     }
     seats
-}
-
-/// Returns the instructions that promote to `open` ranks, in the order in which to submit them.
-pub fn instructions(rollout: &RolloutStatus, open: u32) -> Vec<Instruction> {
-    match waiver(rollout, open) {
-        Some(waiver) => vec![Instruction::Waive(waiver), Instruction::Promote(open)],
-        None => vec![Instruction::Promote(open)],
-    }
 }
 
 /// Returns the members that have not begun and are not known to be absent, by rank.
@@ -162,10 +154,10 @@ mod tests {
 
     #[test]
     fn a_waiver_is_signed_only_without_a_quorum_and_only_if_it_adds_something() {
-        assert_eq!(instructions(&without(4), 12), [Instruction::Promote(12)]);
+        assert_eq!(waiver(&without(4), 12), None);
         let mut rollout = without(5);
         let first = Waiver { open: 12, absent: 0b1_1111 };
-        assert_eq!(instructions(&rollout, 12), [Instruction::Waive(first), Instruction::Promote(12)]);
+        assert_eq!(waiver(&rollout, 12), Some(first));
         rollout.gates.waiver = Some(first);
         assert_eq!(waiver(&rollout, 12), None);
         rollout.ballots[0].fresh = true;

@@ -1,8 +1,11 @@
 //! The operator's commands: their arguments, questions and output. The crate `operations` does the work.
 
 mod access;
+mod busy;
 mod component;
+mod console;
 mod control_bridge;
+mod definition_lines;
 mod deploy;
 mod doctor;
 mod fleet;
@@ -11,17 +14,24 @@ mod history;
 mod identity;
 mod incident;
 mod init;
+mod logs;
+mod maintenance;
+mod notifications;
 mod operate;
 pub mod options;
 mod pin;
 mod recovery_key;
 mod release;
+mod reload;
+mod replicas;
 mod rollback;
 mod rollout;
 mod saving;
 mod settings;
 mod snapshot;
 pub mod status;
+mod unattended;
+mod web;
 
 use std::process::ExitCode;
 
@@ -51,13 +61,13 @@ pub enum Verb {
     Flag(settings::flag::FlagVerb),
     #[command(subcommand)]
     Env(deploy::variables::EnvVerb),
-    Logs(groundswell_operations::component::logs::LogsArgs),
+    Logs(logs::LogsArgs),
     Run(access::run::RunCommandArgs),
     Forward(access::forward::ForwardArgs),
-    Reload(groundswell_operations::reload::ReloadArgs),
-    Busy(groundswell_operations::busy::BusyArgs),
+    Reload(reload::ReloadArgs),
+    Busy(busy::BusyArgs),
     #[command(subcommand)]
-    Maintenance(groundswell_operations::maintenance::MaintenanceVerb),
+    Maintenance(maintenance::MaintenanceVerb),
     #[command(subcommand)]
     Rollout(rollout::RolloutVerb),
     Rollback(rollback::RollbackArgs),
@@ -66,10 +76,10 @@ pub enum Verb {
     Pins(pin::list::PinsArgs),
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
-    Console(groundswell_operations::console::ConsoleArgs),
-    Web(groundswell_operations::web::WebArgs),
+    Console(console::ConsoleArgs),
+    Web(web::WebArgs),
     History(history::HistoryArgs),
-    Notifications(groundswell_operations::notifications::NotificationsArgs),
+    Notifications(notifications::NotificationsArgs),
     Incident(incident::IncidentArgs),
     /// Serves `--agent ssh://`, whose ssh starts it
     #[command(hide = true)]
@@ -93,9 +103,9 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Flag(verb) => settings::flag::run(verb, context, screen)?,
         Verb::Env(verb) => deploy::variables::run(&verb, context, screen)?,
         Verb::Identity(args) => identity::run(&args, context, screen)?,
-        Verb::Busy(args) => groundswell_operations::busy::run(&args, context)?,
-        Verb::Reload(_) => groundswell_operations::reload::run(context)?,
-        Verb::Maintenance(verb) => groundswell_operations::maintenance::run(verb, context)?,
+        Verb::Busy(args) => busy::run(&args, context)?,
+        Verb::Reload(_) => reload::run(context, screen)?,
+        Verb::Maintenance(verb) => maintenance::run(verb, context, screen)?,
         Verb::Release(verb) => release::run(verb, context, screen)?,
         Verb::Status(args) => status::run(&args, context, screen)?,
         Verb::Doctor(args) => doctor::run(&args, context, screen)?,
@@ -105,16 +115,16 @@ fn dispatch(verb: Verb, context: &Context, screen: Screen) -> Result<ExitCode, P
         Verb::Unpin(args) => pin::unpin(args, context, screen)?,
         Verb::Pins(args) => pin::list::run(&args, context, screen)?,
         Verb::Snapshot(verb) => snapshot::run(verb, context, screen)?,
-        Verb::Notifications(args) => groundswell_operations::notifications::run(&args, context)?,
+        Verb::Notifications(args) => notifications::run(&args, context, screen)?,
         Verb::Incident(args) => incident::run(args, context, screen)?,
-        Verb::Logs(args) => return groundswell_operations::component::logs::run(&args, context),
+        Verb::Logs(args) => return logs::run(args, context, screen),
         Verb::Run(args) => return access::run::run(&args, context),
         Verb::Forward(args) => return access::forward::run(&args, context, screen),
         Verb::ControlBridge => return control_bridge::run(context),
         Verb::Component(verb) => return component::run(verb, context, screen),
-        Verb::Web(args) => return groundswell_operations::web::run(&args, context),
+        Verb::Web(args) => return web::run(&args, context, screen),
         Verb::History(args) => return history::run(&args, context, screen),
-        Verb::Console(args) => return groundswell_operations::console::run(&args, context),
+        Verb::Console(args) => return console::run(&args, context),
     };
     screen.print(&answer)
 }

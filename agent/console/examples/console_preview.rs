@@ -4,7 +4,7 @@
 //! cargo run -p groundswell-console --example console_preview -- serve /tmp/preview.sock
 //! cargo run -p groundswell-console --example console_preview -- show /tmp/preview.sock
 //! ```
-//! The fleet alternates between good and bad releases, and accepts commands from the console.
+//! The fleet alternates between good and bad releases.
 
 #[path = "../src/sample.rs"]
 mod sample;
@@ -14,25 +14,20 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use groundswell_api::command::Operator;
 use groundswell_api::messages::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_console::ConsoleOptions;
 use groundswell_daemon::control::server::Server;
 use groundswell_daemon::control::{Backend, EventLog, EventStream, ImportError};
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
-use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::event::{Event, Refusal};
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{InputVerdict, Status};
-use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{RolePlan, create_fleet};
-use groundswell_release::problem::Problem;
 use groundswell_reporting::telemetry::metrics::Metrics;
 use groundswell_running::own_usage;
 use groundswell_units::clock::unix_ms;
@@ -78,24 +73,6 @@ impl Preview {
     }
 }
 
-fn apply_instruction(rollout: &mut RolloutStatus, instruction: Instruction) {
-    match instruction {
-        Instruction::Flow { counter, pause } => {
-            rollout.paused = pause;
-            rollout.next_flow_counter = counter + 1;
-        }
-        Instruction::Stop => {
-            rollout.ending = Some(Ending::Stopped);
-            rollout.stopped_why = Some("an operator ended it".to_owned());
-        }
-        Instruction::Promote(open) => rollout.open = open,
-        Instruction::Waive(waiver) => rollout.gates.waiver = Some(waiver),
-        Instruction::Approve(last) => {
-            rollout.gates.rings.iter_mut().take(last as usize + 1).for_each(|ring| ring.approved = true);
-        }
-    }
-}
-
 #[async_trait::async_trait]
 impl Backend for Preview {
     async fn status(&self) -> AgentStatus {
@@ -124,22 +101,8 @@ impl Backend for Preview {
         }
     }
 
-    async fn submit(&self, fact: SignedFact) -> InputVerdict {
-        let events = self.with_scenario(|scenario| {
-            let fact = Fact::read(scenario.status.fleet, fact).ok()?;
-            let Statement::Command(command) = fact.statement else { return None };
-            let known = scenario.status.rollouts.iter_mut().find(|it| it.rollout == command.rollout)?;
-            apply_instruction(known, command.instruction);
-            let rollout = command.rollout;
-            Some(vec![Event::Commanded { rollout, instruction: command.instruction, note: command.note }])
-        });
-        match events {
-            Some(events) => {
-                self.emit(events);
-                InputVerdict::Accepted
-            }
-            None => InputVerdict::Refused(Refusal::MissingParent),
-        }
+    async fn submit(&self, _: SignedFact) -> InputVerdict {
+        InputVerdict::Refused(Refusal::MissingParent)
     }
 
     async fn trust(&self) -> Vec<SignedFact> {
@@ -220,18 +183,6 @@ fn sample_key() -> KeyPair {
     KeyPair::from_seed(&[9; 32])
 }
 
-struct SampleOperator;
-
-impl Operator for SampleOperator {
-    fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
-        Ok(vec![Box::new(sample_key())])
-    }
-
-    fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<FleetBundle>, Problem> {
-        Ok(None)
-    }
-}
-
 fn explain(_: &Status, rollout: &RolloutStatus, _: &groundswell_explain::Wording) -> String {
     let open = rollout.open.min(rollout.members);
     let members = rollout.members;
@@ -254,7 +205,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 names: Default::default(),
                 client: groundswell_api::Client::new(socket),
                 runner: None,
-                operator: Box::new(SampleOperator),
                 no_color,
                 explain,
             };

@@ -1,10 +1,9 @@
 //! The console: a live terminal UI for the agent's control API.
 //!
 //! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
-//! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
+//! reaches the agent only through the control API. The caller supplies operations and rollout explanations.
 //! What a status means comes from [`groundswell_explain::model`], as it does for `swell status` and the web page.
 
-mod commands;
 mod feed;
 pub mod key;
 pub mod model;
@@ -21,22 +20,17 @@ use std::io;
 use std::sync::Arc;
 
 use groundswell_api::Client;
-use groundswell_api::command::Operator;
-use groundswell_protocol::facts::RolloutId;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_web::operations::Runner;
 use tokio::signal::unix::{SignalKind, signal};
 
-use commands::{CommandQueue, CommandStep};
 use feed::FeedUpdate;
-use model::{Action, Explain, Model, OperatorCommand};
+use model::{Action, Explain, Model};
 use terminal::{TerminalGuard, TerminalInput};
 
 pub struct ConsoleOptions {
     pub client: Client,
-    /// Signs commands.
-    pub operator: Box<dyn Operator>,
-    /// Runs restarts, rollbacks and the like. Without it the overview only shows.
+    /// Plans and applies operations. Without it the console only shows.
     pub runner: Option<Arc<dyn Runner>>,
     /// Use only bold, dim and symbols.
     pub no_color: bool,
@@ -59,8 +53,7 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     let client = options.client.clone();
     let mut screen = TerminalGuard::acquire()?;
     let mut updates = feed::follow(client.clone());
-    let mut requests = requests::Requests::new(client.clone(), options.runner);
-    let mut queue = CommandQueue::new(client, options.operator);
+    let mut requests = requests::Requests::new(client, options.runner);
     let mut model = Model::new(!options.no_color, options.explain);
     model.names = options.names;
     loop {
@@ -74,16 +67,12 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
                     handle_update(&mut model, item);
                 }
             }
-            Some(step) = queue.next() => handle_step(&mut model, &mut queue, step),
             Some(answer) = requests.next() => answer.show(&mut model),
             input = screen.inputs.recv() => match input {
                 Some(TerminalInput::Key(key)) => match model.handle_key(key) {
                     Action::None => {}
                     Action::Request(request) => requests.begin(request),
                     Action::Quit => return Ok(()),
-                    Action::Command { rollout, order } => {
-                        begin_command(&mut model, &mut queue, rollout, order);
-                    }
                 },
                 Some(TerminalInput::Resized) => {}
                 Some(TerminalInput::Gone) | None => return Ok(()),
@@ -100,32 +89,6 @@ fn handle_update(model: &mut Model, update: FeedUpdate) {
         }
         FeedUpdate::Lines(lines) => model.push_lines(lines),
         FeedUpdate::Gone { why, todo } => model.set_disconnected(why, todo),
-    }
-}
-
-fn begin_command(model: &mut Model, queue: &mut CommandQueue, rollout: RolloutId, order: OperatorCommand) {
-    let known = model.status.as_ref().and_then(|status| {
-        let rollout = status.node.rollouts.iter().find(|known| known.rollout == rollout)?;
-        Some((&status.node, rollout))
-    });
-    let Some((status, rollout)) = known else {
-        model.notify_error("That rollout is no longer known here.");
-        return;
-    };
-    if let Err(problem) = queue.begin(order, rollout, status) {
-        model.notify_error(&format!("{}: {}", problem.what, problem.why));
-    }
-}
-
-fn handle_step(model: &mut Model, queue: &mut CommandQueue, step: CommandStep) {
-    match step {
-        CommandStep::Sign(unsigned) => {
-            if let Err(problem) = queue.sign(&unsigned) {
-                model.notify_error(&format!("{}: {}", problem.what, problem.why));
-            }
-        }
-        CommandStep::Finished(Ok(message)) => model.notify(&message),
-        CommandStep::Finished(Err(message)) => model.notify_error(&message),
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
-use groundswell_api::approval;
 use groundswell_api::messages::{AgentStatus, EventLine, StreamLine};
 use groundswell_explain::Wording;
+use groundswell_explain::commands::decide;
 use groundswell_explain::describe::release_name;
+use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::model::releases::Releases;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency, live};
 use groundswell_explain::model::{FleetModel, ReleaseNames};
@@ -44,15 +45,6 @@ pub enum Overlay {
         /// Lines scrolled off the top.
         scroll: u16,
     },
-    ConfirmAbort {
-        /// Fixed when the prompt opens, because the selection can change.
-        rollout: RolloutId,
-    },
-    ConfirmApproval {
-        rollout: RolloutId,
-        /// Its position in the plan.
-        ring: usize,
-    },
 }
 
 /// How long a notice is shown, by the agent's clock.
@@ -81,25 +73,11 @@ pub enum View {
     Rollouts,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OperatorCommand {
-    Pause,
-    Resume,
-    Abort,
-    /// Approves the ring at this position, in all parts of a bundle.
-    Approve(usize),
-}
-
 /// What the event loop must do after a key press.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     None,
     Quit,
-    /// Sign and submit a command.
-    Command {
-        rollout: RolloutId,
-        order: OperatorCommand,
-    },
     Request(Request),
 }
 
@@ -217,8 +195,6 @@ impl Model {
             return Action::Quit;
         }
         match self.overlay {
-            Overlay::ConfirmAbort { rollout } => self.handle_abort_key(rollout, key),
-            Overlay::ConfirmApproval { rollout, ring } => self.handle_approval_key(rollout, ring, key),
             Overlay::Explain { scroll } => self.handle_explain_key(scroll, key),
             Overlay::Help => {
                 self.overlay = Overlay::None;
@@ -233,46 +209,7 @@ impl Model {
 
     fn is_for_overview(&self, key: Key) -> bool {
         let is_global = matches!(key, Key::Letter('q' | '?' | 'h' | 'v'));
-        self.view == Some(View::Overview) && (self.overview.dialogue.is_some() || !is_global)
-    }
-
-    fn handle_abort_key(&mut self, rollout: RolloutId, key: Key) -> Action {
-        self.overlay = Overlay::None;
-        if matches!(key, Key::Letter('y' | 'Y')) {
-            return Action::Command { rollout, order: OperatorCommand::Abort };
-        }
-        self.notify("Nothing was aborted.");
-        Action::None
-    }
-
-    fn handle_approval_key(&mut self, rollout: RolloutId, ring: usize, key: Key) -> Action {
-        self.overlay = Overlay::None;
-        if matches!(key, Key::Letter('y' | 'Y')) {
-            return Action::Command { rollout, order: OperatorCommand::Approve(ring) };
-        }
-        self.notify("Nothing was approved.");
-        Action::None
-    }
-
-    fn ask_for_approval(&mut self) {
-        match self.approval_prompt() {
-            Ok(prompt) => self.overlay = prompt,
-            Err(why) => self.notify_error(&why),
-        }
-    }
-
-    fn approval_prompt(&self) -> Result<Overlay, String> {
-        let (Some(status), Some(rollout), AgentLink::Live) = (&self.status, self.selected(), &self.link)
-        else {
-            return Err("There is no rollout to approve, or no agent.".to_owned());
-        };
-        if rollout.ending.is_some() {
-            return Err("That rollout has finished and accepts no commands.".to_owned());
-        }
-        let ring = approval::parts(&status.node, rollout)
-            .and_then(|parts| approval::choose_ring(rollout, &parts, None))
-            .map_err(|problem| format!("Not approved: {}.", problem.why))?;
-        Ok(Overlay::ConfirmApproval { rollout: rollout.rollout, ring })
+        self.overview.dialogue.is_some() || (self.view == Some(View::Overview) && !is_global)
     }
 
     fn handle_explain_key(&mut self, scroll: u16, key: Key) -> Action {
@@ -299,10 +236,10 @@ impl Model {
                     Some(if self.view == Some(View::Overview) { View::Rollouts } else { View::Overview });
             }
             Key::Letter('e') => self.overlay = Overlay::Explain { scroll: 0 },
-            Key::Letter('p') => return self.order(OperatorCommand::Pause),
-            Key::Letter('r') => return self.order(OperatorCommand::Resume),
-            Key::Letter('a') => return self.order(OperatorCommand::Abort),
-            Key::Letter('g') => self.ask_for_approval(),
+            Key::Letter('p') => return self.steer(Verb::Pause),
+            Key::Letter('r') => return self.steer(Verb::Resume),
+            Key::Letter('a') => return self.steer(Verb::Abort),
+            Key::Letter('g') => return self.steer(Verb::Approve),
             Key::Escape => self.chosen = None,
             Key::Letter(_) | Key::Backspace | Key::Interrupt => {}
         }
@@ -317,27 +254,29 @@ impl Model {
         self.chosen = rollouts.get(next).map(|rollout| rollout.rollout);
     }
 
-    fn order(&mut self, order: OperatorCommand) -> Action {
+    /// Steers the selected rollout. What cannot be undone is confirmed first.
+    fn steer(&mut self, verb: Verb) -> Action {
         if self.link != AgentLink::Live {
             self.notify_error("There is no agent to send this command to.");
             return Action::None;
         }
-        let Some(selected) = self.selected() else {
+        let (Some(status), Some(selected), Some(order)) = (&self.status, self.selected(), verb.order())
+        else {
             self.notify_error("There is no rollout to send a command for.");
             return Action::None;
         };
-        let rollout = selected.rollout;
-        let paused = selected.paused;
-        let name = release_name(selected);
-        if selected.ending.is_some() {
-            self.notify_error(&format!("{name} has finished and accepts no commands."));
+        if let Err(problem) = decide(&status.node, selected, &order) {
+            self.notify_error(&format!("{}: {}.", problem.what, problem.why));
             return Action::None;
         }
-        match order {
-            OperatorCommand::Pause if paused => self.notify(&format!("{name} is paused already.")),
-            OperatorCommand::Resume if !paused => self.notify(&format!("{name} is not paused.")),
-            OperatorCommand::Abort => self.overlay = Overlay::ConfirmAbort { rollout },
-            _ => return Action::Command { rollout, order },
+
+        let name = release_name(selected);
+        let operation = Operation::new(verb).with(&selected.rollout.to_string());
+        match (verb, selected.paused) {
+            (Verb::Pause, true) => self.notify(&format!("{name} is paused already.")),
+            (Verb::Resume, false) => self.notify(&format!("{name} is not paused.")),
+            (Verb::Pause | Verb::Resume, _) => return Action::Request(Request::PerformAtOnce(operation)),
+            _ => return self.overview.begin(operation).map_or(Action::None, Action::Request),
         }
         Action::None
     }

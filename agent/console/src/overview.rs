@@ -47,7 +47,7 @@ fn machines_of(application: &ApplicationRow, fleet: &FleetModel<'_>) -> Vec<Mach
     machines
 }
 
-/// One step on the way to an operation. It covers the view.
+/// One step on the way to an operation. It covers either view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dialogue {
     /// Offers operations. They are fixed when it opens, because the lists change.
@@ -57,7 +57,11 @@ pub enum Dialogue {
     },
     /// Asks for the number of a scale.
     Number(Operation),
-    Waiting(Operation),
+    Waiting {
+        operation: Operation,
+        /// What it has said so far.
+        text: String,
+    },
     Confirm(Box<Preview>),
     /// Shows a result. `scroll` counts lines from the end.
     Text {
@@ -67,11 +71,20 @@ pub enum Dialogue {
     },
 }
 
+impl Dialogue {
+    fn waiting(operation: &Operation) -> Self {
+        Self::Waiting { operation: operation.clone(), text: String::new() }
+    }
+}
+
 /// What the event loop is to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Preview(Operation),
-    Perform(Operation),
+    /// Applies the plan that was confirmed.
+    Perform(Box<Preview>),
+    /// Plans and applies what needs no confirmation.
+    PerformAtOnce(Operation),
     Logs(Operation),
 }
 
@@ -143,12 +156,12 @@ impl Overview {
         operations
     }
 
-    fn begin(&mut self, operation: Operation) -> Option<Request> {
+    pub(crate) fn begin(&mut self, operation: Operation) -> Option<Request> {
         if operation.verb == Verb::Scale && operation.value.is_empty() {
             self.dialogue = Some(Dialogue::Number(operation));
             return None;
         }
-        self.dialogue = Some(Dialogue::Waiting(operation.clone()));
+        self.dialogue = Some(Dialogue::waiting(&operation));
         Some(if operation.verb == Verb::Logs {
             Request::Logs(operation)
         } else {
@@ -158,7 +171,7 @@ impl Overview {
 
     /// Shows the answer to a request, unless the operator has gone on to something else. Returns whether it is shown.
     pub fn answer(&mut self, to: &Operation, dialogue: Dialogue) -> bool {
-        let waits = matches!(&self.dialogue, Some(Dialogue::Waiting(operation)) if operation == to);
+        let waits = matches!(&self.dialogue, Some(Dialogue::Waiting { operation, .. }) if operation == to);
         if waits {
             self.dialogue = Some(dialogue);
         }
@@ -216,13 +229,13 @@ impl Overview {
                 }
                 _ => {}
             },
-            Dialogue::Waiting(_) => {}
+            Dialogue::Waiting { .. } => {}
             Dialogue::Confirm(preview) => {
                 if !matches!(key, Key::Letter('y' | 'Y')) {
                     return None;
                 }
-                self.dialogue = Some(Dialogue::Waiting(preview.operation.clone()));
-                return Some(Request::Perform(preview.operation.clone()));
+                self.dialogue = Some(Dialogue::waiting(&preview.operation));
+                return Some(Request::Perform(preview.clone()));
             }
             Dialogue::Text { text, scroll, .. } => match key {
                 Key::Up => *scroll = (*scroll + 1).min(text.lines().count()),

@@ -1,104 +1,173 @@
-//! Runs the overview's operations in the background, and turns their results into dialogues.
+//! Runs operations in the background, and turns their progress into dialogues.
 
 use std::sync::Arc;
 
 use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
+use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_units::clock::local_time;
-use groundswell_web::operations::{LogNews, LogQuery, Outcome, Runner};
+use groundswell_web::operations::{End, LogNews, LogQuery, Preview, Progress, Refusal, Runner};
+use tokio::sync::mpsc;
 
 use super::model::Model;
 use super::overview::{Dialogue, Request};
 
 const REASON: &str = "from the console";
 const LOG_LINES: usize = 200;
+const ANSWERS_MAX: usize = 16;
 
 pub(super) struct Answer {
     operation: Operation,
     dialogue: Dialogue,
-    /// How the operation ended, if it was performed.
-    outcome: Option<Outcome>,
+    /// What is said instead if no dialogue waits for the answer.
+    verdict: Option<Verdict>,
+}
+
+enum Verdict {
+    Good(String),
+    Bad(String),
 }
 
 impl Answer {
     pub(super) fn show(self, model: &mut Model) {
-        let is_shown = model.overview.answer(&self.operation, self.dialogue);
-        // An operator who has closed the dialogue meanwhile still learns how it ended.
-        if !is_shown && let Some(outcome) = &self.outcome {
-            let text = describe_outcome(&self.operation, outcome);
-            if outcome.has_succeeded == Some(false) {
-                model.notify_error(&text);
-            } else {
-                model.notify(&text);
-            }
+        if model.overview.answer(&self.operation, self.dialogue) {
+            return;
+        }
+        match &self.verdict {
+            Some(Verdict::Good(text)) => model.notify(text),
+            Some(Verdict::Bad(text)) => model.notify_error(text),
+            None => {}
         }
     }
 
     fn text(operation: Operation, text: String) -> Self {
         let dialogue = Dialogue::Text { title: operation.label(), text, scroll: 0 };
-        Self { operation, dialogue, outcome: None }
+        Self { operation, dialogue, verdict: None }
     }
+
+    fn of_refusal(operation: Operation, refusal: Refusal) -> Self {
+        let Refusal { problem, alternatives } = refusal;
+        let verdict = Some(Verdict::Bad(format!("{}: {}", problem.what, problem.why)));
+        if alternatives.is_empty() {
+            return Self { verdict, ..Self::text(operation, describe(&problem)) };
+        }
+        Self { operation, dialogue: Dialogue::Menu { operations: alternatives, chosen: 0 }, verdict }
+    }
+
+    fn of_progress(preview: &Preview, progress: Progress) -> Self {
+        let Progress { mut lines, activity, end } = progress;
+        let operation = preview.operation.clone();
+        let name = &preview.title;
+        let (dialogue, verdict) = match end {
+            None => {
+                lines.push(activity);
+                let text =
+                    lines.iter().filter(|line| !line.is_empty()).map(|line| format!("{line}\n")).collect();
+                (Dialogue::Waiting { operation: operation.clone(), text }, None)
+            }
+            Some(End::Done) => {
+                let verdict =
+                    Verdict::Good(format!("{name}: {}", lines.last().map_or("done", String::as_str)));
+                (
+                    Dialogue::Text { title: format!("{name}: done"), text: lines.join("\n"), scroll: 0 },
+                    Some(verdict),
+                )
+            }
+            Some(End::Failed(problem)) => {
+                let word = if problem.kind == ProblemKind::Waiting { "NOT FINISHED" } else { "FAILED" };
+                let title = format!("{name}: {word}");
+                let verdict = Verdict::Bad(format!("{title}: {}", problem.why));
+                lines.push(describe(&problem));
+                (Dialogue::Text { title, text: lines.join("\n"), scroll: 0 }, Some(verdict))
+            }
+            Some(End::Outdated(mut new)) => {
+                new.title = format!("The fleet has changed. {}", new.title);
+                let verdict =
+                    Verdict::Bad(format!("{name}: nothing was signed, since the fleet has changed"));
+                (Dialogue::Confirm(new), Some(verdict))
+            }
+        };
+        Self { operation, dialogue, verdict }
+    }
+}
+
+fn describe(problem: &Problem) -> String {
+    format!("{}: {}\n{}", problem.what, problem.why, problem.todo)
 }
 
 pub(super) struct Requests {
     client: Client,
     runner: Option<Arc<dyn Runner>>,
-    running: FuturesUnordered<BoxFuture<'static, Answer>>,
+    sender: mpsc::Sender<Answer>,
+    answers: mpsc::Receiver<Answer>,
 }
 
 impl Requests {
     pub(super) fn new(client: Client, runner: Option<Arc<dyn Runner>>) -> Self {
-        Self { client, runner, running: FuturesUnordered::new() }
+        let (sender, answers) = mpsc::channel(ANSWERS_MAX);
+        Self { client, runner, sender, answers }
     }
 
-    /// Waits for the next answer, or returns `None` if no request runs.
     pub(super) async fn next(&mut self) -> Option<Answer> {
-        self.running.next().await
+        self.answers.recv().await
     }
 
     pub(super) fn begin(&mut self, request: Request) {
-        self.running.push(Box::pin(answer(self.client.clone(), self.runner.clone(), request)));
+        tokio::spawn(serve(request, self.client.clone(), self.runner.clone(), self.sender.clone()));
     }
 }
 
-async fn answer(client: Client, runner: Option<Arc<dyn Runner>>, request: Request) -> Answer {
-    let Some(runner) = runner else {
-        let (Request::Preview(operation) | Request::Perform(operation) | Request::Logs(operation)) = request;
-        return Answer::text(operation, "This console is read-only.".to_owned());
-    };
-    match request {
-        Request::Preview(operation) => match runner.preview(client, operation.clone()).await {
-            Ok(preview) => {
-                Answer { operation, dialogue: Dialogue::Confirm(Box::new(preview)), outcome: None }
+async fn serve(
+    request: Request,
+    client: Client,
+    runner: Option<Arc<dyn Runner>>,
+    answers: mpsc::Sender<Answer>,
+) {
+    let answer = match (request, runner) {
+        (Request::Preview(operation), Some(runner)) => {
+            match runner.preview(client, operation.clone()).await {
+                Ok(preview) => {
+                    Answer { operation, dialogue: Dialogue::Confirm(Box::new(preview)), verdict: None }
+                }
+                Err(refusal) => Answer::of_refusal(operation, *refusal),
             }
-            Err(problem) => {
-                Answer::text(operation, format!("{}: {}\n{}", problem.what, problem.why, problem.todo))
-            }
-        },
-        Request::Perform(operation) => {
-            let outcome = runner.perform(client, &operation, REASON).await;
-            let title = describe_outcome(&operation, &outcome);
-            let dialogue = Dialogue::Text { title, text: outcome.text.clone(), scroll: 0 };
-            Answer { operation, dialogue, outcome: Some(outcome) }
         }
-        Request::Logs(operation) => {
+        (Request::Perform(preview), Some(runner)) => {
+            return perform(&preview, client, &*runner, &answers).await;
+        }
+        (Request::PerformAtOnce(operation), Some(runner)) => {
+            match runner.preview(client.clone(), operation.clone()).await {
+                Ok(preview) => return perform(&preview, client, &*runner, &answers).await,
+                Err(refusal) => Answer::of_refusal(operation, *refusal),
+            }
+        }
+        (Request::Logs(operation), Some(runner)) => {
             let query = LogQuery { lines: LOG_LINES, ..LogQuery::default() };
             let news = runner.logs(client, &operation, &query).collect().await;
             Answer::text(operation, format_logs(news))
         }
-    }
+        (
+            Request::Preview(operation) | Request::PerformAtOnce(operation) | Request::Logs(operation),
+            None,
+        ) => Answer::text(operation, "This console is read-only.".to_owned()),
+        (Request::Perform(_), None) => return,
+    };
+    // It fails only if the console has ended.
+    let _ = answers.send(answer).await;
 }
 
-fn describe_outcome(operation: &Operation, outcome: &Outcome) -> String {
-    let verdict = match outcome.has_succeeded {
-        Some(true) => "done",
-        Some(false) => "FAILED",
-        None => "goes on while the console runs",
-    };
-    format!("{}: {verdict}", operation.label())
+/// Sends an answer for each step of the operation.
+async fn perform(preview: &Preview, client: Client, runner: &dyn Runner, answers: &mpsc::Sender<Answer>) {
+    let mut progress = runner.perform(client, preview, REASON);
+    loop {
+        let now = progress.borrow_and_update().clone();
+        let has_ended = now.end.is_some();
+        let _ = answers.send(Answer::of_progress(preview, now)).await;
+        if has_ended || progress.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Returns the lines, followed by the notes.

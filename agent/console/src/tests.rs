@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use groundswell_api::messages::{AgentStatus, Counters, EventLine, ServiceView, StreamLine, SwarmView};
-use groundswell_explain::health::effects::Effects;
+use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::sample as health;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::event::Event;
@@ -16,7 +17,7 @@ use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
 use super::key::Key;
-use super::model::{Action, Model, OperatorCommand, Overlay, TAIL_MAX};
+use super::model::{Action, Model, Overlay, TAIL_MAX};
 use super::overview::{Dialogue, Request};
 use super::sample::SampleFleet;
 use super::screen;
@@ -190,15 +191,6 @@ fn renders_a_bad_release_being_voted_down() {
 }
 
 #[test]
-fn abort_asks_for_confirmation() {
-    let mut console = TestConsole::new(12);
-    console.publish("1.2.0", 3, false);
-    console.step(5);
-    assert_eq!(console.model.handle_key(Key::Letter('a')), Action::None);
-    console.assert_looks_like("confirm");
-}
-
-#[test]
 fn unreachable_agent_raises_an_alarm() {
     let mut console = TestConsole::new(12);
     console.publish("1.2.0", 3, false);
@@ -246,21 +238,31 @@ fn drawing_stays_in_bounds_at_any_terminal_size() {
     render(&Model::new(true, explain), 80, 24);
 }
 
+/// Presses a key that asks for a plan, and answers with one.
+fn ask_for_plan(model: &mut Model, key: char) -> Box<Preview> {
+    let Action::Request(Request::Preview(operation)) = model.handle_key(Key::Letter(key)) else {
+        panic!("{key:?} asks for no plan")
+    };
+    assert_eq!(model.handle_key(Key::Letter('y')), Action::None, "nothing is shown yet");
+    let outline = Outline { steps: vec!["the step".to_owned()], ..Outline::default() };
+    let evidence = vec!["the evidence".to_owned()];
+    let preview = Box::new(Preview { evidence, ..Preview::new(operation.clone(), outline) });
+    assert!(model.overview.answer(&operation, Dialogue::Confirm(preview.clone())));
+    preview
+}
+
 #[test]
 fn an_abort_needs_a_y_and_nothing_else() {
     let mut console = TestConsole::new(4);
     console.publish("1.2.0", 3, false);
-    let rollout = console.model.selected().unwrap().rollout;
     for key in [Key::Letter('n'), Key::Letter('a'), Key::Escape, Key::Letter('\n'), Key::Down] {
-        assert_eq!(console.model.handle_key(Key::Letter('a')), Action::None);
+        ask_for_plan(&mut console.model, 'a');
         assert_eq!(console.model.handle_key(key), Action::None, "{key:?}");
-        assert_eq!(console.model.overlay, Overlay::None);
+        assert_eq!(console.model.overview.dialogue, None);
     }
-    console.model.handle_key(Key::Letter('a'));
-    assert_eq!(
-        console.model.handle_key(Key::Letter('y')),
-        Action::Command { rollout, order: OperatorCommand::Abort }
-    );
+    let preview = ask_for_plan(&mut console.model, 'a');
+    assert!(render(&console.model, 80, 24).contains("the step"));
+    assert_eq!(console.model.handle_key(Key::Letter('y')), Action::Request(Request::Perform(preview)));
 }
 
 #[test]
@@ -268,11 +270,11 @@ fn an_abort_is_for_the_rollout_that_was_asked_about() {
     let mut console = TestConsole::new(4);
     console.publish("1.2.0", 3, false);
     let asked = console.model.selected().unwrap().rollout;
-    console.model.handle_key(Key::Letter('a'));
+    let preview = ask_for_plan(&mut console.model, 'a');
+    assert_eq!(preview.operation.command_line(), format!("swell rollout abort {asked}"));
     console.publish("1.3.0", 4, false);
     assert_ne!(console.model.selected().unwrap().rollout, asked, "the newest is followed meanwhile");
-    let action = console.model.handle_key(Key::Letter('y'));
-    assert_eq!(action, Action::Command { rollout: asked, order: OperatorCommand::Abort });
+    assert_eq!(console.model.handle_key(Key::Letter('y')), Action::Request(Request::Perform(preview)));
 }
 
 #[test]
@@ -285,7 +287,8 @@ fn inapplicable_commands_are_rejected() {
     console.publish("1.2.0", 3, false);
     let rollout = console.model.selected().unwrap().rollout;
     assert_eq!(console.model.handle_key(Key::Letter('r')), Action::None, "it is not paused");
-    let pause = Action::Command { rollout, order: OperatorCommand::Pause };
+    let pause =
+        Action::Request(Request::PerformAtOnce(Operation::new(Verb::Pause).with(&rollout.to_string())));
     assert_eq!(console.model.handle_key(Key::Letter('p')), pause);
     console.model.set_disconnected("gone".into(), "start it".into());
     assert_eq!(console.model.handle_key(Key::Letter('p')), Action::None, "there is no agent");
@@ -363,13 +366,10 @@ fn a_ring_is_approved_after_its_evidence_was_shown() {
     let mut model = Model::new(false, explain);
     model.set_status(agent_status(&status, START_UNIX_MS));
     assert_snapshot("rings-80x24", &render(&model, 80, 24));
-    for (key, action) in
-        [('n', Action::None), ('y', Action::Command { rollout, order: OperatorCommand::Approve(1) })]
-    {
-        assert_eq!(model.handle_key(Key::Letter('g')), Action::None);
-        assert!(render(&model, 80, 24).contains("3 of 3 machines healthy"));
-        assert_eq!(model.handle_key(Key::Letter(key)), action);
-    }
+    let preview = ask_for_plan(&mut model, 'g');
+    assert_eq!(preview.operation.command_line(), format!("swell rollout approve {rollout}"));
+    assert!(render(&model, 80, 24).contains("the evidence"));
+    assert_eq!(model.handle_key(Key::Letter('y')), Action::Request(Request::Perform(preview)));
 }
 
 #[test]
@@ -381,17 +381,12 @@ fn trouble_comes_first_and_its_remedy_needs_a_y() {
     assert_snapshot("overview-80x24", &render(&model, 80, 24));
     for (answer, is_performed) in [('\n', false), ('y', true)] {
         assert_eq!(model.handle_key(Key::Letter('\n')), Action::None);
-        let Action::Request(Request::Preview(operation)) = model.handle_key(Key::Letter('\n')) else {
-            panic!("the first remedy is chosen")
-        };
-        assert_eq!(operation.command_line(), "swell component restart web --machine m2");
-        let preview =
-            Preview { operation: operation.clone(), effects: Effects::default(), details: String::new() };
-        assert!(model.overview.answer(&operation, Dialogue::Confirm(Box::new(preview))));
+        let preview = ask_for_plan(&mut model, '\n');
+        assert_eq!(preview.operation.command_line(), "swell component restart web --machine m2");
         for (width, height) in [(1, 1), (20, 6), (40, 12), (200, 60)] {
             render(&model, width, height);
         }
-        let performs = model.handle_key(Key::Letter(answer)) == Action::Request(Request::Perform(operation));
+        let performs = model.handle_key(Key::Letter(answer)) == Action::Request(Request::Perform(preview));
         assert_eq!(performs, is_performed);
     }
 }

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_api::approval;
 use groundswell_api::rollouts::describe_ring;
-use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_units::formatting::count;
 
 use crate::describe::gates::pins_of;
-use crate::describe::{RolloutState, describe_waiting, release_name};
+use crate::describe::{RolloutState, describe_waiting};
 use crate::gates::Gates;
 use crate::{Wording, measured, rings};
 
@@ -99,26 +96,4 @@ fn pins_in_ring<'a>(status: &'a Status, rollout: &RolloutStatus, ring: &RingStat
         members.iter().any(|member| signed.pin.machines.include(&member.node, &member.ring))
     });
     pins
-}
-
-/// Returns what the console and the page ask before they sign, or nothing if the rollout is gone.
-pub fn approval_question(status: &Status, id: RolloutId, index: usize) -> Vec<String> {
-    let Some(rollout) = status.rollouts.iter().find(|rollout| rollout.rollout == id) else {
-        return Vec::new();
-    };
-    let Ok(parts) = approval::parts(status, rollout) else { return Vec::new() };
-    let Some(ring) = rollout.gates.rings.get(index) else { return Vec::new() };
-
-    let names: Vec<String> = parts.iter().map(|part| release_name(part)).collect();
-    let machines = count(ring.end - ring.first, "machine");
-    let wording = Wording::of(status);
-    let mut lines =
-        vec![format!("Approve environment {} ({machines}) for {}?", ring.plan.name, names.join(", "))];
-    for line in evidence(&parts, index, &wording) {
-        lines.push(format!("Evidence: {line}"));
-    }
-    for line in remaining(status, &parts, index, &wording) {
-        lines.push(format!("Still blocked by: {line}"));
-    }
-    lines
 }

@@ -14,9 +14,8 @@ use crate::Wording;
 use crate::describe::describe_instruction;
 use crate::rings::gates_before;
 
-pub const PAUSE: &str =
-    "nothing more is opened; running trials finish normally; resume continues the rollout";
-pub const RESUME: &str = "voters open the next machines as soon as the evidence allows";
+const PAUSE: &str = "nothing more is opened; running trials finish normally; resume continues the rollout";
+const RESUME: &str = "voters open the next machines as soon as the evidence allows";
 
 const APPROVE: &str = "it opens once those before it are complete; an approval cannot be withdrawn";
 
@@ -152,7 +151,7 @@ fn ranks_to_open(
 }
 
 /// Says what happens if the rollout is promoted to `open` ranks.
-pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
+fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
     if let Some(devices) = promotion::promoted_devices(rollout, open) {
         return format!(
             "{} in all may begin as they check in, whatever the others have reported",
@@ -230,7 +229,7 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
     text
 }
 
-pub fn abort(rollout: &RolloutStatus) -> String {
+fn abort(rollout: &RolloutStatus) -> String {
     if rollout.component.is_os() {
         return "no further machine begins; those that have keep what they have installed".to_owned();
     }

@@ -7,7 +7,7 @@
 //! | [`explain`] | why a rollout is where it is, in sentences; [`past`] does that for one that is only in the history |
 //! | [`health`] | what needs attention, what runs where, and the operations that mend something |
 //! | [`describe`] | the words for a single state or event |
-//! | [`commands`], [`approval_question`] | what an operator's command will do |
+//! | [`commands`] | what an operator's command will do |
 //! | [`Wording`] | the reader's time zone, and the names of machines |
 //!
 //! Each of the other modules has the words for the topic that it is named for.
@@ -44,7 +44,7 @@ mod tests;
 pub mod updates;
 mod wording;
 
-pub use approval::{approval_question, evidence, remaining};
+pub use approval::{evidence, remaining};
 pub use explanation::{explain, explain_with, explain_without_own_stage, headline};
 pub use gates::clock_warning;
 pub use install_errors::{describe_error, missing_lines};

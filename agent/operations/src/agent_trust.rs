@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use groundswell_release::bundle::FleetBundle;
@@ -13,10 +12,9 @@ use groundswell_release::problem::Problem;
 use crate::context::Context;
 
 /// Selects how the agent's claims are verified.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct AgentTrust {
-    /// Trust the agent, instead of verifying its answers against your fleet bundle
-    #[arg(long)]
+    /// Whether to trust the agent, instead of verifying its answers against the operator's bundle.
     trust_agent: bool,
 }
 
@@ -103,15 +101,6 @@ impl AgentTrust {
         }
         candidates.extend(context.named_key_files().iter().flat_map(|key| bundle_paths_near(key)));
         candidates.into_iter().find(|path| path.exists())
-    }
-
-    /// Returns these options as arguments for another command of this program.
-    pub fn options(&self) -> Vec<String> {
-        let mut options = Vec::new();
-        if self.trust_agent {
-            options.push("--trust-agent".to_owned());
-        }
-        options
     }
 
     /// Warns that nothing was verified, unless `--trust-agent` was given.

@@ -8,9 +8,10 @@ use groundswell_api::calls::request::{Challenge, Obey};
 use groundswell_api::calls::{CallError, Request};
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
+use groundswell_explain::Wording;
 use groundswell_explain::health::components::{Standing, installations};
-use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::member;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -24,7 +25,6 @@ use groundswell_release::observer::Observer;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers_for;
-use groundswell_terminal::prompt;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -33,11 +33,33 @@ use crate::members::{Machine, find, members_of};
 /// An order for a log. It is answered with batches of lines, and at the end with `None`.
 pub type LogOrder = Obey<Option<Vec<LogLine>>>;
 
+/// What an agent has said of the fleet, and the names of its machines.
+pub struct FleetView {
+    pub agent: AgentStatus,
+    pub wording: Wording,
+}
+
+impl FleetView {
+    pub fn new(agent: AgentStatus, context: &Context) -> Self {
+        Self { wording: context.wording(&agent.node), agent }
+    }
+
+    pub fn member(&self, text: &str) -> Result<Machine, Problem> {
+        member_named(text, &self.agent.node, &self.wording.names)
+    }
+
+    pub fn machine(&self, node: NodeId) -> Machine {
+        Machine::of(node, &self.wording.names)
+    }
+}
+
 /// Finds the member that `text` means: a name, an id or the prefix of one.
 pub fn find_member(text: &str, status: &Status, context: &Context) -> Result<Machine, Problem> {
-    let names = Admitted::read(&context.directory)?.with_names_in(status);
-    let members = members_of(status).into_iter().map(|node| Machine::of(node, &names));
-    Ok(find(text, members, "member")?)
+    member_named(text, status, &Admitted::read(&context.directory)?.with_names_in(status))
+}
+
+fn member_named(text: &str, status: &Status, names: &Admitted) -> Result<Machine, Problem> {
+    find(text, members_of(status).into_iter().map(|node| Machine::of(node, names)), "member")
 }
 
 /// Returns whether `--machine` is `all`.
@@ -51,12 +73,12 @@ pub fn find_machines(
     audience: &Select,
     component: &ComponentName,
     agent: &AgentStatus,
-    context: &Context,
+    names: &Admitted,
 ) -> Result<Vec<Machine>, Problem> {
     let mut machines = if means_all(texts) {
-        machines_with(component, agent, context)?
+        machines_with(component, agent, names)?
     } else {
-        named_machines(texts, &agent.node, context)?
+        named_machines(texts, &agent.node, names)?
     };
     machines.retain(|machine| {
         member(&agent.node, &machine.node).is_some_and(|member| audience.selects(&member.enrolment))
@@ -78,7 +100,7 @@ pub fn find_machines(
 fn machines_with(
     component: &ComponentName,
     agent: &AgentStatus,
-    context: &Context,
+    names: &Admitted,
 ) -> Result<Vec<Machine>, Problem> {
     let mut installed = installations(agent, &[]);
     installed.retain(|installation| installation.component == component);
@@ -86,12 +108,11 @@ fn machines_with(
         return Err(no_such_component(component.as_str(), agent));
     }
 
-    let names = context.wording(&agent.node).names;
     let mut machines = Vec::new();
     for installation in installed {
         let may_have_it = installation.version.is_some() || installation.standing == Standing::NotKnown;
         if may_have_it && !installation.member.enrolment.is_device() {
-            machines.push(Machine::of(installation.node(), &names));
+            machines.push(Machine::of(installation.node(), names));
         }
     }
     machines.sort_by(|left, right| left.name.cmp(&right.name));
@@ -99,10 +120,10 @@ fn machines_with(
 }
 
 /// Returns each machine once, in the order in which it was named.
-pub fn named_machines(texts: &[String], status: &Status, context: &Context) -> Result<Vec<Machine>, Problem> {
+pub fn named_machines(texts: &[String], status: &Status, names: &Admitted) -> Result<Vec<Machine>, Problem> {
     let mut machines = Vec::new();
     for text in texts.iter().filter(|text| !text.trim().is_empty()) {
-        let machine = find_member(text, status, context)?;
+        let machine = member_named(text, status, names)?;
         if !machines.contains(&machine) {
             machines.push(machine);
         }
@@ -125,24 +146,6 @@ pub fn no_such_component(name: &str, agent: &AgentStatus) -> Problem {
         "`swell status` lists the components".to_owned()
     };
     Problem::not_found(format!("cannot find {name}"), "no machine is known to have it", todo)
-}
-
-/// Says what will happen.
-pub fn announce(effects: &Effects, context: &Context) {
-    if !context.screen.json {
-        prompt::print_note(&effects.lines.join("\n"));
-    }
-}
-
-/// Says what will happen. On a terminal, downtime must be confirmed unless `--yes` was given.
-pub fn confirm_downtime(effects: &Effects, yes: bool, context: &Context) -> Result<(), Problem> {
-    if effects.has_downtime && !yes && prompt::is_interactive() {
-        prompt::print_note(&effects.lines.join("\n"));
-        prompt::confirm("Go on?", "nothing was done")?;
-    } else {
-        announce(effects, context);
-    }
-    Ok(())
 }
 
 /// Returns the key that signs a request for another machine's output: the one that was named, else an operator's.

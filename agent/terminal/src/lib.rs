@@ -9,13 +9,11 @@
 //! | [`screen`] | a command's result; colour, tables, and making untrusted text safe; start here |
 //! | [`failure`] | exit codes, and errors as text and JSON |
 //! | [`prompt`] | notes, questions, confirmations and passphrases |
-//! | [`diagnostics`] | notes and errors in a form that a parent `swell` can tell apart |
 //! | [`progress`] | bars and spinners; a screen as the observer of a library |
 //!
 //! # What is deliberately absent
 //! Nothing here knows a particular command, reads the fleet directory or contacts an agent.
 
-pub mod diagnostics;
 pub mod failure;
 pub mod progress;
 pub mod prompt;

@@ -6,8 +6,6 @@ use console::Term;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::sanitise;
 
-use crate::diagnostics::{self, LineKind};
-
 /// How often the user may try to type the same passphrase twice.
 const TRIES_MAX: u32 = 3;
 
@@ -23,7 +21,7 @@ pub fn print_note(text: &str) {
 
 /// Prints a line after the label `note:`.
 pub fn print_labelled_note(text: &str) {
-    diagnostics::print(LineKind::Note, &sanitise(text));
+    print_note(&format!("note: {text}"));
 }
 
 fn show(question: &str) -> io::Result<()> {

@@ -10,7 +10,6 @@ use ratatui::text::Span;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::diagnostics::{self, LineKind};
 use crate::failure::{self, exit_code};
 
 /// How a command prints: as text or JSON, with or without colour.
@@ -68,11 +67,8 @@ impl Screen {
 
     /// Prints to standard error, as text or one line of JSON, and returns the error's exit code.
     pub fn print_error(self, error: &Problem) -> ExitCode {
-        if self.json {
-            let _ = writeln!(io::stderr(), "{}", failure::to_json(error));
-        } else {
-            diagnostics::print(LineKind::Error, &sanitise(&failure::to_text(error)));
-        }
+        let text = if self.json { failure::to_json(error) } else { sanitise(&failure::to_text(error)) };
+        let _ = writeln!(io::stderr(), "{text}");
         ExitCode::from(exit_code(error.kind))
     }
 

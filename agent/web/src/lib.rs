@@ -8,8 +8,8 @@
 //! | [`releases`] | fetches the signed releases behind a status |
 //! | [`page`] | each page as a pure function of that, through [`groundswell_explain::model`]; also the pages that are saved as files |
 //! | [`access`] | tokens, client certificates and TLS; slows wrong tries down |
-//! | [`signing`] | shows what a command would sign, and signs exactly that |
-//! | [`operations`] | likewise for restarts, rollbacks and the like; reads logs |
+//! | [`operations`] | what it asks of `swell web`: an operation's plan, its progress, and logs |
+//! | `tickets` | ties what is done to what was shown, and does it once |
 //! | [`server`] | connections, routes, and the stream of changes |
 //!
 //! The page reads the control API like any other client, so it cannot delay a rollout.
@@ -22,7 +22,6 @@ pub mod operations;
 pub mod page;
 pub mod releases;
 pub mod server;
-pub mod signing;
 mod tickets;
 
 /// Returns 128 random bits as hexadecimal digits.

@@ -1,18 +1,18 @@
-//! Restarts, rollbacks and the like from the page, and reading logs. The page only asks: `swell web` runs its own commands.
-//!
-//! As in [`crate::signing`], a ticket ties what is done to what was shown.
+//! What the page and the console can have done with an operator's keys. They only ask: a [`Runner`] plans and applies
+//! the operations of the command line.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use groundswell_api::Client;
 use groundswell_api::logs::LogLine;
-use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::Operation;
+use groundswell_explain::outline::Outline;
 use groundswell_release::problem::Problem;
+use tokio::sync::watch;
 
 use crate::tickets::Tickets;
 
@@ -21,19 +21,47 @@ const LINES_FRESH_FOR: Duration = Duration::from_secs(10);
 /// What an operation would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
-    /// The operation, with what was left open filled in, such as the version of a rollback.
     pub operation: Operation,
-    pub effects: Effects,
-    /// What would be signed, as the command line shows it. May be empty.
-    pub details: String,
+    pub title: String,
+    /// This is what a confirmation agrees to.
+    pub outline: Outline,
+    /// Sentences that help to decide, and may change without a new confirmation.
+    pub evidence: Vec<String>,
+    /// The review of a release that would be signed. May be empty.
+    pub review: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcome {
-    /// Whether the command has succeeded, or `None` if it still goes on.
-    pub has_succeeded: Option<bool>,
-    /// What the command has printed.
-    pub text: String,
+impl Preview {
+    pub fn new(operation: Operation, outline: Outline) -> Self {
+        Self { title: operation.label(), operation, outline, evidence: Vec::new(), review: String::new() }
+    }
+}
+
+/// Why an operation has no plan.
+#[derive(Clone, Debug)]
+pub struct Refusal {
+    pub problem: Problem,
+    /// What may be meant instead, such as the rollbacks to each earlier version.
+    pub alternatives: Vec<Operation>,
+}
+
+/// How far an operation has come.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// The last of what it has said.
+    pub lines: Vec<String>,
+    /// What it waits for now, or empty.
+    pub activity: String,
+    pub end: Option<End>,
+}
+
+#[derive(Clone, Debug)]
+pub enum End {
+    /// The command would exit with 0.
+    Done,
+    Failed(Problem),
+    /// The plan is no longer the one that was confirmed, so nothing was signed. This is the new one.
+    Outdated(Box<Preview>),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -54,9 +82,13 @@ pub enum LogNews {
 
 /// Runs operations with the operator's keys.
 pub trait Runner: Send + Sync {
-    fn preview(&self, client: Client, operation: Operation) -> BoxFuture<'static, Result<Preview, Problem>>;
-    /// Starts the operation, which goes on if the future is dropped.
-    fn perform(&self, client: Client, operation: &Operation, reason: &str) -> BoxFuture<'static, Outcome>;
+    fn preview(
+        &self,
+        client: Client,
+        operation: Operation,
+    ) -> BoxFuture<'static, Result<Preview, Box<Refusal>>>;
+    /// Plans anew, and applies the plan if it has the confirmed outline. That goes on if nobody watches.
+    fn perform(&self, client: Client, confirmed: &Preview, reason: &str) -> watch::Receiver<Progress>;
     /// Reads the last lines of those sources that allow it and answer soon.
     fn last_lines(&self, client: Client, sources: Vec<Source>) -> BoxFuture<'static, LastLines>;
     /// Reads logs until the stream is dropped.
@@ -71,13 +103,13 @@ struct CachedLines {
 
 pub struct Operations {
     pub(crate) runner: Arc<dyn Runner>,
-    tickets: Mutex<Tickets<Operation>>,
+    tickets: Mutex<Tickets>,
     last_lines: tokio::sync::Mutex<Vec<CachedLines>>,
 }
 
 impl Operations {
     pub fn new(runner: Arc<dyn Runner>) -> Self {
-        Self { runner, tickets: Mutex::new(Tickets::new()), last_lines: tokio::sync::Mutex::default() }
+        Self { runner, tickets: Mutex::default(), last_lines: tokio::sync::Mutex::default() }
     }
 
     /// Returns the sources' last lines. Pages that show the same ones share a reading.
@@ -95,16 +127,7 @@ impl Operations {
         lines
     }
 
-    pub(crate) fn issue_ticket(&self, operation: Operation) -> String {
-        let ticket = crate::random_token();
-        let mut tickets = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        tickets.insert(ticket.clone(), operation);
-        ticket
-    }
-
-    /// Returns the ticket's operation. A ticket works once.
-    pub(crate) fn redeem(&self, ticket: &str) -> Option<Operation> {
-        let mut tickets = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        tickets.redeem(ticket)
+    pub(crate) fn tickets(&self) -> MutexGuard<'_, Tickets> {
+        self.tickets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

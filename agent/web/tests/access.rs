@@ -2,47 +2,62 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures::future::{BoxFuture, ready};
+use futures::stream::BoxStream;
 use futures_rustls::TlsConnector;
-use groundswell_api::command::Operator;
+use groundswell_api::Client;
 use groundswell_config::web::WebConfig;
 use groundswell_daemon::control::testing::{TestServer, large_fleet};
-use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::trust::policy::FleetId;
-use groundswell_release::bundle::FleetBundle;
-use groundswell_release::keys::AnySigner;
-use groundswell_release::problem::Problem;
-use groundswell_release::testing::{Keys, released, small_fleet};
+use groundswell_explain::health::last_lines::{LastLines, Source};
+use groundswell_explain::health::operation::Operation;
+use groundswell_explain::outline::Outline;
+use groundswell_release::testing::{released, small_fleet};
 use groundswell_web::access::Access;
 use groundswell_web::feed::Feed;
+use groundswell_web::operations::{End, LogNews, LogQuery, Operations, Preview, Progress, Refusal, Runner};
 use groundswell_web::server::{self, Site};
-use groundswell_web::signing::Signing;
 use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 const READER: &str = "reader-0123456789abcdef";
 const OPERATOR: &str = "operator-0123456789abcdef";
 
-struct OwnKeys;
+/// Counts the operations, and lets none of them end.
+#[derive(Default)]
+struct Counter(Mutex<Vec<watch::Sender<Progress>>>);
 
-impl Operator for OwnKeys {
-    fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
-        Ok(vec![Box::new(Keys::new(1).operator)])
+impl Runner for Counter {
+    fn preview(&self, _: Client, operation: Operation) -> BoxFuture<'static, Result<Preview, Box<Refusal>>> {
+        Box::pin(ready(Ok(Preview::new(operation, Outline::default()))))
     }
 
-    fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<FleetBundle>, Problem> {
-        Ok(Some(small_fleet().1))
+    fn perform(&self, _: Client, _: &Preview, reason: &str) -> watch::Receiver<Progress> {
+        let (sender, receiver) =
+            watch::channel(Progress { activity: reason.to_owned(), ..Progress::default() });
+        self.0.lock().unwrap().push(sender);
+        receiver
+    }
+
+    fn last_lines(&self, _: Client, _: Vec<Source>) -> BoxFuture<'static, LastLines> {
+        Box::pin(ready(LastLines::new()))
+    }
+
+    fn logs(&self, _: Client, _: &Operation, _: &LogQuery) -> BoxStream<'static, LogNews> {
+        Box::pin(futures::stream::empty())
     }
 }
 
 struct Served {
     agent: TestServer,
+    runner: Arc<Counter>,
     address: SocketAddr,
     /// The query that names its live rollout.
     id: String,
@@ -71,17 +86,15 @@ async fn serve(config: impl FnOnce(&TestServer) -> WebConfig) -> Served {
     let feed = Feed::new(agent.client.clone(), None);
     let listener = server::bind(config.listen).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (signing, signs) = Signing::new(OwnKeys, Arc::clone(&feed));
-    tokio::task::spawn_local(signs);
+    let runner = Arc::new(Counter::default());
     let site = Site {
-        operations: None,
+        operations: Some(Operations::new(runner.clone())),
         access: Access::new(config, None).unwrap(),
         feed,
-        signing: Some(signing),
         names: Arc::new(Default::default),
     };
     tokio::spawn(server::serve(listener, site));
-    Served { agent, address, id }
+    Served { agent, runner, address, id }
 }
 
 async fn locally(test: impl Future<Output = ()>) {
@@ -150,7 +163,7 @@ async fn without_tokens_nobody_gets_in() {
 }
 
 #[tokio::test]
-async fn only_an_operator_signs_and_only_what_was_verified_and_shown() {
+async fn only_an_operator_confirms_and_a_form_starts_one_operation() {
     locally(async {
         let served = serve(with_tokens).await;
         let reader = served.cookie(READER).await;
@@ -163,28 +176,35 @@ async fn only_an_operator_signs_and_only_what_was_verified_and_shown() {
         assert_eq!(status(&served.ask(&format!("GET /\nAuthorization: Bearer {READER}"), "").await), "200");
         assert_eq!(status(&served.ask(&format!("{sign}\n{reader}"), "").await), "403");
         let asked = served.ask(&format!("{sign}\n{operator}"), "").await;
-        assert!(
-            asked.contains("Verified against your own") && asked.contains("Ann Lee, from the web page"),
-            "{asked}"
-        );
+        assert!(asked.contains("Ann Lee, from the web page"), "{asked}");
+        let restart = served.ask(&format!("GET /sign?order=restart&{}\n{operator}", served.id), "").await;
+        assert_eq!(status(&restart), "403");
+
         let form = format!("ticket={}", between(&asked, "name=\"ticket\" value=\"", '"'));
         for (head, form, words) in [
-            (reader, &*form, "may only read"),
+            (reader.clone(), &*form, "may only read"),
             (format!("{operator}\r\nSec-Fetch-Site: same-site"), &form, "another site"),
-            (operator.clone(), "ticket=0", "sent already"),
-            // The fake agent is in another fleet, which shows that the command was signed and sent.
-            (operator.clone(), &form, "belongs to another fleet"),
-            (operator.clone(), &form, "sent already"),
+            (operator.clone(), "ticket=0", "no longer valid"),
         ] {
-            let answer = served.ask(&format!("POST /sign\n{head}"), form).await;
+            let answer = served.ask(&format!("POST /operate\n{head}"), form).await;
             assert!(answer.contains(words), "{words}: {answer}");
         }
-        served.agent.fake.shown.lock().unwrap().as_mut().unwrap().0.rollouts[0].version = "9.9".to_owned();
-        let lied_to = served.ask(&format!("{sign}\n{operator}"), "").await;
+        assert!(served.runner.0.lock().unwrap().is_empty());
+
+        let send = format!("POST /operate\n{operator}");
+        let (first, second) = tokio::join!(served.ask(&send, &form), served.ask(&send, &form));
+        let [first, second] = [&first, &second].map(|answer| between(answer, "location: ", '\r'));
+        assert_eq!((first, served.runner.0.lock().unwrap().len()), (second, 1));
+        assert_eq!(status(&served.ask(&format!("GET /{first}\n{reader}"), "").await), "403");
+
+        let outcome = format!("GET /{first}\n{operator}");
+        let running = served.ask(&outcome, "").await;
         assert!(
-            lied_to.contains("but it was signed as web 1.1.0") && !lied_to.contains("ticket"),
-            "{lied_to}"
+            running.contains("refresh: 2") && running.contains("Ann Lee, from the web page…"),
+            "{running}"
         );
+        served.runner.0.lock().unwrap()[0].send_modify(|progress| progress.end = Some(End::Done));
+        assert!(served.ask(&outcome, "").await.contains(&format!("location: rollout?{}", served.id)));
     })
     .await;
 }

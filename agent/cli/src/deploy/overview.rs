@@ -3,7 +3,6 @@
 use std::fmt::Write;
 
 use groundswell_operations::catalog::{definition_of, title_of};
-use groundswell_operations::definition_lines;
 use groundswell_operations::deploy::plan::{Plan, PlannedRelease, Replicas};
 use groundswell_operations::deploy::{Changes, Part, SetVariables};
 use groundswell_protocol::trust::builds::Builds;
@@ -15,6 +14,7 @@ use groundswell_release::plan_file::estimate::Estimate;
 use groundswell_terminal::screen::{Screen, render_warnings};
 use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
 
+use crate::definition_lines;
 use crate::release::render_unwatched;
 
 /// Returns each release with its machines, and then the warnings. A dry run also repeats what has not changed.

@@ -7,7 +7,6 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::last_lines::{LastLines, Source, Writer};
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::{describe_error, environments};
-use groundswell_operations::component_notes::notes_under;
 use groundswell_operations::status::describe_written_files;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::SlotRecord;
@@ -17,6 +16,7 @@ use groundswell_units::formatting::literal;
 
 use super::conditions;
 use super::layout::{Verbosity, paragraph};
+use crate::component::notes::notes_under;
 
 pub(super) fn render(
     fleet: &FleetModel<'_>,

@@ -14,7 +14,7 @@ use super::{devices, membership, swarm};
 pub(super) fn render(agent: &AgentStatus, wording: &Wording, most: usize, screen: Screen) -> String {
     let mut text = alarms(agent, wording, screen);
     text += &swarm::warnings(&agent.swarm, screen);
-    text += &groundswell_operations::maintenance::problems(&agent.maintenance, wording.now, screen);
+    text += &crate::maintenance::problems(&agent.maintenance, wording.now, screen);
     text += &devices::lines(agent, wording, most, screen);
     text += &wording.names.add_names(&membership::lines(agent, screen));
     text += &transfers(agent, most, screen);

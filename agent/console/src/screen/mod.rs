@@ -63,6 +63,9 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
         Some(View::Overview) => overview::draw(frame, view, model, palette),
         Some(View::Rollouts) | None => draw_rollouts(frame, view, model, palette),
     }
+    if let Some(dialogue) = &model.overview.dialogue {
+        overview::dialogue_popup(dialogue, view, palette).draw(frame, view, palette);
+    }
     draw_keys(frame, key_row, model, palette);
     overlay::draw(frame, area, model, palette);
 }

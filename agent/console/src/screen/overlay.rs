@@ -1,8 +1,6 @@
-//! Pop-ups: help, the rollout explanation and confirmations.
+//! Pop-ups: help, and the explanation of a rollout.
 
-use groundswell_explain::approval_question;
 use groundswell_explain::model::waves::NodeProgress;
-use groundswell_protocol::facts::RolloutId;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Rect};
 use ratatui::text::{Line, Span};
@@ -53,11 +51,6 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
         Overlay::None => return,
         Overlay::Help => Popup { height: 22, ..Popup::new("Help", help(palette), 64) },
         Overlay::Explain { scroll } => explanation(model, scroll, area),
-        Overlay::ConfirmApproval { rollout, ring } => {
-            let question = model.status.as_ref().map(|status| approval_question(&status.node, rollout, ring));
-            approval_prompt(&question.unwrap_or_default(), area, palette)
-        }
-        Overlay::ConfirmAbort { rollout } => abort_prompt(model, rollout, palette),
     };
     popup.draw(frame, area, palette);
 }
@@ -81,44 +74,6 @@ fn explanation(model: &Model, scroll: u16, area: Rect) -> Popup {
     let whole = Popup::new("Explanation", lines, width);
     let height = whole.height.min(area.height.saturating_sub(4));
     Popup { height, scroll: scroll.min(whole.height - height), ..whole }
-}
-
-fn approval_prompt(question: &[String], area: Rect, palette: Palette) -> Popup {
-    let width = wide_popup_width(area);
-    let columns = usize::from(width).saturating_sub(FRAME_COLUMNS);
-    let mut lines: Vec<_> = question.iter().flat_map(|line| wrap(line, columns, 3)).map(Line::from).collect();
-
-    // The last line must stay in sight, however much evidence there is.
-    lines.truncate(usize::from(area.height).saturating_sub(8));
-    lines.push(Line::default());
-    lines.push(Line::from(vec![
-        Span::styled("y", palette.accent()),
-        Span::raw(" approves, any other key does nothing"),
-    ]));
-    Popup::new("Approve an environment", lines, width)
-}
-
-fn abort_prompt(model: &Model, rollout: RolloutId, palette: Palette) -> Popup {
-    let is_upgrade = model.rollouts().iter().any(|known| known.rollout == rollout && known.component.is_os());
-    let effect = if is_upgrade {
-        "No further node begins, none is downgraded, and"
-    } else {
-        "Every node on it rolls back to the prior version, and"
-    };
-    let lines = vec![
-        Line::from(vec![
-            Span::raw("Abort "),
-            Span::styled(model.releases.get(rollout), palette.heading()),
-            Span::styled(format!("  {}", rollout.0.short()), palette.dim()),
-            Span::raw("?"),
-        ]),
-        Line::default(),
-        Line::from(effect),
-        Line::from("this is permanent: a fix needs a new release."),
-        Line::default(),
-        Line::from(vec![Span::styled("y", palette.bad()), Span::raw(" aborts, any other key does nothing")]),
-    ];
-    Popup::new("Abort a rollout", lines, 60)
 }
 
 fn help(palette: Palette) -> Vec<Line<'static>> {

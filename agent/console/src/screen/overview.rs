@@ -77,10 +77,6 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     };
     let inside = panel(frame, detail_area, heading("Chosen", palette), palette);
     frame.render_widget(Paragraph::new(details), inside);
-
-    if let Some(dialogue) = &overview.dialogue {
-        dialogue_popup(dialogue, area, palette).draw(frame, area, palette);
-    }
 }
 
 /// Returns the height of the lowest panel, which shares `room` with the table.
@@ -229,7 +225,7 @@ fn labelled_lines(label: &str, text: &str, columns: usize, palette: Palette) -> 
     lines
 }
 
-fn dialogue_popup(dialogue: &Dialogue, area: Rect, palette: Palette) -> Popup {
+pub(super) fn dialogue_popup(dialogue: &Dialogue, area: Rect, palette: Palette) -> Popup {
     let popup_width =
         if matches!(dialogue, Dialogue::Text { .. }) { area.width } else { area.width.min(WIDTH_MAX) };
     let columns = usize::from(popup_width) - FRAME_COLUMNS;
@@ -237,13 +233,13 @@ fn dialogue_popup(dialogue: &Dialogue, area: Rect, palette: Palette) -> Popup {
     let title = match dialogue {
         Dialogue::Menu { .. } => "What to do".to_owned(),
         Dialogue::Number(_) => "Scale".to_owned(),
-        Dialogue::Waiting(operation) => operation.label(),
-        Dialogue::Confirm(preview) => preview.operation.label() + "?",
+        Dialogue::Waiting { operation, .. } => operation.label(),
+        Dialogue::Confirm(preview) => format!("{}?", preview.title),
         Dialogue::Text { title, .. } => title.clone(),
     };
     let keys = match dialogue {
         Dialogue::Menu { .. } | Dialogue::Number(_) => "Enter says what it would do; Esc closes this",
-        Dialogue::Waiting(_) => "Esc closes this, and it goes on",
+        Dialogue::Waiting { .. } => "Esc closes this, and it goes on",
         Dialogue::Confirm(_) => "y signs it, any other key does nothing",
         Dialogue::Text { .. } => "↑↓ scroll, any other key closes this",
     };
@@ -265,10 +261,16 @@ fn dialogue_lines(dialogue: &Dialogue, columns: usize, rows: usize, palette: Pal
             scroll_to(lines, *chosen, rows)
         }
         Dialogue::Number(operation) => wrapped(&format!("A number, or auto: {}_", operation.value), columns),
-        Dialogue::Waiting(_) => wrapped("Working on it…", columns),
+        Dialogue::Waiting { text, .. } => {
+            let lines = wrapped(&format!("{text}Working on it…"), columns);
+            let last = lines.len().saturating_sub(1);
+            scroll_to(lines, last, rows)
+        }
         Dialogue::Confirm(preview) => {
-            let text = format!("{}\n{}", preview.effects.lines.join("\n"), preview.operation.command_line());
-            wrapped(&text, columns)
+            let mut lines = preview.outline.lines();
+            lines.extend_from_slice(&preview.evidence);
+            lines.push(preview.operation.command_line());
+            wrapped(&lines.join("\n"), columns)
         }
         Dialogue::Text { text, scroll, .. } => {
             let lines = wrapped(text, columns);

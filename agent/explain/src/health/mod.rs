@@ -7,7 +7,7 @@
 //! | [`addresses`] | where clients reach it |
 //! | [`last_lines`] | which of a program's output goes with a trouble |
 //! | [`operation`] | the commands that mend something |
-//! | [`effects`] | what each of those will do |
+//! | [`effects`] | what clients notice of a switch |
 //! | [`resources`] | a machine's processor, memory, disks and clock |
 //! | [`silences`] | what nobody is told of for a time |
 

@@ -1,7 +1,10 @@
-//! A command that an operator may want while looking at the fleet. The console and the page run exactly its words.
+//! A command that an operator may want while looking at the fleet. The console and the page plan and apply it as
+//! the command does.
 
 use groundswell_units::formatting::shell_word;
 use serde::Deserialize;
+
+use crate::commands::Order;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -18,6 +21,30 @@ pub enum Verb {
     Clean,
     Silence,
     Unsilence,
+    Pause,
+    Resume,
+    Approve,
+    Promote,
+    Abort,
+}
+
+impl Verb {
+    /// Returns the word by which a page's address names it.
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// Returns the order, if it steers a rollout.
+    pub fn order(self) -> Option<Order> {
+        match self {
+            Self::Pause => Some(Order::Pause),
+            Self::Resume => Some(Order::Resume),
+            Self::Approve => Some(Order::Approve(None)),
+            Self::Promote => Some(Order::Promote(None)),
+            Self::Abort => Some(Order::Abort),
+            _ => None,
+        }
+    }
 }
 
 /// A command of `swell` with its arguments. A field that is empty is not given.
@@ -31,7 +58,7 @@ pub struct Operation {
     pub machines: String,
     #[serde(default)]
     pub environment: String,
-    /// A version, a number, a task or a time.
+    /// A version, a number, a task, a time or a rollout's id.
     #[serde(default)]
     pub value: String,
 }
@@ -67,11 +94,6 @@ impl Operation {
         Self { value: value.to_owned(), ..self }
     }
 
-    /// Whether it scales the replicas in the fleet, rather than the instances on a machine.
-    pub fn scales_replicas(&self) -> bool {
-        self.verb == Verb::Scale && self.machines.is_empty()
-    }
-
     /// Returns the text of its button, which also serves as a question.
     pub fn label(&self) -> String {
         let Self { component, value, .. } = self;
@@ -86,7 +108,8 @@ impl Operation {
         let subject = if component.is_empty() { machines.clone() } else { format!("{component}{place}") };
         match self.verb {
             Verb::Logs => format!("Read the logs of {subject}"),
-            Verb::Rollback => format!("Roll back {subject}"),
+            Verb::Rollback if value.is_empty() => format!("Roll back {subject}"),
+            Verb::Rollback => format!("Roll back {subject} to {value}"),
             Verb::Restart => format!("Restart {subject}"),
             Verb::Start => format!("Start or retry {subject}"),
             Verb::Scale if value.is_empty() => format!("Scale {subject}"),
@@ -98,11 +121,14 @@ impl Operation {
             Verb::Silence => format!("Silence {subject} for {value}"),
             Verb::Unsilence if subject.is_empty() => "Lift the silence".to_owned(),
             Verb::Unsilence => format!("Lift the silence of {subject}"),
+            Verb::Pause | Verb::Resume | Verb::Approve | Verb::Promote | Verb::Abort => {
+                format!("{:?}", self.verb)
+            }
         }
     }
 
     /// Returns the arguments of `swell`. No text of a field can become an option.
-    pub fn words(&self, more_options: &[String]) -> Vec<String> {
+    pub(super) fn words(&self) -> Vec<String> {
         let Self { component, machines, environment, value, .. } = self;
         let on = ("--machine", machines.as_str());
         let within = ("--ring", environment.as_str());
@@ -121,12 +147,16 @@ impl Operation {
             Verb::Clean => ("component clean", vec![], vec![on, ("--versions", "0")]),
             Verb::Silence => ("notifications silence", vec![component], vec![on, ("--for", value)]),
             Verb::Unsilence => ("notifications silence --lift", vec![component], vec![on]),
+            Verb::Pause => ("rollout pause", vec![value], vec![]),
+            Verb::Resume => ("rollout resume", vec![value], vec![]),
+            Verb::Approve => ("rollout approve", vec![value], vec![]),
+            Verb::Promote => ("rollout promote", vec![value], vec![]),
+            Verb::Abort => ("rollout abort", vec![value], vec![]),
         };
 
         let arguments: Vec<String> =
             arguments.into_iter().take_while(|word| !word.is_empty()).cloned().collect();
-        let mut options = option_words(&options);
-        options.extend_from_slice(more_options);
+        let options = option_words(&options);
 
         let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
         if arguments.iter().any(|word| word.starts_with('-')) {
@@ -142,7 +172,7 @@ impl Operation {
 
     /// Returns the command as it is typed into a shell.
     pub fn command_line(&self) -> String {
-        let words: Vec<String> = self.words(&[]).iter().map(|word| shell_word(word)).collect();
+        let words: Vec<String> = self.words().iter().map(|word| shell_word(word)).collect();
         format!("swell {}", words.join(" "))
     }
 }

@@ -18,7 +18,6 @@ use groundswell_release::sample;
 
 use super::attention::{Item, find};
 use super::components::{Row, coverage, installations, sparkline};
-use super::effects::of_restart;
 use super::last_lines::{Source, Writer};
 use super::operation::{Operation, Verb};
 use super::sample::{NOW_MS, add_component, add_trouble, bound_group, fail, fleet, large_fleet};
@@ -76,8 +75,6 @@ fn environments_are_counted_and_mended_apart() {
         [("staging", "0 of 1".to_owned(), Some(10_000_000)), ("live", "4 of 4".to_owned(), Some(40_000_000))]
     );
     assert_eq!(sparkline(&all[1].recent), "▁!█");
-    let effects = of_restart(&agent, &all[0].component, &[agent.health.reports[0].node], &wording(&agent));
-    assert!(effects.has_downtime && effects.lines[1].ends_with("ready on 3 other machines"), "{effects:?}");
 }
 
 #[test]
@@ -128,10 +125,7 @@ fn a_silence_covers_only_its_machine_and_ends_by_itself() {
 #[test]
 fn no_text_of_an_operation_becomes_an_option() {
     let task = Operation::new(Verb::Task).of("web").with("--signer=evil").on("--key");
-    assert_eq!(
-        task.words(&["--json".to_owned()]),
-        ["component", "task", "--machine=--key", "--json", "--", "web", "--signer=evil"]
-    );
+    assert_eq!(task.words(), ["component", "task", "--machine=--key", "--", "web", "--signer=evil"]);
 }
 
 #[test]

@@ -14,7 +14,6 @@ use super::rollouts::{ThenBy, blocked_by_pins, by_urgency};
 use super::waves::{NodeProgress, Wave, current_wave};
 use super::{FleetModel, ReleaseNames};
 use crate::describe::{RolloutState, needs_operator};
-use crate::health::effects::of_restart;
 use crate::health::operation::Verb;
 use crate::health::sample::{NOW_MS, fail, fleet};
 use crate::{Severity, Wording};
@@ -160,12 +159,4 @@ fn waves_split_the_ranks_at_their_targets() {
     assert_eq!(current_wave(&rollout), 2);
     assert_eq!(waves[1], Wave { number: 2, nodes: vec![NodeProgress::Open, NodeProgress::Staged], open: 1 });
     assert_eq!(waves[2].counts(), [(NodeProgress::Closed, 9)]);
-}
-
-#[test]
-fn effects_know_which_line_warns_of_downtime() {
-    let agent = fleet();
-    let web = &agent.health.reports[0].components[0].component;
-    let effects = of_restart(&agent, web, &[agent.node.node], &Wording::sample());
-    assert!(!effects.warns_of_downtime(0) && effects.warns_of_downtime(1));
 }

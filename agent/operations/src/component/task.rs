@@ -1,102 +1,114 @@
-//! `swell component task`: runs one of a definition's tasks on a machine, and shows its output.
+//! Runs one of a definition's tasks on a machine.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 
-use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::request::Obey;
 use groundswell_api::calls::{CallError, CallErrorKind, Caller};
 use groundswell_api::output::OUTPUT_ELSEWHERE;
-use groundswell_explain::health::effects::of_task;
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::{literal, truncated_list};
 
 use crate::context::Context;
 use crate::members::{Machine, may_answer};
-use crate::options::{AudienceArgs, ReasonArgs};
-use crate::orders;
+use crate::operation::{Operation, Plan};
+use crate::orders::{self, FleetView};
 
-/// Runs one of a component's [tasks] on one machine, and shows its output
-#[derive(Args, Debug)]
-#[command(after_help = "It needs the operator's key, and is recorded in that machine's history.
-Exits with 1 if the task fails. After Ctrl-C the task keeps running, and `swell logs` has its output.
-A task with a schedule is refused while another run of it is in progress.
+/// Takes each line of a task's output as it comes, without control characters.
+pub type OutputSink = Box<dyn Fn(&str)>;
 
-EXAMPLES:
-  swell component task web reindex
-  swell component task web reindex --ring staging
-  swell component task web reindex --machine web-7")]
-pub struct TaskArgs {
-    /// The component
-    #[arg(value_parser = ComponentName::new)]
+pub struct RunTask {
+    pub component: ComponentName,
+    pub task: String,
+    /// A member by name or id. Without it, any machine of the audience that runs the component will do.
+    pub machine: Option<String>,
+    pub audience: Select,
+    pub reason: String,
+    /// Without it, the outcome has the output.
+    pub sink: Option<OutputSink>,
+}
+
+pub struct TaskPlan {
     component: ComponentName,
-    /// The task's name in [tasks]
     task: String,
-    /// Where to run it, by name or id [default: any machine that runs the component]
-    #[arg(long, value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class"])]
-    machine: Option<String>,
-    #[command(flatten)]
-    audience: AudienceArgs,
-    #[command(flatten)]
-    reason: ReasonArgs,
+    pub machine: Machine,
 }
 
-pub fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let status = match args.machine {
-        Some(_) => daemon.status()?.node,
-        None => daemon.member_status(&*context.observer)?.node,
-    };
-    let machine = match &args.machine {
-        Some(text) => orders::find_member(text, &status, context)?,
-        None => args.choose_machine(&status, context)?,
-    };
-    let what = format!("cannot run the task {} on {machine}", args.task);
-    let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
-    let keys = context.keys(RoleName::Operator)?;
-    let command = orders::Command::of_operators(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
-    let request = command.sign(&daemon, &*context.observer)?;
-    let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
-    orders::announce(&effects, context);
+pub struct TaskOutcome {
+    /// Why the task has failed, if it has.
+    pub failure: Option<String>,
+    pub output: Vec<String>,
+}
 
-    let mut output = Vec::new();
-    let on_line = |line: String| {
-        if context.screen.json {
-            output.push(line);
-        } else {
-            // The task goes on if nobody reads.
-            let _ = writeln!(io::stdout(), "{}", literal(&console::strip_ansi_codes(&line)));
-        }
-    };
-    let failure = match daemon.run(async |client| run_task(client, machine.node, &request, on_line).await) {
-        Ok(()) => None,
-        Err(error) if is_task_failure(&error) => Some(error.to_string()),
-        Err(error) => return Err(command.failure(&error)),
-    };
-
-    if !context.screen.json
-        && let Some(why) = &failure
-    {
-        print_note(without_output_hint(why));
+impl TaskOutcome {
+    /// Leaves out the hint at where the output is, for who has just seen it. Agents send both as one string.
+    pub fn short_failure(&self) -> Option<&str> {
+        let failure = self.failure.as_deref()?;
+        Some(failure.split_once(OUTPUT_ELSEWHERE).map_or(failure, |(why, _)| why))
     }
-    let succeeded = failure.is_none();
-    let report =
-        serde_json::json!({ "machine": machine, "succeeded": succeeded, "why": failure, "output": output });
-    Ok(CommandOutput::new(String::new(), &report).with_success(succeeded))
 }
 
-/// Returns whether an error is reported as the task's result, and not as a failure to start it.
-fn is_task_failure(error: &CallError) -> bool {
-    error.kind() == CallErrorKind::Failed
+impl Plan for TaskPlan {
+    fn outline(&self) -> Outline {
+        let Self { component, task, machine } = self;
+        let step =
+            format!("{machine} will run the task {task} once, beside {component}, which is not stopped");
+        Outline { steps: vec![step], signs: vec!["1 order".to_owned()], ..Outline::default() }
+    }
+}
+
+impl Operation for RunTask {
+    type Facts = FleetView;
+    type Plan = TaskPlan;
+    type Outcome = TaskOutcome;
+
+    fn gather(&self, context: &Context) -> Result<FleetView, Problem> {
+        let daemon = context.daemon()?;
+        let agent = match self.machine {
+            Some(_) => daemon.status()?,
+            None => daemon.member_status(&*context.observer)?,
+        };
+        Ok(FleetView::new(agent, context))
+    }
+
+    fn plan(&self, fleet: &FleetView) -> Result<TaskPlan, Problem> {
+        let machine = match &self.machine {
+            Some(text) => fleet.member(text)?,
+            None => self.choose_machine(fleet)?,
+        };
+        Ok(TaskPlan { component: self.component.clone(), task: self.task.clone(), machine })
+    }
+
+    fn apply(&self, plan: &TaskPlan, _: &mut FleetView, context: &Context) -> Result<TaskOutcome, Problem> {
+        let TaskPlan { component, task, machine } = plan;
+        let daemon = context.daemon()?;
+        let what = format!("cannot run the task {task} on {machine}");
+        let order = Order::Task { component: component.clone(), name: task.clone() };
+        let keys = context.keys(RoleName::Operator)?;
+        let command = orders::Command::of_operators(&daemon, machine, order, &self.reason, &what, &keys)?;
+        let request = command.sign(&daemon, &*context.observer)?;
+
+        let mut output = Vec::new();
+        let on_line = |line: String| match &self.sink {
+            Some(sink) => sink(&literal(&console::strip_ansi_codes(&line))),
+            None => output.push(line),
+        };
+        let failure = match daemon.run(async |client| run_task(client, machine.node, &request, on_line).await)
+        {
+            Ok(()) => None,
+            // This is the task's result, and no failure to start it.
+            Err(error) if error.kind() == CallErrorKind::Failed => Some(error.to_string()),
+            Err(error) => return Err(command.failure(&error)),
+        };
+        Ok(TaskOutcome { failure, output })
+    }
 }
 
 /// Sends the request, and hands each line of the task's output to `on_line` until the task ends.
@@ -113,18 +125,13 @@ async fn run_task(
     Ok(())
 }
 
-/// Removes the hint at where the output is, since it has just been shown. Agents send the failure and that hint as
-/// one string.
-fn without_output_hint(failure: &str) -> &str {
-    failure.split_once(OUTPUT_ELSEWHERE).map_or(failure, |(why, _)| why)
-}
-
-impl TaskArgs {
+impl RunTask {
     /// Chooses a machine that answers, preferring one that runs the component. It never guesses among environments.
-    fn choose_machine(&self, status: &Status, context: &Context) -> Result<Machine, Problem> {
+    fn choose_machine(&self, fleet: &FleetView) -> Result<Machine, Problem> {
+        let status = &fleet.agent.node;
         let what = format!("cannot run the task {}", self.task);
-        let select = self.audience.select();
-        let releases = audiences::done(status, &self.component, &select);
+        let select = &self.audience;
+        let releases = audiences::done(status, &self.component, select);
         let mut members: Vec<_> =
             status.members.iter().filter(|member| select.selects(&member.enrolment)).collect();
         members.retain(|member| releases.iter().any(|release| release.select.selects(&member.enrolment)));
@@ -150,6 +157,6 @@ impl TaskArgs {
             let why = format!("no machine that answers has a release of {} that is done", self.component);
             return Err(Problem::not_found(what, why, "see `swell status`, or name a --machine"));
         };
-        Ok(Machine::of(member.enrolment.node, &context.wording(status).names))
+        Ok(fleet.machine(member.enrolment.node))
     }
 }

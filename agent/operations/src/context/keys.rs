@@ -5,8 +5,10 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use groundswell_api::Client;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::keys::{self, AnySigner, PassphrasePrompt, Passphrases, ProgramSigner};
+use groundswell_release::observer::SharedObserver;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_units::text;
 
@@ -69,34 +71,16 @@ impl Context {
         self.open(&files)
     }
 
-    /// Returns the options with which another command of this program finds the same directory, and the named keys for a role.
-    pub fn options_for(&self, role: RoleName) -> Vec<String> {
-        let mut options = Vec::new();
-        if let Some(path) = &self.args.dir {
-            options.push(format!("--dir={}", path.display()));
+    /// Returns a context for the console or the page, where neither it nor a signing program may ask anything.
+    pub fn unattended(&self, client: Client, observer: SharedObserver, passphrases: Vec<String>) -> Self {
+        Self {
+            observer,
+            client: client.into(),
+            passphrases: passphrases.into(),
+            passphrase_source: None,
+            is_unattended: true,
+            ..self.clone()
         }
-        for path in self.named_keys_for(role) {
-            options.push(format!("--key={}", path.display()));
-        }
-        for command in &self.args.signers {
-            options.push(format!("--signer={command}"));
-        }
-        options
-    }
-
-    /// Returns the files of `--key` to pass on for a role. A release refuses keys that have no part in it.
-    fn named_keys_for(&self, role: RoleName) -> Vec<PathBuf> {
-        let mut files = self.args.key_files.clone();
-        if role == RoleName::Release
-            && let Ok(bundle) = self.directory.read_bundle()
-        {
-            files.retain(|path| !is_only_for_operator(path, bundle.newest_policy()));
-        }
-        // Without any named key, the directory's would be taken.
-        if files.is_empty() && self.args.signers.is_empty() {
-            return self.args.key_files.clone();
-        }
-        files
     }
 
     /// Returns the files of `--key`.
@@ -134,7 +118,7 @@ impl Context {
 
     fn open(&self, files: &[PathBuf]) -> Result<Vec<AnySigner>, Problem> {
         let passphrases = self.passphrases()?;
-        let mut signers = self.signing_programs(true)?;
+        let mut signers = self.signing_programs(!self.is_unattended)?;
         for file in files {
             signers.push(keys::open(file, &passphrases)?);
         }
@@ -159,13 +143,6 @@ impl Context {
         let ask = self.passphrase_source.map(|source| Box::new(source) as PassphrasePrompt);
         Ok(Rc::new(Passphrases::new(self.given_passphrases()?, ask)))
     }
-}
-
-/// Returns whether the key in a file has the operator role, and not the release role.
-fn is_only_for_operator(path: &Path, policy: &Policy) -> bool {
-    let Ok(file) = keys::read_file(path) else { return false };
-    let key = file.public();
-    policy.lists(RoleName::Operator, &key) && !policy.lists(RoleName::Release, &key)
 }
 
 /// Reads the passphrase in a file, which may be a pipe.

@@ -63,6 +63,7 @@ pub struct Context {
     args: Choices,
     /// Without it, a locked key that no given passphrase opens is an error.
     passphrase_source: Option<PassphraseSource>,
+    is_unattended: bool,
     /// The connection is kept, so that a command logs in once however often it asks.
     client: SharedClient,
     /// The passphrases are kept, since a pipe can be read only once.
@@ -80,6 +81,7 @@ impl Context {
             screen: Screen::new(true),
             observer,
             passphrase_source,
+            is_unattended: false,
             directory: FleetDirectory::at(path),
             above,
             args,

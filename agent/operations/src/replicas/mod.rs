@@ -1,4 +1,4 @@
-//! The commands about replicas, and what they share: finding a group, and waiting for it to change.
+//! The operations on replicas, and what they share: finding a group, and waiting for it to change.
 //!
 //! A group is the replicas of one component for one audience. Throughout this module, `what` is the headline of the
 //! error if a step fails.
@@ -9,14 +9,12 @@ pub mod homes;
 pub mod location;
 pub mod members;
 pub mod rebalance;
-pub mod recommend;
 pub mod scale;
 pub mod standbys;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use groundswell_api::calls::request;
 use groundswell_api::causes::Obstacle;
 use groundswell_api::reports::Trouble;
@@ -35,29 +33,11 @@ use groundswell_units::formatting::literal;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::options::AudienceArgs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a problem may last before it ends a wait.
 const PROBLEM_TIMEOUT: Duration = Duration::from_secs(15);
 const WAIT_MAX: Duration = Duration::from_secs(30 * 60);
-
-/// The replicas of a component.
-#[derive(Args, Debug)]
-pub struct GroupArgs {
-    /// The component
-    #[arg(value_parser = ComponentName::new)]
-    pub component: ComponentName,
-    #[command(flatten)]
-    pub audience: AudienceArgs,
-}
-
-impl GroupArgs {
-    /// Finds the one group that the options mean.
-    pub fn find<'a>(&self, status: &'a Status, what: &str) -> Result<&'a GroupStatus, Problem> {
-        find_group(&self.component, &self.audience.select(), status, what)
-    }
-}
 
 /// Finds the one group of a component that `audience` means.
 pub fn find_group<'a>(

@@ -1,11 +1,12 @@
-//! `swell fleet rebalance`: moves replicas to machines that suit them clearly better, one after the other.
+//! Moves replicas to machines that suit them clearly better, one after the other.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_explain::Wording;
+use groundswell_explain::outline::Outline;
 use groundswell_explain::replicas::name;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
@@ -17,7 +18,6 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
@@ -25,6 +25,7 @@ use super::{groups_of, has_replica_on, informed_status, offers_of, wait_while};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::may_answer;
+use crate::operation::{Operation, Plan};
 use crate::orders;
 
 const WHAT: &str = "the fleet was not rebalanced";
@@ -34,55 +35,99 @@ const GAIN_MIN: i64 = 190;
 /// How many machines without replicas are asked in a large fleet, unless there are more holders than this.
 const OTHERS_ASKED: usize = 256;
 
-/// Moves replicas to machines that suit them better, for example after adding machines
-#[derive(Args, Debug)]
-#[command(after_help = "One replica moves at a time, and stops only once its replacement is ready.
-Exclusive replicas and those with state stay. Needs the operator's key.
-
-EXAMPLES:
-  swell fleet rebalance --dry-run
-  swell fleet rebalance web")]
-pub struct RebalanceArgs {
-    /// Only these components
-    #[arg(value_parser = ComponentName::new)]
-    components: Vec<ComponentName>,
-    /// Only show what would move
-    #[arg(long)]
-    dry_run: bool,
+pub struct Rebalance {
+    /// Without any, all components are meant.
+    pub components: Vec<ComponentName>,
 }
 
-#[derive(Serialize)]
-struct Move {
+pub struct RebalanceFacts {
+    status: Status,
+    census: Option<Arc<Census>>,
+    offers: BTreeMap<NodeId, Offer>,
+    pub wording: Wording,
+}
+
+pub struct RebalancePlan {
+    pub moves: Vec<Move>,
+    /// The groups that stay as they are, since not all their replicas are ready.
+    pub unsettled: Vec<String>,
+    outline: Outline,
+}
+
+#[derive(Clone, Serialize)]
+pub struct Move {
     component: ComponentName,
     group: GroupId,
     from: NodeId,
-    /// Where it went or, after a dry run, where it would probably go.
+    /// Where it went or, in a plan, where it will probably go.
     to: Option<NodeId>,
 }
 
-pub fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let status = informed_status(&daemon, &Select::default(), WHAT, context)?;
-    let bundle = daemon.bundle()?;
-    let groups = movable_groups(&args.components, &status)?;
-    let (settled, busy): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_settled());
-
-    let offers = offers_of(&daemon, &machines_to_ask(&status, &settled));
-    let mut moves = match bundle.census() {
-        Some(census) => plan(census, &settled, offers),
-        None => Vec::new(),
-    };
-
-    let wording = context.wording(&status);
-    for step in &mut moves {
-        if !args.dry_run {
-            step.to = carry_out(step, &daemon, context)?;
-        }
-        if !context.screen.json {
-            context.screen.show(&CommandOutput::new(describe_move(step, args, &wording), &()))?;
-        }
+impl Move {
+    pub fn describe(&self, wording: &Wording) -> String {
+        let to = self.to.map_or_else(|| "another machine".to_owned(), |to| wording.machine(&to));
+        format!("{} from {} to {to}", self.component, wording.machine(&self.from))
     }
-    Ok(CommandOutput::new(summary(&moves, &busy, args), &moves))
+}
+
+impl Plan for RebalancePlan {
+    fn outline(&self) -> Outline {
+        self.outline.clone()
+    }
+}
+
+impl Operation for Rebalance {
+    type Facts = RebalanceFacts;
+    type Plan = RebalancePlan;
+    type Outcome = Vec<Move>;
+
+    fn gather(&self, context: &Context) -> Result<RebalanceFacts, Problem> {
+        let daemon = context.daemon()?;
+        let status = informed_status(&daemon, &Select::default(), WHAT, context)?;
+        let census = daemon.bundle()?.census().cloned();
+        let mut groups = movable_groups(&self.components, &status)?;
+        groups.retain(|group| group.is_settled());
+        let offers = offers_of(&daemon, &machines_to_ask(&status, &groups));
+        Ok(RebalanceFacts { wording: context.wording(&status), status, census, offers })
+    }
+
+    fn plan(&self, facts: &RebalanceFacts) -> Result<RebalancePlan, Problem> {
+        let groups = movable_groups(&self.components, &facts.status)?;
+        let (settled, unsettled): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_settled());
+        let moves = match &facts.census {
+            Some(census) => plan_moves(census, &settled, facts.offers.clone()),
+            None => Vec::new(),
+        };
+
+        let mut outline = Outline::default();
+        for step in &moves {
+            outline.steps.push(format!("will move {}", step.describe(&facts.wording)));
+        }
+        if !moves.is_empty() {
+            outline.signs.push(count(moves.len() as u64, "order"));
+        }
+        Ok(RebalancePlan { moves, unsettled: unsettled.into_iter().map(name).collect(), outline })
+    }
+
+    fn apply(
+        &self,
+        plan: &RebalancePlan,
+        _: &mut RebalanceFacts,
+        context: &Context,
+    ) -> Result<Vec<Move>, Problem> {
+        let daemon = context.daemon()?;
+        let mut made = Vec::new();
+        for step in &plan.moves {
+            let to = carry_out(step, &daemon, context).map_err(|mut error| {
+                if !made.is_empty() {
+                    error.todo += &format!("; it came after {}", count(made.len() as u64, "successful move"));
+                }
+                error
+            })?;
+            made.push(Move { to, ..step.clone() });
+        }
+        Ok(made)
+    }
 }
 
 /// Returns the groups that may move, of these components or else of all. Fails for a component without replicas.
@@ -99,26 +144,6 @@ fn movable_groups<'a>(
         is_meant && is_movable
     });
     Ok(groups.collect())
-}
-
-fn describe_move(step: &Move, args: &RebalanceArgs, wording: &Wording) -> String {
-    let verb = if args.dry_run { "would move" } else { "moved" };
-    let to = step.to.map_or_else(|| "another machine".to_owned(), |to| wording.machine(&to));
-    format!("{verb} {} from {} to {to}\n", step.component, wording.machine(&step.from))
-}
-
-fn summary(moves: &[Move], busy: &[&GroupStatus], args: &RebalanceArgs) -> String {
-    let mut text = String::new();
-    for group in busy {
-        text += &format!("{} stays as it is, since not all its replicas are ready\n", name(group));
-    }
-    if moves.is_empty() {
-        text += "no replica has a clearly better machine\n";
-    } else {
-        let remark = if args.dry_run { ", none made in this dry run" } else { "" };
-        text += &format!("{}{remark}\n", count(moves.len() as u64, "move"));
-    }
-    text
 }
 
 fn machines_to_ask(status: &Status, groups: &[&GroupStatus]) -> Vec<NodeId> {
@@ -142,7 +167,7 @@ fn is_clearly_better(new: Merit, old: Merit) -> bool {
 }
 
 /// Plans the moves of all groups. No replica moves twice.
-fn plan(census: &Census, groups: &[&GroupStatus], mut offers: BTreeMap<NodeId, Offer>) -> Vec<Move> {
+fn plan_moves(census: &Census, groups: &[&GroupStatus], mut offers: BTreeMap<NodeId, Offer>) -> Vec<Move> {
     // These would keep replicas from machines that have just joined.
     for offer in offers.values_mut() {
         offer.uptime_s = 0;

@@ -1,83 +1,136 @@
-//! `swell component scale --replicas`: sets the number of replicas, within the release's bounds.
+//! Sets the number of a component's replicas, within the release's bounds.
 
 use std::collections::BTreeSet;
 
 use groundswell_explain::Wording;
-use groundswell_explain::health::effects::of_replicas;
+use groundswell_explain::outline::Outline;
 use groundswell_explain::replicas::{describe_machines, is_superseded, name};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Replicas;
 use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 
 use super::directive::DirectiveRequest;
-use super::{GroupArgs, wait_while};
+use super::{find_group, wait_while};
 use crate::agent_trust::AgentTrust;
 use crate::context::Context;
-use crate::orders::announce;
+use crate::operation::{Operation, Plan};
+use crate::orders::FleetView;
 
-/// The value of `--replicas`, where `None` stands for `auto`.
-#[derive(Clone, Copy, Debug)]
-pub struct Number(Option<u16>);
-
-pub fn parse_number(text: &str) -> Result<Number, &'static str> {
-    if text.trim().eq_ignore_ascii_case("auto") {
-        return Ok(Number(None));
-    }
-    let number = text.trim().parse().map_err(|_| "write a number of replicas, or `auto`")?;
-    Ok(Number(Some(number)))
-}
-
-/// The options of `swell component scale` that apply to replicas.
-pub struct Request<'a> {
-    pub group: &'a GroupArgs,
-    pub number: Number,
+pub struct Scale {
+    pub component: ComponentName,
+    pub audience: Select,
+    /// `None` leaves the number to the release and the load.
+    pub number: Option<u16>,
+    /// Whether to return before the replicas are ready.
     pub detach: bool,
-    pub reason: &'a str,
-    pub trust: &'a AgentTrust,
+    pub reason: String,
+    pub trust: AgentTrust,
 }
 
-pub fn run(request: &Request<'_>, context: &Context) -> Result<CommandOutput, Problem> {
-    let Number(number) = request.number;
-    let daemon = context.daemon()?;
-    let what = format!("{} was not scaled", request.group.component);
-    let before = daemon.status()?.node;
-    let group = request.group.find(&before, &what)?;
-    match number {
-        Some(0) => check_zero(group, &before, &what)?,
-        Some(number) => check_bounds(number, &group.rules, &what)?,
-        None => {}
+pub struct ScalePlan {
+    group: GroupStatus,
+    number: Option<u16>,
+}
+
+impl Plan for ScalePlan {
+    fn outline(&self) -> Outline {
+        let name = name(&self.group);
+        let mut outline = Outline { signs: vec!["a standing order".to_owned()], ..Outline::default() };
+        let Some(number) = self.number else {
+            outline.steps.push(format!("the number of replicas of {name} follows its release and its load"));
+            return outline;
+        };
+
+        let replicas = count(number, "replica");
+        let mut step =
+            format!("{name} gets {replicas} instead of {}, across restarts and releases", self.group.wanted);
+        if number > 0 {
+            step += "; those that stay are not interrupted";
+        } else {
+            outline.downtime.push(format!("downtime: {name} stops everywhere, until it is scaled up again"));
+        }
+        outline.steps.push(step);
+        outline
+    }
+}
+
+impl Operation for Scale {
+    type Facts = FleetView;
+    type Plan = ScalePlan;
+    /// The group afterwards.
+    type Outcome = GroupStatus;
+
+    fn gather(&self, context: &Context) -> Result<FleetView, Problem> {
+        Ok(FleetView::new(context.daemon()?.status()?, context))
     }
 
-    announce(&of_replicas(group, number), context);
-    // `auto` lifts the directive that has set a number.
-    let demand =
-        Demand::Scale { group: group.id, component: group.component.clone(), replicas: number.unwrap_or(0) };
-    let directive = DirectiveRequest { demand, is_lifted: number.is_none(), reason: request.reason };
-    directive.submit(&daemon, request.trust, &what, context)?;
+    fn plan(&self, fleet: &FleetView) -> Result<ScalePlan, Problem> {
+        let status = &fleet.agent.node;
+        let what = self.failure();
+        let group = find_group(&self.component, &self.audience, status, &what)?;
+        match self.number {
+            Some(0) => check_zero(group, status, &what)?,
+            Some(number) => check_bounds(number, &group.rules, &what)?,
+            None => {}
+        }
+        Ok(ScalePlan { group: group.clone(), number: self.number })
+    }
 
-    let after = if request.detach {
-        daemon.status()?.node
-    } else {
-        let is_pending =
-            |now: &GroupStatus| now.id == group.id && (now.scaled_to != number || !now.is_settled());
-        wait_while(
-            &daemon,
-            &group.audience,
-            "waiting for the replicas",
-            "not all replicas are ready",
-            context,
-            is_pending,
-        )?
-    };
-    let group = request.group.find(&after, &what)?;
-    Ok(CommandOutput::new(render(request, group, &context.wording(&after)), group))
+    fn apply(&self, plan: &ScalePlan, _: &mut FleetView, context: &Context) -> Result<GroupStatus, Problem> {
+        let ScalePlan { group, number } = plan;
+        let daemon = context.daemon()?;
+        let what = self.failure();
+        // `auto` lifts the directive that has set a number.
+        let demand = Demand::Scale {
+            group: group.id,
+            component: group.component.clone(),
+            replicas: number.unwrap_or(0),
+        };
+        let directive = DirectiveRequest { demand, is_lifted: number.is_none(), reason: &self.reason };
+        directive.submit(&daemon, &self.trust, &what, context)?;
+
+        let after = if self.detach {
+            daemon.status()?.node
+        } else {
+            let is_pending =
+                |now: &GroupStatus| now.id == group.id && (now.scaled_to != *number || !now.is_settled());
+            let label = "waiting for the replicas";
+            wait_while(&daemon, &group.audience, label, "not all replicas are ready", context, is_pending)?
+        };
+        find_group(&self.component, &self.audience, &after, &what).cloned()
+    }
+}
+
+impl Scale {
+    fn failure(&self) -> String {
+        format!("{} was not scaled", self.component)
+    }
+
+    /// Says what has become of the group.
+    pub fn describe(&self, group: &GroupStatus, wording: &Wording) -> Vec<String> {
+        let replicas = count(self.number.unwrap_or(group.wanted), "replica");
+        let mut lines = vec![if self.detach {
+            format!("{} is to have {replicas}", name(group))
+        } else if self.number == Some(0) {
+            format!("{} has no replicas, and takes releases without running them", name(group))
+        } else {
+            format!("{} has {replicas}, on {}", name(group), describe_machines(group, wording))
+        }];
+        if self.number.is_some() && group.rules.autoscaling.is_some() {
+            lines.push(format!(
+                "it follows its load again after `swell component scale {} --replicas auto`",
+                group.component
+            ));
+        }
+        lines
+    }
 }
 
 /// Fails if the component is scaled to 0 for these machines, so that none of them has a replica to start.
@@ -142,29 +195,11 @@ fn check_bounds(number: u16, rules: &Replicas, what: &str) -> Result<(), Problem
     Err(Problem::refused(what, format!("its release allows {range}, not {number}"), todo))
 }
 
-fn render(request: &Request<'_>, group: &GroupStatus, wording: &Wording) -> String {
-    let Number(number) = request.number;
-    let replicas = count(number.unwrap_or(group.wanted), "replica");
-    let mut text = if request.detach {
-        format!("{} is to have {replicas}\n", name(group))
-    } else if number == Some(0) {
-        format!("{} has no replicas, and takes releases without running them\n", name(group))
-    } else {
-        format!("{} has {replicas}, on {}\n", name(group), describe_machines(group, wording))
-    };
-    if number.is_some() && group.rules.autoscaling.is_some() {
-        text += &format!(
-            "it follows its load again after `swell component scale {} --replicas auto`\n",
-            group.component
-        );
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
-    use groundswell_explain::health::sample::bound_group;
+    use groundswell_explain::health::sample::{bound_group, fleet};
     use groundswell_release::sample;
+    use proptest::prelude::*;
 
     use super::*;
 
@@ -179,5 +214,32 @@ mod tests {
         assert_eq!(check(Some(0)).unwrap_err().todo, "run `swell component scale web --replicas auto`");
         assert!(check(Some(1)).is_ok());
         assert!(check(None).is_ok());
+    }
+
+    proptest! {
+        #[test]
+        fn replicas_are_promised_only_within_the_release_and_none_are_downtime(
+            min in 1..4_u16, more in 0..3_u16, number in 0..8_u16, has_state: bool,
+        ) {
+            let rules = Replicas { min, max: min + more, has_state, ..Replicas::default() };
+            let group = GroupStatus { fixed: has_state.then(Vec::new), rules, ..bound_group("web", &[]) };
+            let scale = Scale {
+                component: group.component.clone(),
+                audience: group.audience.clone(),
+                number: Some(number),
+                detach: false,
+                reason: String::new(),
+                trust: AgentTrust::default(),
+            };
+            let mut agent = fleet();
+            agent.node.placement.groups.push(group);
+
+            let planned = scale.plan(&FleetView { wording: Wording::of(&agent.node), agent });
+            let is_allowed = (min..=min + more).contains(&number) || (number == 0 && !has_state);
+            prop_assert_eq!(planned.is_ok(), is_allowed);
+            if let Ok(plan) = planned {
+                prop_assert_eq!(plan.outline().has_downtime(), number == 0);
+            }
+        }
     }
 }

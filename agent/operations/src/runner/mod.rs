@@ -1,194 +1,133 @@
-//! Runs the operations of the console and the page, each as a command of this very program.
+//! Plans and applies operations for the console and the page, each on a thread of its own.
 //!
-//! So each exists once, with its checks and its words, and none can block a screen or ask on its terminal.
+//! They are the operations of the command line, so checks and words cannot differ. None can block a screen, or ask on its
+//! terminal.
 
-pub mod operator;
-mod output;
-mod preview;
-mod process;
+mod logs;
+mod proposals;
+mod transcript;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
+use futures::stream::BoxStream;
 use groundswell_api::Client;
 use groundswell_explain::health::last_lines::{LastLines, Source};
-use groundswell_explain::health::operation::{Operation, Verb};
+use groundswell_explain::health::operation::Operation;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::observer::{SharedObserver, Unobserved};
 use groundswell_release::problem::Problem;
-use groundswell_units::formatting::literal;
-use groundswell_web::operations::{LogNews, LogQuery, Outcome, Preview, Runner};
-use tokio::sync::watch;
+use groundswell_web::operations::{End, LogNews, LogQuery, Preview, Progress, Refusal, Runner};
+use tokio::sync::{oneshot, watch};
 
-use self::output::{DiagnosticKind, MachineLogLine};
-use self::process::{Line, Process};
+use self::proposals::Request;
+use self::transcript::Transcript;
 use crate::agent_trust::AgentTrust;
 use crate::context::Context;
 use crate::last_lines::{LineReader, ready_keys};
+use crate::operator::at_least_one;
 
-/// How long a command's end is waited for, since a browser does not wait for ever.
-const OUTCOME_WITHIN: Duration = Duration::from_secs(50);
-/// How many of a command's last lines are shown.
-const LINES_KEPT: usize = 200;
+/// As much as a command has on the main thread.
+const STACK_BYTES: usize = 8 << 20;
 
-/// The [`Runner`] that starts a child `swell` for each operation.
-pub struct Commands {
+/// The [`Runner`] that has the operator's keys.
+pub struct Operator {
     context: Mutex<Context>,
-    own: AgentTrust,
-    passphrases: Arc<[String]>,
+    trust: AgentTrust,
+    /// They are collected up front, since neither the console nor the page can ask later.
+    passphrases: Vec<String>,
     /// These are opened once, since unlocking is slow and a page asks for last lines again and again.
     reader_keys: OnceLock<Vec<KeyPair>>,
 }
 
-impl Commands {
-    pub fn new(context: &Context, own: &AgentTrust, passphrases: &[String]) -> Self {
-        Self {
-            context: Mutex::new(context.clone()),
-            own: own.clone(),
-            passphrases: passphrases.into(),
-            reader_keys: OnceLock::new(),
-        }
+impl Operator {
+    pub fn new(context: &Context, trust: AgentTrust, passphrases: Vec<String>) -> Self {
+        Self { context: Mutex::new(context.clone()), trust, passphrases, reader_keys: OnceLock::new() }
     }
 
-    fn context(&self) -> Context {
-        self.context.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Opens the operator's keys. Each operation does that anew, so that they do not stay in memory.
+    pub fn keys(&self, client: Client) -> Result<Vec<AnySigner>, Problem> {
+        let context = self.context(client, Arc::new(Unobserved));
+        at_least_one(context.keys(RoleName::Operator)?, &context)
     }
 
-    fn process(&self, client: Client, operation: &Operation, extra_options: &[&str]) -> Process {
-        let role = if operation.verb == Verb::Rollback { RoleName::Release } else { RoleName::Operator };
-        let mut options = self.context().options_for(role);
-        if takes_bundle_options(operation) {
-            options.extend(self.own.options());
-        }
-        options.extend(extra_options.iter().map(|word| (*word).to_owned()));
-        Process { client, operation: operation.clone(), options, passphrases: Arc::clone(&self.passphrases) }
+    fn context(&self, client: Client, observer: SharedObserver) -> Context {
+        let context = self.context.lock().unwrap_or_else(PoisonError::into_inner);
+        context.unattended(client, observer, self.passphrases.clone())
+    }
+
+    fn request(&self, operation: Operation, reason: &str) -> Request {
+        Request { operation, reason: reason.to_owned(), trust: self.trust.clone() }
     }
 }
 
-impl Runner for Commands {
-    fn preview(&self, client: Client, operation: Operation) -> BoxFuture<'static, Result<Preview, Problem>> {
-        if operation.verb == Verb::Rollback {
-            return preview::of_rollback(self.process(client, &operation, &["--dry-run", "--json"])).boxed();
-        }
-        let context = self.context();
-        async move {
-            let agent = client
-                .fleet_status()
-                .await
-                .map_err(|error| Problem::refused(error.what, error.why, error.todo))?;
-            preview::from_status(operation, &agent, &context)
-                .map_err(|error| Problem::refused(error.what, error.why, error.todo))
-        }
-        .boxed()
+impl Runner for Operator {
+    fn preview(
+        &self,
+        client: Client,
+        operation: Operation,
+    ) -> BoxFuture<'static, Result<Preview, Box<Refusal>>> {
+        let context = self.context(client, Arc::new(Unobserved));
+        let request = self.request(operation, "");
+        let (sender, answer) = oneshot::channel();
+        spawn(move || {
+            let preview = request.propose(&context).map(|(preview, _)| preview);
+            let refuse =
+                |problem| Box::new(Refusal { problem, alternatives: request.alternatives(&context) });
+            // Whoever has asked may have gone.
+            let _ = sender.send(preview.map_err(refuse));
+        });
+        let crashed = |_| Err(Box::new(Refusal { problem: crash(), alternatives: Vec::new() }));
+        answer.map(move |answer| answer.unwrap_or_else(crashed)).boxed()
     }
 
-    fn perform(&self, client: Client, operation: &Operation, reason: &str) -> BoxFuture<'static, Outcome> {
-        let reason = format!("--reason={reason}");
-        let mut options = Vec::new();
-        if operation.verb == Verb::Rollback {
-            options.push("--yes");
-        } else if operation.verb == Verb::Drain || operation.scales_replicas() {
-            options.push("--detach");
-        }
-        options.push(&reason);
-
-        // A task of its own reads the output, so that the command goes on when nobody waits for it.
-        let lines = self.process(client, operation, &options).start();
-        let (sender, mut receiver) = watch::channel(Transcript::default());
-        tokio::spawn(record(lines, operation.verb, sender));
-
-        async move {
-            let ended = receiver.wait_for(|transcript| transcript.has_succeeded.is_some());
-            // After the timeout, the outcome says that it still goes on.
-            let _ = tokio::time::timeout(OUTCOME_WITHIN, ended).await;
-            let transcript = receiver.borrow();
-            Outcome { has_succeeded: transcript.has_succeeded, text: transcript.lines.join("\n") }
-        }
-        .boxed()
+    fn perform(&self, client: Client, confirmed: &Preview, reason: &str) -> watch::Receiver<Progress> {
+        let (transcript, progress) = Transcript::new();
+        let context = self.context(client, Arc::new(transcript.clone()));
+        // A rollback has its reason among the signed bytes, so the proposal of the preview cannot be kept.
+        let request = self.request(confirmed.operation.clone(), reason);
+        let confirmed = confirmed.outline.clone();
+        spawn(move || {
+            let perform = || -> Result<End, Problem> {
+                let (preview, proposal) = request.propose(&context)?;
+                if preview.outline != confirmed {
+                    return Ok(End::Outdated(Box::new(preview)));
+                }
+                proposal.carry_out(&context)?;
+                Ok(End::Done)
+            };
+            let result = catch_unwind(AssertUnwindSafe(perform)).unwrap_or_else(|_| Err(crash()));
+            transcript.end(result.unwrap_or_else(End::Failed));
+        });
+        progress
     }
 
     fn last_lines(&self, client: Client, sources: Vec<Source>) -> BoxFuture<'static, LastLines> {
-        let keys = self.reader_keys.get_or_init(|| ready_keys(&self.context(), self.passphrases.to_vec()));
-        LineReader { client, keys: keys.clone(), local: None }.read(sources).boxed()
+        let open =
+            || ready_keys(&self.context(client.clone(), Arc::new(Unobserved)), self.passphrases.clone());
+        let keys = self.reader_keys.get_or_init(open).clone();
+        LineReader { client, keys, local: None }.read(sources).boxed()
     }
 
     fn logs(&self, client: Client, operation: &Operation, query: &LogQuery) -> BoxStream<'static, LogNews> {
-        let mut process = self.process(client, operation, &[]);
-        process.options.extend(log_options(query));
-        process.start().flat_map(|line| stream::iter(log_news(line))).boxed()
+        logs::stream(operation, query, self.context(client, Arc::new(Unobserved)))
     }
 }
 
-/// Whether the operation's command has the options of [`AgentTrust`].
-fn takes_bundle_options(operation: &Operation) -> bool {
-    operation.scales_replicas()
-        || matches!(
-            operation.verb,
-            Verb::Rollback | Verb::Drain | Verb::Undrain | Verb::Silence | Verb::Unsilence
-        )
+/// Runs `work` on a thread that does not keep the program from ending.
+fn spawn(work: impl FnOnce() + Send + 'static) {
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    thread.spawn(work).expect("the system has no room for a thread");
 }
 
-/// The last lines that a command has printed, and its result once it has ended.
-#[derive(Default)]
-struct Transcript {
-    lines: Vec<String>,
-    has_succeeded: Option<bool>,
-}
-
-impl Transcript {
-    fn push(&mut self, line: String) {
-        if self.lines.len() == LINES_KEPT {
-            self.lines.remove(0);
-        }
-        self.lines.push(line);
-    }
-}
-
-async fn record(mut lines: BoxStream<'static, Line>, verb: Verb, sender: watch::Sender<Transcript>) {
-    while let Some(line) = lines.next().await {
-        sender.send_modify(|transcript| match line {
-            Line::Stdout(text) => transcript.push(text),
-            Line::Stderr(diagnostic) => {
-                // A rollback begins by repeating all that its preview has shown.
-                let repeats_preview = verb == Verb::Rollback
-                    && transcript.lines.is_empty()
-                    && !matches!(diagnostic.kind, DiagnosticKind::ErrorStart);
-                if !repeats_preview {
-                    transcript.push(diagnostic.text);
-                }
-            }
-            Line::End { success } => transcript.has_succeeded = Some(success),
-        });
-    }
-}
-
-fn log_options(query: &LogQuery) -> Vec<String> {
-    let mut options = Vec::new();
-    if !query.since.is_empty() {
-        options.push(format!("--since={}", query.since));
-    }
-    if !query.grep.is_empty() {
-        options.push(format!("--grep={}", query.grep));
-    }
-    options.push(format!("--lines={}", query.lines));
-    options.push("--json".to_owned());
-    if query.follow {
-        options.push("--follow".to_owned());
-    }
-    options
-}
-
-fn log_news(printed: Line) -> Option<LogNews> {
-    match printed {
-        Line::Stdout(json) => {
-            let MachineLogLine { machine, mut line } = serde_json::from_str(&json).ok()?;
-            line.text = literal(&console::strip_ansi_codes(&line.text));
-            Some(LogNews::Line(machine, line))
-        }
-        Line::Stderr(diagnostic) => diagnostic.message().map(LogNews::Note),
-        Line::End { .. } => None,
-    }
+fn crash() -> Problem {
+    Problem::local(
+        "the operation has crashed",
+        "this is a bug",
+        "the history shows what was done; please report it",
+    )
 }

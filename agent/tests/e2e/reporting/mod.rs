@@ -1,6 +1,7 @@
 //! What agents show and tell to the outside: the web page in a browser, the history, messages, traces and metrics.
 
 mod browser;
+mod forms;
 mod history;
 mod journald;
 mod monitoring;

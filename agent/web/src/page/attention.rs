@@ -15,13 +15,13 @@ use super::{Address, Mode, View, trends};
 const ITEMS_SHOWN: usize = 20;
 const MACHINES_LINKED: usize = 8;
 
-fn href(operation: &Operation) -> String {
+pub(super) fn href(operation: &Operation) -> String {
     let Operation { verb, component, machines, environment, value } = operation;
     if *verb == Verb::Logs {
         let machine = if machines == "all" { String::new() } else { machines.clone() };
         return Address { machine, ..Address::within(component, environment) }.href("logs");
     }
-    let verb = format!("{verb:?}").to_lowercase();
+    let verb = verb.name();
     let fields = [
         ("verb", &verb),
         ("component", component),

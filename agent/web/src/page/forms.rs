@@ -1,16 +1,14 @@
-//! The pages that do not change by themselves: signing in, confirming a command, and errors.
+//! The pages that are not about the fleet: signing in, the steps of an operation, and errors.
 
 use groundswell_explain::Severity;
-use groundswell_explain::describe::describe_instruction;
-use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::operation::{Operation, Verb};
-use groundswell_release::problem::Problem;
+use groundswell_release::problem::{Problem, ProblemKind};
 use maud::{Html, html};
 
 use super::Address;
+use super::attention::href;
 use super::parts::{capitalise, document, notice, sentence};
-use crate::operations::{Outcome, Preview};
-use crate::signing::{Order, Proposal};
+use crate::operations::{End, Preview, Progress, Refusal};
 
 /// How long a reason may be. With the longest name before it, it fits a command's 256 bytes in most scripts.
 const NOTE_MAX: usize = 160;
@@ -51,131 +49,145 @@ pub(crate) fn login(why: Option<&str>, then: &str, takes_tokens: bool) -> String
     small_page("Sign in", &content)
 }
 
-/// Shows a rollout's command before it is signed. `signature` is how its note begins.
-pub(crate) fn confirmation(proposal: &Proposal, signature: &str) -> String {
-    let label = proposal.order.label();
-    let content = html! {
-        @for effect in &proposal.effects {
-            p { (sentence(&capitalise(effect))) @if !effect.ends_with(['.', '?']) { "." } }
-        }
-        h2 { "What you sign" }
-        dl.signed {
-            @for instruction in &proposal.instructions { dt { "Command" } dd { (describe_instruction(*instruction)) } }
-            @for target in &proposal.targets {
-                dt { "Release" }
-                dd {
-                    (target.rollout.component.as_str()) " " (target.rollout.version) br;
-                    code { (target.rollout.rollout.to_string()) }
-                    @match &target.vouched {
-                        Some(vouched) => (notice(Severity::Good, &format!("Verified against your own fleet bundle: {vouched}."))),
-                        None => (notice(Severity::Warn, "Not verified: this comes from the agent alone. Name your \
-                            bundle with `swell web --dir DIR`.")),
-                    }
-                }
-            }
-            dt { "Fleet" } dd { (proposal.targets[0].bundle.newest_policy().name) ", under policy " (proposal.policy) }
-            dt { "With the keys" } dd { @for key in &proposal.keys { code { (key.short()) } " " } }
-        }
-        form method="post" action="sign" {
-            label for="note" { "Your reason, if you like. The history records it after “" (signature) "”." }
-            input #note name="note" type="text" maxlength=(NOTE_MAX) autocomplete="off";
-            input type="hidden" name="ticket" value=(proposal.ticket);
-            button #sign.danger[proposal.order == Order::Abort] { "Sign and " (label.to_lowercase()) }
-            a href={ "rollout?id=" (proposal.rollout.to_string()) } { "Cancel" }
-        }
-    };
-    small_page(&format!("{label} {}?", proposal.name), &content)
-}
-
 /// Links to the page of what an operation is about.
-fn subject_href(operation: &Operation) -> String {
+pub(crate) fn subject_href(operation: &Operation) -> String {
+    if operation.verb.order().is_some() {
+        return format!("rollout?id={}", operation.value);
+    }
     match (operation.component.as_str(), operation.machines.as_str()) {
         ("", "" | "all") => "./".to_owned(),
         ("", machine) => Address::named(machine).href("machine"),
-        (component, _) => Address::named(component).href("component"),
+        (component, _) => Address::within(component, &operation.environment).href("component"),
     }
 }
 
-fn value_form(operation: &Operation, label: &str, button: &str) -> Html {
+/// Asks for the value of an operation that takes one.
+fn value_form(operation: &Operation) -> Html {
     let Operation { verb, component, machines, environment, value } = operation;
+    let label = match verb {
+        Verb::Scale if machines.is_empty() => "The number of replicas, or “auto”",
+        Verb::Scale => "The number of instances, or “auto”",
+        Verb::Rollback => "Or roll back to this version",
+        Verb::Silence => "Or for this long, such as 30m or 2d",
+        _ => return html! {},
+    };
     html! {
         form action="operate" {
-            input type="hidden" name="verb" value=(format!("{verb:?}").to_lowercase());
+            input type="hidden" name="verb" value=(verb.name());
             @for (name, value) in [("component", component), ("machines", machines), ("environment", environment)] {
                 input type="hidden" name=(name) value=(value);
             }
             label for="value" { (label) }
             input #value name="value" value=(value) required autocomplete="off" autocapitalize="none";
-            button #next { (button) }
+            button #next { "Show what would happen" }
         }
     }
 }
 
 /// Asks for the number of a scale.
 pub(crate) fn number(operation: &Operation) -> String {
-    let what = if operation.machines.is_empty() { "replicas" } else { "instances" };
-    let form = value_form(operation, &format!("The number of {what}, or “auto”"), "Show what would happen");
-    small_page(&operation.label(), &html! { (form) p { a href=(subject_href(operation)) { "Cancel" } } })
+    small_page(
+        &operation.label(),
+        &html! { (value_form(operation)) p { a href=(subject_href(operation)) { "Cancel" } } },
+    )
 }
 
-/// Shows an operation before it is performed. `signature` is how its note begins.
-pub(crate) fn preview(asked: &Operation, preview: &Preview, ticket: &str, signature: &str) -> String {
-    let Preview { operation, effects, details } = preview;
+/// Says why an operation has no plan, and offers the ways on.
+pub(crate) fn refusal(operation: &Operation, refusal: &Refusal) -> String {
+    let Refusal { problem, alternatives } = refusal;
     let content = html! {
-        (effect_lines(effects))
-        @if !details.is_empty() { details { summary { "What you sign" } pre tabindex="0" { (details) } } }
+        (notice(Severity::Bad, &format!("{}: {}", capitalise(&problem.what), problem.why)))
+        p { (sentence(&capitalise(&problem.todo))) "." }
+        @if !alternatives.is_empty() {
+            ul #alternatives { @for other in alternatives { li { a href=(href(other)) { (other.label()) } } } }
+        }
+        (value_form(operation))
+        p { a #back href=(subject_href(operation)) { "Back" } }
+    };
+    small_page(&operation.label(), &content)
+}
+
+/// A plan that waits for a visitor's consent.
+pub(crate) struct Confirmation<'a> {
+    pub(crate) preview: &'a Preview,
+    pub(crate) ticket: &'a str,
+    /// How the reason in the history begins.
+    pub(crate) signature: &'a str,
+    /// The reason that was given for an earlier plan, which the fleet has outdated.
+    pub(crate) earlier_note: Option<&'a str>,
+}
+
+pub(crate) fn confirmation(confirmation: &Confirmation<'_>) -> String {
+    let Confirmation { preview, ticket, signature, earlier_note } = *confirmation;
+    let Preview { operation, title, outline, evidence, review } = preview;
+    let is_dangerous = outline.has_downtime() || !outline.risks.is_empty() || operation.verb == Verb::Abort;
+    let content = html! {
+        @if earlier_note.is_some() {
+            div #changed role="alert" {
+                (notice(Severity::Warn, "The fleet has changed meanwhile, so this needs a new confirmation. The plan is now:"))
+            }
+        }
+        // Many sentences begin with a name, which keeps its spelling.
+        @for line in outline.steps.iter().chain(evidence) { p { (sentence(&with_stop(line))) } }
+        @for line in &outline.downtime { (notice(Severity::Warn, &with_stop(&capitalise_label(line)))) }
+        @for line in &outline.risks { (notice(Severity::Bad, &format!("Risk: {}", with_stop(line)))) }
+        @for line in &outline.warnings { (notice(Severity::Warn, &format!("Warning: {}", with_stop(line)))) }
+        @if !outline.signs.is_empty() {
+            h2 { "What you sign" }
+            ul.signed { @for signed in &outline.signs { li { (capitalise(signed)) } } }
+        }
+        @if !review.is_empty() { details { summary { "The release in full" } pre tabindex="0" { (review) } } }
         p.soft { "The same as " code { (operation.command_line()) } }
         form method="post" action="operate" {
             label for="note" { "Your reason, if you like. The history records it after “" (signature) "”." }
-            input #note name="note" type="text" maxlength=(NOTE_MAX) autocomplete="off";
+            input #note name="note" type="text" value=(earlier_note.unwrap_or_default()) maxlength=(NOTE_MAX) autocomplete="off";
             input type="hidden" name="ticket" value=(ticket);
-            button #sign.danger[effects.has_downtime] { "Sign and do it" }
+            button #sign.danger[is_dangerous] {
+                @if operation.verb.order().is_some() { "Sign and " (operation.verb.name()) } @else { "Sign and do it" }
+            }
             a href=(subject_href(operation)) { "Cancel" }
         }
-        @match asked.verb {
-            Verb::Rollback => (value_form(asked, "Or roll back to this version", "Show what would happen")),
-            Verb::Silence => (value_form(asked, "Or for this long, such as 30m or 2d", "Show what would happen")),
-            _ => {}
-        }
+        (value_form(operation))
     };
-    small_page(&format!("{}?", asked.label()), &content)
+    small_page(&format!("{title}?"), &content)
 }
 
-fn effect_lines(effects: &Effects) -> Html {
-    html! {
-        @for (index, line) in effects.lines.iter().enumerate() {
-            @if effects.warns_of_downtime(index) {
-                (notice(Severity::Warn, &format!("{}.", capitalise(line))))
-            } @else if index == 0 {
-                // The first begins with a name.
-                p { (sentence(line)) "." }
-            } @else {
-                p { (sentence(&capitalise(line))) "." }
-            }
-        }
-    }
+fn with_stop(line: &str) -> String {
+    if line.ends_with(['.', '?']) { line.to_owned() } else { format!("{line}.") }
 }
 
-pub(crate) fn outcome(operation: &Operation, outcome: &Outcome) -> String {
-    let subject = if operation.component.is_empty() { &operation.machines } else { &operation.component };
-    let (severity, verdict) = match outcome.has_succeeded {
-        Some(true) if operation.verb == Verb::Rollback => {
+fn capitalise_label(line: &str) -> String {
+    if line.starts_with("downtime") { capitalise(line) } else { line.to_owned() }
+}
+
+/// Shows how far an operation has come, or how it has ended.
+pub(crate) fn outcome(preview: &Preview, progress: &Progress) -> String {
+    let operation = &preview.operation;
+    let (severity, verdict) = match &progress.end {
+        Some(End::Done) if operation.verb == Verb::Rollback => {
             (Severity::Good, "The rollback has begun. The overview follows it.")
         }
-        Some(true) => (Severity::Good, "Done."),
-        Some(false) => (Severity::Bad, "It has failed."),
-        None => (
-            Severity::Plain,
-            "It is still running, for as long as `swell web` runs. The history will show how it ends.",
-        ),
+        Some(End::Done) => (Severity::Good, "Done."),
+        Some(End::Failed(problem)) if problem.kind == ProblemKind::Waiting => {
+            (Severity::Warn, "It is not finished.")
+        }
+        Some(End::Failed(_) | End::Outdated(_)) => (Severity::Bad, "It has failed."),
+        None => {
+            (Severity::Plain, "It is still running, for as long as `swell web` runs. This page follows it.")
+        }
     };
     let content = html! {
         div role="status" { (notice(severity, verdict)) }
-        pre tabindex="0" { (outcome.text) }
+        @if !progress.lines.is_empty() { pre tabindex="0" { (progress.lines.join("\n")) } }
+        @if progress.end.is_none() && !progress.activity.is_empty() { p #activity { (capitalise(&progress.activity)) "…" } }
+        @if let Some(End::Failed(problem)) = &progress.end {
+            p { (sentence(&with_stop(&format!("{}: {}", problem.what, problem.why)))) }
+            p { (sentence(&with_stop(&capitalise(&problem.todo)))) }
+        }
         p.actions {
             a.button #back href="./" { "To the overview" }
-            a href=(subject_href(operation)) { "To the page of " (subject) }
+            a href=(subject_href(operation)) { "Back to where you were" }
         }
     };
-    small_page(&operation.label(), &content)
+    small_page(&preview.title, &content)
 }

@@ -1,11 +1,13 @@
 //! One rollout: why it is where it is, its waves and rings, charts, numbers and votes.
 
-use groundswell_api::rollouts::{RolloutRecord, describe_ring, next_unapproved};
+use groundswell_api::rollouts::{RolloutRecord, describe_ring};
+use groundswell_explain::commands::decide;
 use groundswell_explain::describe::{
     describe_health_numbers, describe_signers, describe_stop_reason, describe_vote, release_name,
 };
 use groundswell_explain::health::environment_of;
 use groundswell_explain::health::last_lines::{LastLines, Source};
+use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::waves::{NodeProgress, Wave};
 use groundswell_explain::{Severity, explain_with, past, rings, rules};
@@ -22,7 +24,6 @@ use super::parts::{
     ROWS, badge, cell, ending_badge, figures, pager, sentence, shown, state_badges, titled_table,
 };
 use super::{Address, Details, Mode, Sections, View, charts, history};
-use crate::signing::Order;
 
 /// Returns the page's title and sections, or `None` if the agent knows nothing of the rollout.
 pub(super) fn sections(
@@ -122,18 +123,17 @@ fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     if rollout.ending.is_some() {
         return html! {};
     }
-    let mut orders = vec![if rollout.paused { Order::Resume } else { Order::Pause }];
-    if next_unapproved(rollout).is_some() {
-        orders.push(Order::Approve);
-    }
-    orders.extend([Order::Promote, Order::Abort]);
+    let flow = if rollout.paused { Verb::Resume } else { Verb::Pause };
+    let mut verbs = vec![flow, Verb::Approve, Verb::Promote, Verb::Abort];
+    let status = &view.snapshot.agent.node;
+    verbs.retain(|verb| verb.order().is_some_and(|order| decide(status, rollout, &order).is_ok()));
     html! {
         @if view.mode >= Mode::Operator {
             nav.actions aria-label="Commands" {
-                @for order in orders {
-                    @let name = order.label().to_lowercase();
-                    a.button.danger[order == Order::Abort] id=(name) href={ "sign?order=" (name) "&id=" (rollout.rollout.to_string()) } {
-                        (order.label()) "…"
+                @for verb in verbs {
+                    @let name = verb.name();
+                    a.button.danger[verb == Verb::Abort] id=(name) href={ "sign?order=" (name) "&id=" (rollout.rollout.to_string()) } {
+                        (Operation::new(verb).label()) "…"
                     }
                 }
             }

@@ -10,7 +10,7 @@ use groundswell_explain::health::operation::{Operation, Verb};
 use tokio::sync::Semaphore;
 
 use super::Site;
-use super::operations::permitted_operations;
+use super::operations::permitted;
 use crate::access::Visitor;
 use crate::operations::{LogNews, LogQuery};
 use crate::page::{Address, Name};
@@ -22,7 +22,7 @@ const NOTES_SHOWN: usize = 70;
 /// How long a page waits for its lines. A machine may search for 20 s.
 const LOGS_WITHIN: Duration = Duration::from_secs(45);
 
-/// Limits the readings at once, since each is a process.
+/// Limits the readings at once, since each has a thread.
 static LOG_READERS: Semaphore = Semaphore::const_new(8);
 
 /// The last lines of a reading that goes on for as long as this lives.
@@ -38,7 +38,7 @@ impl LogTail {
         if address.page != Name::Logs {
             return None;
         }
-        let operations = permitted_operations(site, visitor).ok()?;
+        let operations = permitted(site, visitor, Verb::Logs).ok()?;
 
         let machines = if address.machine.trim().is_empty() { "all" } else { address.machine.trim() };
         let operation = Operation::new(Verb::Logs).of(&address.component()?).on(machines);

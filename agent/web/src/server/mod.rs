@@ -30,7 +30,6 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Access;
 use crate::feed::Feed;
 use crate::operations::Operations;
-use crate::signing::Signing;
 
 pub const CONNECTIONS_MAX: usize = 256;
 /// How many connections one address may have, except loopback, where a proxy may speak for many.
@@ -49,9 +48,7 @@ const NOT_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\
 pub struct Site {
     pub access: Access,
     pub feed: Arc<Feed>,
-    /// Signs commands for rollouts. It is `None` on an agent, which has no key.
-    pub signing: Option<Signing>,
-    /// Runs restarts and the like. It is `None` on an agent, too.
+    /// Steers rollouts, and runs restarts and the like. It is `None` on an agent, which has no key.
     pub operations: Option<Operations>,
     /// Reads the machines' names from the fleet directory. The agent knows others.
     pub names: Arc<dyn Fn() -> Admitted + Send + Sync>,

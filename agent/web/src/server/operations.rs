@@ -1,47 +1,112 @@
-//! The routes for the two steps of an operation: showing what it would do, and performing it.
+//! The routes for the three steps of an operation: showing its plan, confirming it, and following it to its end.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::{Query, RawQuery, State};
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse, Response};
+use axum::http::header::REFRESH;
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use groundswell_explain::health::operation::{Operation, Verb};
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::names::to_note;
 use groundswell_release::problem::Problem;
+use serde::Deserialize;
 
 use super::Site;
 use super::entrance::{field, refusal};
 use crate::access::{Role, Visitor};
-use crate::operations::Operations;
-use crate::page::forms;
+use crate::operations::{End, Operations, Preview};
+use crate::page::forms::{self, Confirmation};
+
+/// How long the answer to a form waits for the end, before it shows the progress instead.
+const END_WITHIN: Duration = Duration::from_secs(5);
+const REFRESH_EVERY_S: &str = "2";
 
 /// Returns the words that begin a command's note. They name the visitor, since all sign with the same keys.
-pub(super) fn signature(visitor: &Visitor) -> String {
+fn signature(visitor: &Visitor) -> String {
     match &visitor.name[..visitor.name.floor_char_boundary(48)] {
         "" => "from the web page".to_owned(),
         name => format!("{name}, from the web page"),
     }
 }
 
-pub(super) fn note_of(visitor: &Visitor, form: &[u8]) -> String {
-    match field(form, "note").unwrap_or_default().trim() {
+fn reason(visitor: &Visitor, note: &str) -> String {
+    match note.trim() {
         "" => signature(visitor),
-        note => format!("{}: {note}", signature(visitor)),
+        note => to_note(&format!("{}: {note}", signature(visitor))),
     }
 }
 
-pub(super) fn permitted_operations<'a>(site: &'a Site, visitor: &Visitor) -> Result<&'a Operations, Problem> {
-    let refuse = |why, todo| Problem::refused("nothing was done", why, todo);
+/// Returns the operations, if the visitor may use this verb.
+pub(super) fn permitted<'a>(
+    site: &'a Site,
+    visitor: &Visitor,
+    verb: Verb,
+) -> Result<&'a Operations, Problem> {
+    let operations = of_operator(site, visitor)?;
+    if verb.order().is_none() && visitor.role < Role::Admin {
+        let todo = "sign in with one from `--admin-token-file`, or run `swell web` yourself";
+        return Err(Problem::refused("nothing was done", "your token does not allow this", todo));
+    }
+    Ok(operations)
+}
+
+fn of_operator<'a>(site: &'a Site, visitor: &Visitor) -> Result<&'a Operations, Problem> {
+    let refuse = |why, todo| Err(Problem::refused("nothing was done", why, todo));
     match &site.operations {
-        None => Err(refuse("this page has no key", "run `swell web` where an operator's key is")),
-        Some(_) if visitor.role < Role::Admin => Err(refuse(
-            "your token does not allow this",
-            "sign in with one from `--admin-token-file`, or run `swell web` yourself",
-        )),
+        None => refuse("this page has no key", "run `swell web` where an operator's key is"),
+        Some(_) if visitor.role < Role::Operator => {
+            refuse("you may only read", "sign in with an operator's token")
+        }
         Some(operations) => Ok(operations),
+    }
+}
+
+/// Returns the operations, if the visitor may do what the ticket is for.
+fn permitted_by_ticket<'a>(
+    site: &'a Site,
+    visitor: &Visitor,
+    ticket: &str,
+) -> Result<&'a Operations, Problem> {
+    let operations = of_operator(site, visitor)?;
+    let verb = operations.tickets().preview(ticket).map(|preview| preview.operation.verb);
+    verb.map_or(Ok(operations), |verb| permitted(site, visitor, verb))
+}
+
+/// A ticket that is not known may have been used before `swell web` started, so this does not deny that.
+fn unknown_ticket() -> Response {
+    let why = "it is older than ten minutes, or `swell web` was restarted";
+    let todo = "if you have sent it before, the history shows what came of it; else begin again";
+    refusal(StatusCode::CONFLICT, &Problem::refused("this form is no longer valid", why, todo))
+}
+
+fn bad_address(error: &QueryRejection) -> Response {
+    refusal(
+        StatusCode::BAD_REQUEST,
+        &Problem::usage("no such page", error.body_text(), "begin at the overview"),
+    )
+}
+
+#[derive(Deserialize)]
+pub(super) struct OrderQuery {
+    order: Verb,
+    id: RolloutId,
+}
+
+pub(super) async fn preview_order(
+    State(site): State<Arc<Site>>,
+    Extension(visitor): Extension<Visitor>,
+    wanted: Result<Query<OrderQuery>, QueryRejection>,
+) -> Response {
+    match wanted {
+        Ok(Query(wanted)) => {
+            show_plan(&site, &visitor, Operation::new(wanted.order).with(&wanted.id.to_string())).await
+        }
+        Err(error) => bad_address(&error),
     }
 }
 
@@ -50,50 +115,84 @@ pub(super) async fn preview(
     Extension(visitor): Extension<Visitor>,
     wanted: Result<Query<Operation>, QueryRejection>,
 ) -> Response {
-    let operations = match permitted_operations(&site, &visitor) {
+    match wanted {
+        Ok(Query(operation)) => show_plan(&site, &visitor, operation).await,
+        Err(error) => bad_address(&error),
+    }
+}
+
+async fn show_plan(site: &Site, visitor: &Visitor, operation: Operation) -> Response {
+    let operations = match permitted(site, visitor, operation.verb) {
         Ok(operations) => operations,
         Err(problem) => return refusal(StatusCode::FORBIDDEN, &problem),
     };
-    let operation = match wanted {
-        Ok(Query(operation)) => operation,
-        Err(error) => {
-            let problem = Problem::usage("no such page", error.body_text(), "begin at the overview");
-            return refusal(StatusCode::BAD_REQUEST, &problem);
-        }
-    };
-
     if operation.verb == Verb::Scale && operation.value.trim().is_empty() {
         return Html(forms::number(&operation)).into_response();
     }
     match operations.runner.preview(site.feed.client(), operation.clone()).await {
-        Ok(preview) => {
-            let ticket = operations.issue_ticket(preview.operation.clone());
-            Html(forms::preview(&operation, &preview, &ticket, &signature(&visitor))).into_response()
-        }
-        Err(problem) => refusal(StatusCode::CONFLICT, &problem),
+        Ok(preview) => ask(operations, visitor, &preview, None),
+        Err(refused) => (StatusCode::CONFLICT, Html(forms::refusal(&operation, &refused))).into_response(),
     }
 }
 
+fn ask(
+    operations: &Operations,
+    visitor: &Visitor,
+    preview: &Preview,
+    earlier_note: Option<&str>,
+) -> Response {
+    let ticket = operations.tickets().issue(preview.clone());
+    let confirmation =
+        Confirmation { preview, ticket: &ticket, signature: &signature(visitor), earlier_note };
+    Html(forms::confirmation(&confirmation)).into_response()
+}
+
+/// Starts the operation, and leads to its outcome. A form that is sent again leads to the same one.
 pub(super) async fn perform(
     State(site): State<Arc<Site>>,
     Extension(visitor): Extension<Visitor>,
     form: Bytes,
 ) -> Response {
-    let operations = match permitted_operations(&site, &visitor) {
+    let ticket = field(&form, "ticket").unwrap_or_default();
+    let operations = match permitted_by_ticket(&site, &visitor, &ticket) {
         Ok(operations) => operations,
         Err(problem) => return refusal(StatusCode::FORBIDDEN, &problem),
     };
-    let Some(operation) = operations.redeem(&field(&form, "ticket").unwrap_or_default()) else {
-        let why = "this form was sent already, or is older than ten minutes";
-        return refusal(
-            StatusCode::CONFLICT,
-            &Problem::refused("nothing was done", why, "look at the fleet again"),
-        );
+    let typed = field(&form, "note").unwrap_or_default();
+    let run = operations.tickets().redeem(&ticket, &typed, |preview| {
+        let note = reason(&visitor, &typed);
+        tracing::info!(note, "Running `{}`.", preview.operation.command_line());
+        operations.runner.perform(site.feed.client(), preview, &note)
+    });
+    let Some(mut run) = run else { return unknown_ticket() };
+
+    let _ = tokio::time::timeout(END_WITHIN, run.progress.wait_for(|progress| progress.end.is_some())).await;
+    Redirect::to(&format!("outcome?ticket={ticket}")).into_response()
+}
+
+pub(super) async fn outcome(
+    State(site): State<Arc<Site>>,
+    Extension(visitor): Extension<Visitor>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let ticket = field(query.unwrap_or_default().as_bytes(), "ticket").unwrap_or_default();
+    let operations = match permitted_by_ticket(&site, &visitor, &ticket) {
+        Ok(operations) => operations,
+        Err(problem) => return refusal(StatusCode::FORBIDDEN, &problem),
     };
-    let note = to_note(&note_of(&visitor, &form));
-    tracing::info!(note, "Running `{}`.", operation.command_line());
-    let outcome = operations.runner.perform(site.feed.client(), &operation, &note).await;
+    let Some(run) = operations.tickets().run(&ticket).cloned() else { return unknown_ticket() };
+    let progress = run.progress.borrow().clone();
+    let page = || Html(forms::outcome(&run.preview, &progress));
+    let Some(end) = &progress.end else { return ([(REFRESH, REFRESH_EVERY_S)], page()).into_response() };
+
     site.feed.expire().await;
-    let status = if outcome.has_succeeded == Some(false) { StatusCode::CONFLICT } else { StatusCode::OK };
-    (status, Html(forms::outcome(&operation, &outcome))).into_response()
+    let operation = &run.preview.operation;
+    match end {
+        End::Done if operation.verb.order().is_some() => {
+            Redirect::to(&forms::subject_href(operation)).into_response()
+        }
+        End::Done => page().into_response(),
+        End::Failed(_) => (StatusCode::CONFLICT, page()).into_response(),
+        End::Outdated(preview) => ask(operations, &visitor, preview, Some(&run.note)),
+    }
 }

@@ -1,14 +1,13 @@
-//! The pages, the stream of their changes, and the two steps of a command.
+//! The pages, and the stream of their changes.
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, Sse};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router, middleware};
 use futures::{StreamExt, stream};
@@ -16,21 +15,17 @@ use groundswell_api::settings::SettingsView;
 use groundswell_explain::Wording;
 use groundswell_explain::health::components::has_process;
 use groundswell_explain::model::releases::is_accessory;
-use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
-use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use super::entrance::{self, field, known_visitor, refusal};
+use super::entrance::{self, known_visitor, refusal};
 use super::log_tail::LogTail;
-use super::operations::{self, note_of, signature};
-use super::{Peer, Site, last_lines};
+use super::{Peer, Site, last_lines, operations};
 use crate::access::{Role, Visitor};
 use crate::feed::{Latest, REFRESH_EVERY, Snapshot};
 use crate::operations::LogNews;
-use crate::page::{self, Address, Details, Mode, Name, Page, View, forms};
-use crate::signing::{Order, Signing};
+use crate::page::{self, Address, Details, Mode, Name, Page, View};
 
 const FORM_BYTES_MAX: usize = 16 << 10;
 
@@ -51,7 +46,8 @@ pub(super) fn router(site: Arc<Site>) -> Router {
         .route("/operate", get(operations::preview).post(operations::perform))
         .route("/history", named(Name::History))
         .route("/changes", get(changes))
-        .route("/sign", get(propose).post(sign))
+        .route("/sign", get(operations::preview_order))
+        .route("/outcome", get(operations::outcome))
         .route("/login", get(entrance::login_form).post(entrance::login))
         .route("/logout", post(entrance::logout))
         .route("/login.js", get(async || ([(CONTENT_TYPE, "text/javascript")], page::LOGIN_SCRIPT)))
@@ -129,7 +125,7 @@ async fn render(site: &Arc<Site>, visitor: &Visitor, address: &Address, logs: Ar
     };
     let mode = match visitor.role {
         Role::Admin if site.operations.is_some() => Mode::Admin,
-        Role::Admin | Role::Operator if site.signing.is_some() => Mode::Operator,
+        Role::Operator if site.operations.is_some() => Mode::Operator,
         _ => Mode::Reader,
     };
     let details = Details { logs, ..details(site, mode, address, &latest, &snapshot).await };
@@ -217,52 +213,5 @@ impl Subscription {
         let event = Event::default().retry(REFRESH_EVERY).data(page.changes_since(self.sent.as_ref()));
         self.sent = Some(page);
         Some(event)
-    }
-}
-
-fn signing<'a>(site: &'a Site, visitor: &Visitor) -> Result<&'a Signing, Problem> {
-    let refuse = |why, todo| Problem::refused("nothing was signed", why, todo);
-    match &site.signing {
-        None => Err(refuse("this page has no key", "run `swell web` where an operator's key is")),
-        Some(_) if visitor.role < Role::Operator => {
-            Err(refuse("you may only read", "sign in with an operator's token"))
-        }
-        Some(signing) => Ok(signing),
-    }
-}
-
-#[derive(Deserialize)]
-struct OrderQuery {
-    order: Order,
-    id: RolloutId,
-}
-
-async fn propose(
-    State(site): State<Arc<Site>>,
-    Extension(visitor): Extension<Visitor>,
-    wanted: Result<Query<OrderQuery>, QueryRejection>,
-) -> Response {
-    match (signing(&site, &visitor), wanted) {
-        (Err(problem), _) => refusal(StatusCode::FORBIDDEN, &problem),
-        (_, Err(error)) => refusal(StatusCode::BAD_REQUEST, &no_such_page(error.body_text())),
-        (Ok(signing), Ok(Query(wanted))) => match signing.propose(wanted.order, wanted.id).await {
-            Ok(proposal) => Html(forms::confirmation(&proposal, &signature(&visitor))).into_response(),
-            Err(problem) => refusal(StatusCode::CONFLICT, &problem),
-        },
-    }
-}
-
-async fn sign(
-    State(site): State<Arc<Site>>,
-    Extension(visitor): Extension<Visitor>,
-    form: Bytes,
-) -> Response {
-    let signing = match signing(&site, &visitor) {
-        Ok(signing) => signing,
-        Err(problem) => return refusal(StatusCode::FORBIDDEN, &problem),
-    };
-    match signing.sign(field(&form, "ticket").unwrap_or_default(), note_of(&visitor, &form)).await {
-        Ok(rollout) => Redirect::to(&format!("rollout?id={rollout}")).into_response(),
-        Err(problem) => refusal(StatusCode::CONFLICT, &problem),
     }
 }

@@ -1,14 +1,13 @@
-//! `swell logs --machine`: reads a component's output on several machines at once, through one agent.
+//! Reads a component's output on several machines at once, through one agent.
 //!
 //! Each machine is read by a [`MachineReader`], which sends [`Event`]s to the one [`FleetReader`]. That waits until every
-//! machine has sent its past lines, prints those in the order of their times, and then prints new lines as they come.
+//! machine has sent its past lines, passes those on in the order of their times, and then new lines as they come.
 //!
 //! A stream holds one of the few connections that an agent's socket takes. So more than [`STREAMS_MAX`] machines are
 //! followed by asking them in turns.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
@@ -22,9 +21,8 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::keys::AnySigner;
+use groundswell_release::observer::Meter;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::{count, span};
 use tokio::sync::{Semaphore, mpsc};
@@ -33,7 +31,7 @@ use tokio::time::{interval, sleep};
 use super::machine::{Event, MachineReader, ReadError, no_answer};
 use super::merger::Merger;
 use super::source::{Source, SourceId};
-use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, name_process, print_line, until_closed};
+use super::{Flow, LINES_SINCE, LogSink, Logs, Origin, Reading, name_process, until_closed};
 use crate::catalog::Agent;
 use crate::catalog::model::resolve;
 use crate::context::Context;
@@ -51,19 +49,19 @@ const TURN_PAUSE_PER_MACHINE: Duration = Duration::from_millis(20);
 /// More machines than this with the same kind of news share one note.
 const NOTES_MAX: usize = 8;
 
-pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, Problem> {
+pub(super) fn read(logs: &Logs, sink: &impl LogSink, context: &Context) -> Result<Reading, Problem> {
     let daemon = context.daemon()?;
     let agent = daemon.fleet_status(&*context.observer)?;
-    let components =
-        resolve(&args.component, &args.audience.select(), Agent { daemon: &daemon, node: &agent.node })?;
-    let key = reader_key(Subject::new(&args.audience.select().rings, components.first()), &daemon, context)?;
-    let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
+    let components = resolve(&logs.component, &logs.audience, Agent { daemon: &daemon, node: &agent.node })?;
+    let key = reader_key(Subject::new(&logs.audience.rings, components.first()), &daemon, context)?;
+    let machines = if logs.machines.is_empty() { vec!["all".to_owned()] } else { logs.machines.clone() };
     let turns = Semaphore::new(CALLS_AT_ONCE);
 
     daemon.request(async |client| {
         let (sender, receiver) = mpsc::channel(2 * STREAMS_MAX);
         let mut reader = FleetReader {
-            args,
+            logs,
+            sink,
             components: &components,
             context,
             client,
@@ -76,17 +74,18 @@ pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, Proble
             merger: Merger::default(),
             is_past_shown: false,
             turns: &turns,
-            progress: Some(ProgressDisplay::new(context.screen)),
+            progress: Some(context.observer.meter()),
             unreported: Vec::new(),
         };
         reader.update_sources(&agent)?;
-        until_closed(reader.run(receiver)).await
+        until_closed(sink, reader.run(receiver)).await
     })
 }
 
-/// Collects, merges and prints the lines of all machines.
-struct FleetReader<'a> {
-    args: &'a LogsArgs,
+/// Collects and merges the lines of all machines.
+struct FleetReader<'a, S> {
+    logs: &'a Logs,
+    sink: &'a S,
     components: &'a [ComponentName],
     context: &'a Context,
     client: &'a Client,
@@ -101,22 +100,22 @@ struct FleetReader<'a> {
     is_past_shown: bool,
     turns: &'a Semaphore,
     /// Counts the machines until the past lines are shown.
-    progress: Option<ProgressDisplay>,
+    progress: Option<Box<dyn Meter>>,
     /// The machines whose failure has had no note yet.
     unreported: Vec<SourceId>,
 }
 
-impl FleetReader<'_> {
-    async fn run(&mut self, mut events: mpsc::Receiver<Event>) -> Result<ExitCode, Problem> {
-        let retries = self.args.follow && !self.is_single_machine();
+impl<S: LogSink> FleetReader<'_, S> {
+    async fn run(&mut self, mut events: mpsc::Receiver<Event>) -> Result<Reading, Problem> {
+        let retries = self.logs.follow && !self.is_single_machine();
         if retries {
             let pause = turn_pause(self.sources.len()).unwrap_or_default().max(STATUS_INTERVAL);
             self.tasks.push(Box::pin(poll_status(self.client, pause, self.events.clone())));
         }
-        if self.args.follow
+        if self.logs.follow
             && let Some(pause) = turn_pause(self.sources.len())
         {
-            print_labelled_note(&format!(
+            self.sink.note(&format!(
                 "{} machines are asked in turns, each about every {}; up to {STREAMS_MAX} are followed without a delay",
                 self.sources.len(),
                 span(pause.as_secs() * 1000)
@@ -136,7 +135,7 @@ impl FleetReader<'_> {
                 let Some(past) = self.take_past() else { continue };
                 self.is_past_shown = true;
                 self.progress = None;
-                self.args.note_if_cut(past.len());
+                self.logs.note_if_cut(past.len(), self.sink);
                 past
             } else if has_ended {
                 self.merger.take_all()
@@ -144,13 +143,13 @@ impl FleetReader<'_> {
                 self.merger.take_due(Instant::now())
             };
             self.note_failures();
-            if self.print(&lines)? == Output::Closed {
-                return Ok(ExitCode::SUCCESS);
+            if self.pass_on(&lines).await? == Flow::Closed {
+                return Ok(Reading::Complete);
             }
 
             let may_resume = retries && !self.sources.values().all(Source::has_refused);
             if has_ended && !may_resume {
-                return self.exit_code();
+                return self.result();
             }
         }
     }
@@ -169,6 +168,9 @@ impl FleetReader<'_> {
             }
             Event::CaughtUp(id) => {
                 if let Some(source) = self.sources.get_mut(&id) {
+                    if source.error.is_some() {
+                        self.sink.note(&format!("{} answers again", source.machine));
+                    }
                     source.mark_caught_up();
                 }
             }
@@ -193,7 +195,7 @@ impl FleetReader<'_> {
         }
         let Err(error) = result else { return Ok(()) };
         match error {
-            ReadError::Signing(problem) => return Err(problem.into()),
+            ReadError::Signing(problem) => return Err(problem),
             // It was only asked in case it once had a replica, or has this process.
             ReadError::Call(error)
                 if error.kind() == CallErrorKind::NotFound
@@ -252,11 +254,11 @@ impl FleetReader<'_> {
 
         if wrong_clocks.len() > NOTES_MAX {
             let names = members::list(&wrong_clocks);
-            print_labelled_note(&format!("the clocks of {names} are off; their times are corrected"));
+            self.sink.note(&format!("the clocks of {names} are off; their times are corrected"));
             return;
         }
         for (machine, offset) in wrong_clocks.iter().zip(offsets) {
-            print_labelled_note(&format!("the clock of {machine} is {offset} off; its times are corrected"));
+            self.sink.note(&format!("the clock of {machine} is {offset} off; its times are corrected"));
         }
     }
 
@@ -266,10 +268,11 @@ impl FleetReader<'_> {
         component: &ComponentName,
         agent: &AgentStatus,
     ) -> Result<Vec<Machine>, Problem> {
-        let audience = self.args.audience.select();
+        let names = self.context.wording(&agent.node).names;
         let asks_for_past = means_all(&self.machines) && !self.is_past_shown;
         let earlier = if asks_for_past { self.earlier_holders(component, agent) } else { Vec::new() };
-        let mut machines = match find_machines(&self.machines, &audience, component, agent, self.context) {
+        let mut machines = match find_machines(&self.machines, &self.logs.audience, component, agent, &names)
+        {
             Err(error) if error.kind == ProblemKind::NotFound && !earlier.is_empty() => Vec::new(),
             found => found?,
         };
@@ -286,7 +289,7 @@ impl FleetReader<'_> {
     /// Returns the machines that answer and may have had a replica or a failed first release, whose output they still keep.
     fn earlier_holders(&self, component: &ComponentName, agent: &AgentStatus) -> Vec<Machine> {
         let names = self.context.wording(&agent.node).names;
-        let audience = self.args.audience.select();
+        let audience = &self.logs.audience;
         let groups = agent.node.placement.groups.iter().filter(|group| group.component == *component);
         let mut audiences: Vec<_> = groups.map(|group| &group.audience).collect();
         for rollout in &agent.node.rollouts {
@@ -310,7 +313,7 @@ impl FleetReader<'_> {
     fn start_reading(&mut self, id: SourceId) {
         let pause = turn_pause(self.sources.len());
         let Some(source) = self.sources.get_mut(&id) else { return };
-        let mut request = self.args.request();
+        let mut request = self.logs.request();
         if self.is_past_shown {
             // Ask only for what was missed, with a margin. `Source::accept` drops what is repeated.
             let resumes_after = source.resume(self.began_unix_ms);
@@ -356,7 +359,7 @@ impl FleetReader<'_> {
         }
         for (why, machines) in by_reason {
             for note in describe_failures(&machines, why) {
-                print_labelled_note(&note);
+                self.sink.note(&note);
             }
         }
     }
@@ -368,8 +371,8 @@ impl FleetReader<'_> {
 
     /// Takes the lines to show first, or returns `None` while a machine is still sending past lines.
     fn take_past(&mut self) -> Option<Vec<(SourceId, LogLine)>> {
-        let follows = self.args.follow;
-        let limit = self.args.request().lines as usize;
+        let follows = self.logs.follow;
+        let limit = self.logs.request().lines as usize;
         let new_from_ms = follows.then_some(self.began_unix_ms);
         let is_read = |source: &&Source| source.task.is_none() || source.has_caught_up;
         let read = self.sources.values().filter(is_read).count();
@@ -385,29 +388,29 @@ impl FleetReader<'_> {
         Some(self.merger.take_all())
     }
 
-    fn print(&self, lines: &[(SourceId, LogLine)]) -> Result<Output, Problem> {
+    async fn pass_on(&self, lines: &[(SourceId, LogLine)]) -> Result<Flow, Problem> {
         if lines.is_empty() {
-            return Ok(Output::Open);
+            return Ok(Flow::Open);
         }
         let name_widths = self.sources.values().map(|source| source.machine.to_string().chars().count());
         let width = name_widths.max().unwrap_or(0);
         for (id, line) in lines {
-            let column = self.sources.get(id).map(|source| MachineColumn { machine: &source.machine, width });
-            if print_line(line, column, self.context.screen)? == Output::Closed {
-                return Ok(Output::Closed);
+            let origin = self.sources.get(id).map(|source| Origin { machine: &source.machine, width });
+            if self.sink.line(line, origin).await? == Flow::Closed {
+                return Ok(Flow::Closed);
             }
         }
-        Ok(Output::Open)
+        Ok(Flow::Open)
     }
 
     /// Returns an error only if every machine has failed.
-    fn exit_code(&self) -> Result<ExitCode, Problem> {
+    fn result(&self) -> Result<Reading, Problem> {
         let errors: Vec<&Problem> =
             self.sources.values().filter_map(|source| source.error.as_ref()).collect();
         match errors[..] {
-            [] => Ok(ExitCode::SUCCESS),
+            [] => Ok(Reading::Complete),
             [first, ..] if errors.len() == self.sources.len() => Err(first.clone()),
-            _ => Ok(ExitCode::from(ProblemKind::Failed as u8)),
+            _ => Ok(Reading::Partial),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Reads all processes of an application on the agent's own machine, which needs no key.
 
-use std::process::ExitCode;
 use std::time::Instant;
 
 use futures::StreamExt as _;
@@ -9,22 +8,21 @@ use groundswell_api::Client;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_terminal::screen::Screen;
 use tokio::time::interval;
 
 use super::fleet::PRINT_INTERVAL;
 use super::merger::Merger;
 use super::source::SourceId;
-use super::{LogsArgs, Output, agent_stopped, name_process, print_line};
+use super::{Flow, LogSink, Logs, Reading, agent_stopped, name_process};
 
-pub(super) async fn print(
+pub(super) async fn read(
     client: &Client,
     node: NodeId,
     components: &[ComponentName],
-    args: &LogsArgs,
-    screen: Screen,
-) -> Result<ExitCode, Problem> {
-    let request = args.request();
+    logs: &Logs,
+    sink: &impl LogSink,
+) -> Result<Reading, Problem> {
+    let request = logs.request();
     let mut streams = SelectAll::new();
     for (process, component) in components.iter().enumerate() {
         let reader = match client.logs(component, &request).await.map_err(Problem::from) {
@@ -37,7 +35,7 @@ pub(super) async fn print(
         })));
     }
     if streams.is_empty() {
-        let what = format!("cannot read the output of {}", args.component);
+        let what = format!("cannot read the output of {}", logs.component);
         let todo = "`--machine all` asks the other machines";
         return Err(Problem::not_found(what, "this machine has none of its processes", todo));
     }
@@ -55,20 +53,20 @@ pub(super) async fn print(
                     continue;
                 }
                 has_ended = true;
-                if !args.follow {
+                if !logs.follow {
                     merger.trim(request.lines as usize, None);
                 }
                 let rest = merger.take_all();
-                args.note_if_cut(rest.len());
+                logs.note_if_cut(rest.len(), sink);
                 rest
             }
-            _ = ticks.tick(), if args.follow => merger.take_due(Instant::now()),
+            _ = ticks.tick(), if logs.follow => merger.take_due(Instant::now()),
         };
         for (_, line) in &due {
-            if print_line(line, None, screen)? == Output::Closed {
-                return Ok(ExitCode::SUCCESS);
+            if sink.line(line, None).await? == Flow::Closed {
+                return Ok(Reading::Complete);
             }
         }
     }
-    if args.follow { Err(agent_stopped()) } else { Ok(ExitCode::SUCCESS) }
+    if logs.follow { Err(agent_stopped()) } else { Ok(Reading::Complete) }
 }

@@ -7,7 +7,6 @@ use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_units::clock::unix_ms;
 
 use crate::members::Machine;
@@ -110,9 +109,7 @@ impl Source {
     pub(super) fn mark_caught_up(&mut self) {
         self.has_caught_up = true;
         self.repeated = None;
-        if self.error.take().is_some() {
-            print_labelled_note(&format!("{} answers again", self.machine));
-        }
+        self.error = None;
     }
 }
 

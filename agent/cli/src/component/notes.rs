@@ -7,17 +7,17 @@ use groundswell_release::definition::Port;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::literal;
 
-pub fn ports(ports: &[Port]) -> String {
+pub(crate) fn ports(ports: &[Port]) -> String {
     ports.iter().map(|port| format!("{}={}", port.name, port.address)).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns lines on why a component does not simply run, and on its share of traffic.
-pub fn notes(view: &ComponentView, screen: Screen) -> String {
+pub(crate) fn notes(view: &ComponentView, screen: Screen) -> String {
     notes_under(view.component.as_str(), view, screen)
 }
 
 /// Returns the [`notes`] under a name that may say more, as `web (staging)` does.
-pub fn notes_under(name: &str, view: &ComponentView, screen: Screen) -> String {
+pub(crate) fn notes_under(name: &str, view: &ComponentView, screen: Screen) -> String {
     let note = view.note.as_ref().map(|note| format!("{name}: {}", literal(note)));
     let mut text = match (view.state, note) {
         (ComponentState::Stopped, Some(note)) => format!("stopped {}\n", screen.warn(&note)),

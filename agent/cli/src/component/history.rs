@@ -4,13 +4,12 @@ use clap::Args;
 use groundswell_api::components::HistoryEntry;
 use groundswell_api::versions::{Place, VersionView};
 use groundswell_explain::describe::step_name;
+use groundswell_operations::context::Context;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::{CommandOutput, table};
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::clock::local_time;
 use groundswell_units::formatting::{bytes, literal};
-
-use crate::context::Context;
 
 /// Shows a component's versions, and its switches, hooks, commands and healing
 #[derive(Args, Debug)]
@@ -23,23 +22,19 @@ pub struct HistoryArgs {
     component: ComponentName,
 }
 
-pub fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(args: &HistoryArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let component = &args.component;
     let history = context.machine_daemon()?.request(async |client| client.history(component).await)?;
     let mut text = if history.versions.is_empty() {
         format!("{component} has had no version here\n")
     } else {
         let rows: Vec<_> = history.versions.iter().map(version_row).collect();
-        table(
-            context.screen,
-            ["VERSION", "TREE", "HERE", "SIZE", "CONFIRMED", "LAST SWITCH", "SNAPSHOT"],
-            &rows,
-        )
+        table(screen, ["VERSION", "TREE", "HERE", "SIZE", "CONFIRMED", "LAST SWITCH", "SNAPSHOT"], &rows)
     };
     if !history.entries.is_empty() {
         let rows: Vec<_> = history.entries.iter().map(entry_row).collect();
         text.push('\n');
-        text.push_str(&table(context.screen, ["TIME", "STEP", "WHAT"], &rows));
+        text.push_str(&table(screen, ["TIME", "STEP", "WHAT"], &rows));
     }
     Ok(CommandOutput::new(text, &history))
 }

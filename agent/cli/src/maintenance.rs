@@ -4,13 +4,12 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, RunRequest};
+use groundswell_operations::context::Context;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, literal, span, when};
-
-use crate::context::Context;
 
 /// Shows and runs a machine's maintenance jobs: backups, clean-ups, log rotation and disk checks
 #[derive(Subcommand, Debug)]
@@ -44,23 +43,27 @@ pub struct RunArgs {
     if_due: bool,
 }
 
-pub fn run(verb: MaintenanceVerb, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(
+    verb: MaintenanceVerb,
+    context: &Context,
+    screen: Screen,
+) -> Result<CommandOutput, Problem> {
     match verb {
-        MaintenanceVerb::List(_) => list(context),
-        MaintenanceVerb::Run(args) => run_job(&args, context),
+        MaintenanceVerb::List(_) => list(context, screen),
+        MaintenanceVerb::Run(args) => run_job(&args, context, screen),
     }
 }
 
-fn list(context: &Context) -> Result<CommandOutput, Problem> {
+fn list(context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let status = context.machine_daemon()?.status()?;
-    let text = render(&status.maintenance, status.now_unix_ms / 1_000, context.screen);
+    let text = render(&status.maintenance, status.now_unix_ms / 1_000, screen);
     Ok(CommandOutput::new(text, &status.maintenance))
 }
 
-fn run_job(args: &RunArgs, context: &Context) -> Result<CommandOutput, Problem> {
+fn run_job(args: &RunArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let name = &args.name;
     let request = RunRequest { if_due: args.if_due };
-    let _spinner = spinner("running", context.screen);
+    let _spinner = spinner("running", screen);
     let daemon = context.machine_daemon()?;
     let answer = daemon.request(async |client| client.run_job(name.as_str(), request).await)?;
 
@@ -122,7 +125,7 @@ fn describe_next_run(job: &JobView, now: u64) -> String {
 }
 
 /// Returns a line for each job whose last run did not succeed, and for each resource that runs out.
-pub fn problems(view: &MaintenanceView, now: u64, screen: Screen) -> String {
+pub(crate) fn problems(view: &MaintenanceView, now: u64, screen: Screen) -> String {
     let mut text = String::new();
     for job in &view.jobs {
         if let Some(run) = job.runs.first().filter(|run| run.outcome != Outcome::Ok) {

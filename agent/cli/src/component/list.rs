@@ -4,12 +4,12 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
+use groundswell_operations::context::Context;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::literal;
 
-use crate::component_notes::{notes, ports};
-use crate::context::Context;
+use super::notes::{notes, ports};
 
 /// Lists this machine's components: state, version, instances, ports
 #[derive(Args, Debug)]
@@ -22,8 +22,7 @@ pub struct ListArgs {
     instances: bool,
 }
 
-pub fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, Problem> {
-    let screen = context.screen;
+pub(crate) fn run(args: &ListArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let list = context.machine_daemon()?.request(async |client| client.components().await)?;
     let components = &list.components;
     if components.is_empty() {

@@ -2,14 +2,15 @@
 
 use clap::Args;
 use groundswell_explain::replicas::name;
+use groundswell_operations::context::Context;
+use groundswell_operations::replicas::{find_group, informed_status};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::placement::usage::{Forecast, Recommendation};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{roughly, thousandths};
 
-use super::{GroupArgs, informed_status};
-use crate::context::Context;
+use super::GroupArgs;
 
 const WHAT: &str = "nothing can be recommended";
 const DAY_S: u64 = 86_400;
@@ -26,11 +27,13 @@ pub struct RecommendArgs {
     group: GroupArgs,
 }
 
-pub fn run(args: &RecommendArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(args: &RecommendArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let daemon = context.daemon()?;
-    let audience = args.group.find(&daemon.status()?.node, WHAT)?.audience.clone();
+    let component = &args.group.component;
+    let named = args.group.audience.select();
+    let audience = find_group(component, &named, &daemon.status()?.node, WHAT)?.audience.clone();
     let status = informed_status(&daemon, &audience, WHAT, context)?;
-    let group = args.group.find(&status, WHAT)?;
+    let group = find_group(component, &named, &status, WHAT)?;
     let Some(recommendation) = &group.recommendation else {
         let why = format!("no replica of {} has been measured yet", name(group));
         return Err(Problem::waiting(WHAT, why, "ask again when they have run for two minutes"));
@@ -39,7 +42,7 @@ pub fn run(args: &RecommendArgs, context: &Context) -> Result<CommandOutput, Pro
     let observed_s = recommendation.observed_s;
     let mut text = format!("{}, from {} of measurements\n\n", name(group), roughly(observed_s));
     text += &resources(recommendation, group);
-    text += &forecast_table(recommendation, context.screen);
+    text += &forecast_table(recommendation, screen);
     if recommendation.replicas.is_none() {
         text += "the number of replicas needs a target, like cpu = 0.5 in [replicas]\n";
     }

@@ -9,7 +9,7 @@ use groundswell_units::formatting::{literal, truncated_list};
 
 const NAMES_SHOWN: usize = 40;
 
-pub fn schedules(definition: &Definition) -> String {
+pub(crate) fn schedules(definition: &Definition) -> String {
     let mut text = String::new();
     for (task, schedule) in &definition.schedules {
         let times = &schedule.times;
@@ -22,13 +22,13 @@ pub fn schedules(definition: &Definition) -> String {
 }
 
 /// Names the variables that the definition sets for any of its processes.
-pub fn variables(definition: &Definition) -> String {
+pub(crate) fn variables(definition: &Definition) -> String {
     let mut names: BTreeSet<_> = definition.environment.keys().collect();
     names.extend(definition.processes.values().flat_map(|process| process.definition.environment.keys()));
     variable_names(&Vec::from_iter(names), "its definition")
 }
 
-pub fn variable_names(names: &[&String], origin: &str) -> String {
+pub(crate) fn variable_names(names: &[&String], origin: &str) -> String {
     if names.is_empty() {
         return String::new();
     }

@@ -6,14 +6,13 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use groundswell_api::receivers::ReceiverView;
+use groundswell_operations::context::Context;
+use groundswell_operations::daemon::Daemon;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{literal, when};
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::daemon::Daemon;
 
 /// Shows this agent's receivers and pending messages; tests and silences notifications
 #[derive(Args, Debug)]
@@ -51,17 +50,21 @@ struct TestResult {
 
 const HOW_TO_ADD: &str = "add a [[receiver]] to its agent.toml, and run `swell reload`";
 
-pub fn run(args: &NotificationsArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(
+    args: &NotificationsArgs,
+    context: &Context,
+    screen: Screen,
+) -> Result<CommandOutput, Problem> {
     match &args.verb {
-        Some(Verb::Test { name }) => test(&context.machine_daemon()?, name.as_deref(), context.screen),
-        Some(Verb::Silence(args)) => silence::run(args, context),
-        None => list(context),
+        Some(Verb::Test { name }) => test(&context.machine_daemon()?, name.as_deref(), screen),
+        Some(Verb::Silence(args)) => silence::run(args, context, screen),
+        None => list(context, screen),
     }
 }
 
-fn list(context: &Context) -> Result<CommandOutput, Problem> {
+fn list(context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let agent = context.machine_daemon()?.status()?;
-    let text = render(&agent.receivers, agent.now_unix_ms / 1000, context.screen);
+    let text = render(&agent.receivers, agent.now_unix_ms / 1000, screen);
     let is_well = agent.receivers.iter().all(|receiver| receiver.warning().is_none());
     Ok(CommandOutput::new(text, &serde_json::json!({ "receivers": agent.receivers })).with_success(is_well))
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use groundswell_api::messages::BusyRequest;
+use groundswell_operations::context::Context;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::seconds;
 
-use crate::context::Context;
 use crate::options::{parse_note, parse_time};
 
 /// Postpones version switches on this machine for a while
@@ -30,15 +30,15 @@ pub struct BusyArgs {
     reason: String,
 }
 
-fn parse_time_or_off(text: &str) -> Result<Duration, String> {
+fn parse_time_or_off(text: &str) -> Result<Duration, &'static str> {
     if ["off", "0"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
         Ok(Duration::ZERO)
     } else {
-        parse_time(text)
+        parse_time(text).map_err(|_| "write a time with its unit, like 90s, 1h30m or 30d")
     }
 }
 
-pub fn run(args: &BusyArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(args: &BusyArgs, context: &Context) -> Result<CommandOutput, Problem> {
     let request = BusyRequest {
         seconds: u32::try_from(args.time.as_secs()).unwrap_or(u32::MAX),
         reason: args.reason.clone(),

@@ -3,10 +3,9 @@
 use std::fmt::Write;
 
 use clap::Args;
+use groundswell_operations::context::Context;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::CommandOutput;
-
-use crate::context::Context;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
 /// Reloads the agent's configuration without a restart
 #[derive(Args, Debug)]
@@ -18,7 +17,7 @@ settings changed is restarted, as with a new version. Changes that need an agent
 configuration with mistakes changes nothing.")]
 pub struct ReloadArgs;
 
-pub fn run(context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let reloaded = context.machine_daemon()?.reload()?;
     let mut text = String::new();
     if reloaded.changed.is_empty() && reloaded.restart.is_empty() {
@@ -28,7 +27,7 @@ pub fn run(context: &Context) -> Result<CommandOutput, Problem> {
         let _ = writeln!(text, "changed        {what}");
     }
     for what in &reloaded.restart {
-        let _ = writeln!(text, "needs restart  {}", context.screen.warn(what));
+        let _ = writeln!(text, "needs restart  {}", screen.warn(what));
     }
     Ok(CommandOutput::new(text, &reloaded))
 }

@@ -4,13 +4,12 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::diff::{Change, Diff, DiffRequest, Omitted, Side, VersionDiff};
+use groundswell_operations::context::Context;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, literal};
-
-use crate::context::Context;
 
 /// Compares two versions on this machine: files, sizes, modes and lines
 #[derive(Args, Debug)]
@@ -33,12 +32,12 @@ pub struct DiffArgs {
     stat: bool,
 }
 
-pub fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, Problem> {
+pub(crate) fn run(args: DiffArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let DiffArgs { component, from, to, path, stat } = args;
     let request = DiffRequest { from, to, path: path.unwrap_or_default(), stat };
-    let _spinner = spinner("comparing", context.screen);
+    let _spinner = spinner("comparing", screen);
     let answer = context.machine_daemon()?.request(async |client| client.diff(&component, &request).await)?;
-    Ok(CommandOutput::new(render(&answer, context.screen), &answer))
+    Ok(CommandOutput::new(render(&answer, screen), &answer))
 }
 
 fn render(comparison: &VersionDiff, screen: Screen) -> String {
