@@ -1,7 +1,7 @@
 //! How a [`Problem`] ends a command: its exit code, and its text or JSON.
 
 use groundswell_release::problem::{Problem, ProblemKind};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// Returns the exit code, as `swell help` documents it.
 pub fn exit_code(kind: ProblemKind) -> u8 {
@@ -18,23 +18,17 @@ pub fn exit_code(kind: ProblemKind) -> u8 {
 }
 
 /// An error as `--json` prints it.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 struct ErrorLine {
     error: ErrorFields,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 struct ErrorFields {
     what: String,
     why: String,
     todo: String,
     code: u8,
-}
-
-/// Returns the message, without its hint, if `line` is an error that `swell --json` has printed.
-pub fn message_from_json(line: &str) -> Option<String> {
-    let ErrorLine { error } = serde_json::from_str(line).ok()?;
-    Some(format!("{}: {}", error.what, error.why))
 }
 
 pub(crate) fn to_json(problem: &Problem) -> String {
@@ -45,16 +39,4 @@ pub(crate) fn to_json(problem: &Problem) -> String {
 
 pub fn to_text(problem: &Problem) -> String {
     format!("error: {}: {}\n  hint: {}", problem.what, problem.why, problem.todo)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_error_is_read_back_from_json() {
-        let problem = Problem::local("cannot start", "the disk is full", "make room");
-        assert_eq!(message_from_json(&to_json(&problem)).unwrap(), "cannot start: the disk is full");
-        assert_eq!(message_from_json(r#"{"level":"warn","error":"timeout"}"#), None);
-    }
 }
