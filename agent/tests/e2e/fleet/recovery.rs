@@ -195,8 +195,25 @@ fn an_earlier_point_comes_back_from_a_peer() {
     fleet.says(&format!("{restore} --to then @b"), 0, &["copy on"]);
     assert_eq!(fleet.read("then/orders"), "three hats");
     assert_eq!(fleet.read("a/data/state/web/orders"), "none");
+    fleet.says(&format!("{restore} @b"), 2, &["set the state of web on a aside", "must be confirmed"]);
     fleet.says(&format!("{restore} --yes @b"), 0, &["copy on"]);
     assert_eq!(fleet.read("a/data/state/web/orders"), "three hats");
+}
+
+#[test]
+fn restore_points_name_their_environment_if_there_are_several() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    release_web(&fleet, "1", SERVER, "[state]\nevery = '0s'\n[hooks]\nbackup = ['true']");
+    fleet.write("a/data/state/web/orders", "one");
+    fleet.ok("snapshot create web @a");
+    let list = "snapshot list web --all @a";
+    assert!(!fleet.ok(list).contains("ENVIRONMENT"));
+
+    fleet.ok("fleet enrol b --labels ring=staging @a");
+    fleet.until_prints(list, "ENVIRONMENT");
+    let points = fleet.json(list)["points"].as_array().unwrap().clone();
+    let of_a = points.iter().find(|point| point["machine"]["name"] == "a").unwrap();
+    assert!(of_a["environment"].as_str().is_some_and(|name| name != "staging"), "{of_a}");
 }
 
 #[test]
