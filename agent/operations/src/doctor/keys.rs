@@ -42,7 +42,7 @@ pub(super) fn check(
 ) -> Result<(), Problem> {
     let local = match context.directory.read_bundle() {
         Ok(local) => local,
-        Err(problem) if backup.is_some() => return Err(problem.into()),
+        Err(problem) if backup.is_some() => return Err(problem),
         Err(problem) => {
             let level = if context.has_directory() { Level::Problem } else { Level::NotChecked };
             findings.add(
