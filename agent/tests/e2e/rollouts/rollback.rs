@@ -46,11 +46,11 @@ fn a_retired_release_comes_back_at_once_even_to_a_machine_that_never_had_it() {
         ("swell.os", 6, "cannot be undone"),
         ("files 2.0", 0, "already"),
         ("files", 2, "--yes"),
-        ("files 1.0 --key keys/operator.key", 3, "role operator"),
     ] {
         let text = run(&fleet, &format!("rollback {arguments} --key keys/release.key"), code);
         assert!(text.contains(expected), "{arguments}: {text}");
     }
+    assert!(run(&fleet, "rollback files 1.0 --key keys/operator.key", 3).contains("role operator"));
     let shown = report(&fleet, "rollback files --key keys/release.key --dry-run", 0);
     let back = report(&fleet, "rollback files --key keys/release.key --yes", 0);
     assert_eq!((&shown["rollout"], &shown["outline"]), (&back["rollout"], &back["outline"]));
