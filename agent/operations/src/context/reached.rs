@@ -1,7 +1,7 @@
 //! The agents that this user has reached from a fleet directory, and those that were slow to fail.
 //!
-//! The list is in the user's cache, not in the directory. That may be shared through git, and nobody else may choose the
-//! hosts that this user logs in to. Since it is only a cache, no failure to read or write it stops a command.
+//! The list is in the user's home, not in the directory. That may be shared through git, and nobody else may choose the
+//! hosts that this user logs in to. No failure to read or write it stops a command.
 
 use std::fs::DirBuilder;
 use std::os::unix::ffi::OsStrExt;
@@ -40,12 +40,12 @@ pub(super) struct Reached {
 
 /// Each directory has its own list, since a restored copy of a fleet must never lead to the original's machines.
 fn file_for(directory: &Path) -> Option<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
-    let usual = std::env::home_dir().map(|home| home.join(".cache"));
-    let cache = named.into_iter().chain(usual).find(|path| path.is_absolute())?;
+    let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+    let usual = std::env::home_dir().map(|home| home.join(".local/state"));
+    let state = named.into_iter().chain(usual).find(|path| path.is_absolute())?;
     let directory = directory.canonicalize().or_else(|_| std::path::absolute(directory)).ok()?;
     let name = Digest::of(directory.as_os_str().as_bytes()).to_string();
-    Some(cache.join(format!("groundswell/agents/{name:.16}.json")))
+    Some(state.join(format!("groundswell/agents/{name:.16}.json")))
 }
 
 impl Reached {

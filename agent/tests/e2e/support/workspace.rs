@@ -82,7 +82,8 @@ impl Workspace {
         command.current_dir(&self.folder).env("PATH", programs);
         command.env("XDG_CONFIG_HOME", self.folder.path()).env_remove("SWELL_AGENT");
         command.env("XDG_DATA_HOME", self.path(".local/share"));
-        command.env("XDG_CACHE_HOME", self.path(".cache"));
+        // It is outside the workspace, which some tests deploy, or expect to stay as it is.
+        command.env("XDG_STATE_HOME", env!("CARGO_TARGET_TMPDIR"));
         match &self.socket {
             Some(socket) => command.env("SWELL_SOCKET", socket),
             None => command.env_remove("SWELL_SOCKET"),
