@@ -1,14 +1,13 @@
 //! A component's figures over time: a small chart for its row, and large ones with its releases marked.
 
-use std::fmt::Write;
-
 use groundswell_api::reports::{Figures, Period};
+use groundswell_chart::path::Path;
 use groundswell_explain::health::components::{Figure, has_errors};
 use groundswell_units::formatting::roughly;
 use maud::{Html, html};
 
 /// The width and height of a chart, before it is stretched to its place.
-const SIZE: i128 = 1_000;
+const SIZE: f64 = 1_000.0;
 /// How many points a machine reports for a small chart. They are fewer if it has just begun.
 const SMALL_POINTS: usize = 20;
 
@@ -22,36 +21,34 @@ fn highest(points: &[Figures], figure: Figure) -> Option<i64> {
     points.iter().filter_map(|point| figure.of(point)).max()
 }
 
-/// Returns the SVG path of a figure. It ends at the right edge, and has gaps where nothing was measured.
-fn line(points: &[Figures], figure: Figure, places: usize) -> String {
-    let top = i128::from(highest(points, figure).unwrap_or(0).max(1));
+/// Returns the path of a figure. It ends at the right edge, and has gaps where nothing was measured.
+fn line(points: &[Figures], figure: Figure, places: usize) -> Path {
+    let top = highest(points, figure).unwrap_or(0).max(1) as f64;
     let places = places.max(points.len()).max(2);
-    let mut path = String::new();
-    let mut is_pen_down = false;
-    for (place, point) in (places - points.len()..).zip(points) {
-        let value = figure.of(point);
-        if let Some(value) = value {
-            let x = place as i128 * SIZE / (places as i128 - 1);
-            let y = SIZE - i128::from(value.max(0)) * SIZE / top;
-            let _ = if is_pen_down { write!(path, "L{x} {y}") } else { write!(path, "M{x} {y}h0") };
-        }
-        is_pen_down = value.is_some();
-    }
-    path
+    Path::through((places - points.len()..).zip(points).map(|(place, point)| {
+        let value = figure.of(point)?.max(0) as f64;
+        Some((x_of(place, places), SIZE - SIZE * value / top))
+    }))
 }
 
-/// Returns an SVG path with a line of full height at each position.
-fn vertical_lines(positions: impl Iterator<Item = i128>) -> String {
-    positions.map(|x| format!("M{x} 0v{SIZE}")).collect()
+fn x_of(place: usize, places: usize) -> f64 {
+    SIZE * place as f64 / (places - 1) as f64
+}
+
+/// Returns a line of full height at each position.
+fn vertical_lines(positions: impl Iterator<Item = f64>) -> Path {
+    let mut path = Path::default();
+    for x in positions {
+        path.add_line((x, 0.0), (x, SIZE));
+    }
+    path
 }
 
 /// Draws the requests for a table's row, and marks the times with errors.
 pub(super) fn small(points: &[Figures]) -> Html {
     let Some(top) = highest(points, Figure::Requests) else { return html! {} };
     let places = (SMALL_POINTS.saturating_sub(points.len())..).zip(points);
-    let failing = places
-        .filter(|(_, point)| has_errors(point))
-        .map(|(place, _)| place as i128 * SIZE / (SMALL_POINTS as i128 - 1));
+    let failing = places.filter(|(_, point)| has_errors(point)).map(|(place, _)| x_of(place, SMALL_POINTS));
     let failing = vertical_lines(failing);
     let label = format!(
         "Requests, up to {}{}",
@@ -79,7 +76,7 @@ pub(super) fn large(points: &[Figures], period: Period, marks: &[Mark]) -> Html 
         .into_iter()
         .filter_map(|(figure, title)| Some((figure, title, highest(points, figure)?)))
         .collect();
-    let x = |mark: &Mark| SIZE - i128::from(mark.age_s) * SIZE / i128::from(period.seconds());
+    let x = |mark: &Mark| SIZE - SIZE * mark.age_s as f64 / period.seconds() as f64;
     let marked = vertical_lines(marks.iter().map(x));
     html! {
         @if charts.is_empty() { p.soft { "Nothing is measured of it." } }
