@@ -26,6 +26,7 @@ pub(crate) fn run(args: &ConsoleArgs, context: &Context) -> Result<ExitCode, Pro
     let client = context.client()?;
     let options = ConsoleOptions {
         client,
+        reconnect: Arc::new(context.silent_reconnector()),
         runner: Some(Arc::new(operator(&args.own, context)?)),
         no_color: std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()),
         explain: explain_with,

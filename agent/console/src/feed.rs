@@ -7,8 +7,9 @@ use groundswell_api::client::{ClientError, EventReader};
 use groundswell_api::messages::{AgentStatus, StreamLine};
 use groundswell_explain::model::releases::Releases;
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_web::feed::Reconnect;
 use groundswell_web::releases;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// How often the status is polled while no events arrive.
@@ -25,6 +26,8 @@ const SMALL_FLEET_TIME_MAX: Duration = Duration::from_millis(300);
 const LARGE_FLEET_TIME_MAX: Duration = Duration::from_secs(1);
 /// How often a lost agent is tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// How often the agent is chosen anew meanwhile, which may take a login on each known machine.
+const RECONNECT_EVERY: Duration = Duration::from_secs(5);
 /// How many event lines one update has at most.
 const BURST_MAX: usize = 256;
 /// How many updates may wait for the screen.
@@ -34,6 +37,8 @@ const MESSAGES_MAX: usize = 64;
 pub(super) enum FeedUpdate {
     Status(Box<AgentStatus>, Releases),
     Lines(Vec<StreamLine>),
+    /// Requests must go through this from now on.
+    Reconnected(Client),
     /// The agent is unreachable.
     Gone {
         why: String,
@@ -45,11 +50,16 @@ pub(super) enum FeedUpdate {
 struct Closed;
 
 /// Follows the agent until the receiver is dropped.
-pub(super) fn follow(client: Client) -> mpsc::Receiver<FeedUpdate> {
+pub(super) fn follow(client: Client, reconnect: Reconnect) -> mpsc::Receiver<FeedUpdate> {
     let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
     tokio::spawn(async move {
         let mut feed = Feed { client, sender, after: 0, started_unix_ms: 0, releases: Releases::default() };
+        let mut reconnect_at = Instant::now();
         while feed.follow_once().await.is_ok() {
+            if reconnect_at <= Instant::now() {
+                feed.reconnect(Reconnect::clone(&reconnect)).await;
+                reconnect_at = Instant::now() + RECONNECT_EVERY;
+            }
             sleep(RETRY_EVERY).await;
         }
     });
@@ -76,6 +86,17 @@ impl Feed {
             },
         };
         self.forward(FeedUpdate::Gone { why: lost.why, todo: lost.todo }).await
+    }
+
+    async fn reconnect(&mut self, reconnect: Reconnect) {
+        let (sender, found) = oneshot::channel();
+        // The runtime would wait for one of its own threads, and so delay quitting until a login has failed.
+        std::thread::spawn(move || drop(sender.send(reconnect())));
+        if let Ok(Some(client)) = found.await {
+            self.client = client.clone();
+            // If the screen has closed, the next update finds that out.
+            let _ = self.forward(FeedUpdate::Reconnected(client)).await;
+        }
     }
 
     async fn follow_events(&mut self, mut events: EventReader) -> Result<Disconnect, Closed> {
@@ -190,6 +211,7 @@ fn burst(
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
+    use std::sync::Arc;
 
     use groundswell_daemon::control::testing::{TEST_TIMEOUT, TestServer};
     use groundswell_protocol::node::Event;
@@ -215,12 +237,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn goes_on_with_another_agent_when_its_own_has_died() {
+        let first = TestServer::new().await;
+        let second = TestServer::new().await;
+        let stand_in = second.client.clone();
+        let mut news = follow(first.client.clone(), Arc::new(move || Some(stand_in.clone())));
+        assert_matches!(next(&mut news).await, FeedUpdate::Status(..));
+
+        let _directory = first.stop().await;
+        while !matches!(next(&mut news).await, FeedUpdate::Reconnected(_)) {}
+        assert_matches!(next(&mut news).await, FeedUpdate::Status(..));
+        second.stop().await;
+    }
+
+    #[tokio::test]
     async fn reconnects_to_a_restarted_agent_and_reads_its_events_from_the_start() {
         let agent = TestServer::new().await;
         for version in 1..=3 {
             agent.fake.log.push(Event::Policy { version });
         }
-        let mut news = follow(agent.client.clone());
+        let mut news = follow(agent.client.clone(), Arc::new(|| None));
         assert_matches!(next(&mut news).await, FeedUpdate::Status(..));
         assert_eq!(numbers_up_to(&mut news, 3).await, [1, 2, 3]);
         agent.fake.log.push(Event::PersistFailed);

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use groundswell_api::Client;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_web::feed::Reconnect;
 use groundswell_web::operations::Runner;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -30,6 +31,8 @@ use terminal::{TerminalGuard, TerminalInput};
 
 pub struct ConsoleOptions {
     pub client: Client,
+    /// Chooses the agent anew after it was lost. It must leave the terminal alone.
+    pub reconnect: Reconnect,
     /// Plans and applies operations. Without it the console only shows.
     pub runner: Option<Arc<dyn Runner>>,
     /// Use only bold, dim and symbols.
@@ -52,7 +55,7 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     let mut signals = Signals::new()?;
     let client = options.client.clone();
     let mut screen = TerminalGuard::acquire()?;
-    let mut updates = feed::follow(client.clone());
+    let mut updates = feed::follow(client.clone(), options.reconnect);
     let mut requests = requests::Requests::new(client, options.runner);
     let mut model = Model::new(!options.no_color, options.explain);
     model.names = options.names;
@@ -61,10 +64,10 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
         tokio::select! {
             () = signals.any() => return Ok(()),
             Some(item) = updates.recv() => {
-                handle_update(&mut model, item);
+                handle_update(&mut model, &mut requests, item);
                 // A burst is drawn once.
                 while let Ok(item) = updates.try_recv() {
-                    handle_update(&mut model, item);
+                    handle_update(&mut model, &mut requests, item);
                 }
             }
             Some(answer) = requests.next() => answer.show(&mut model),
@@ -81,13 +84,14 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     }
 }
 
-fn handle_update(model: &mut Model, update: FeedUpdate) {
+fn handle_update(model: &mut Model, requests: &mut requests::Requests, update: FeedUpdate) {
     match update {
         FeedUpdate::Status(status, releases) => {
             model.signed = releases;
             model.set_status(*status);
         }
         FeedUpdate::Lines(lines) => model.push_lines(lines),
+        FeedUpdate::Reconnected(client) => requests.client = client,
         FeedUpdate::Gone { why, todo } => model.set_disconnected(why, todo),
     }
 }

@@ -97,7 +97,7 @@ fn describe(problem: &Problem) -> String {
 }
 
 pub(super) struct Requests {
-    client: Client,
+    pub(super) client: Client,
     runner: Option<Arc<dyn Runner>>,
     sender: mpsc::Sender<Answer>,
     answers: mpsc::Receiver<Answer>,
