@@ -58,7 +58,7 @@ fn only_a_member_that_was_reached_before_stands_in_for_a_dead_one() {
 fn a_hanging_agent_or_login_delays_only_one_command() {
     let fleet = fleet_over_ssh(&["a", "b"]);
     fleet.ok("pins --agent ssh://b");
-    let pid = fleet.machine("a").pid().unwrap();
+    let pid = fleet.status("a").pid;
     signal(pid, Signal::STOP);
     let outputs = [fleet.run("pins"), fleet.run("pins")];
     signal(pid, Signal::CONT);
@@ -87,15 +87,15 @@ fn a_hanging_agent_or_login_delays_only_one_command() {
 #[test]
 fn a_retired_machine_or_another_fleets_agent_never_stands_in() {
     let mut fleet = fleet_over_ssh(&["a", "b", "c"]);
-    let other = Fleet::joined(&["x"]);
+    let other = Fleet::joined(&["a"]);
     fleet.ok("pins --agent ssh://b");
     fleet.ok("pins --agent ssh://c");
     fleet.kill("a");
     // No agent hears of it, so c goes on as a member.
     fleet.ok("fleet retire c --force --agent none");
     fleet.kill("b");
-    std::fs::remove_file(fleet.machine("b").socket()).unwrap();
-    std::os::unix::fs::symlink(other.machine("x").socket(), fleet.machine("b").socket()).unwrap();
+    let _ = std::fs::remove_file(fleet.machine("b").socket());
+    std::os::unix::fs::symlink(other.machine("a").socket(), fleet.machine("b").socket()).unwrap();
     logins(&fleet);
 
     fleet.says("status", 5, &["cannot use ssh://b: it belongs to another fleet"]);
