@@ -210,7 +210,7 @@ pub(super) fn bytes_over_time(trace: &Trace, time: &Period) -> Html {
 
     let mut canvas = Canvas::default();
     let totals = sums.iter().map(|sum| sum.iter().sum::<u64>());
-    let rates = ValueAxis::around(totals, Steps::Binary { one: 1 }, TOP, BOTTOM);
+    let rates = ValueAxis::around(totals, Steps::Decimal, TOP, BOTTOM);
     rates.draw(&mut canvas, LEFT, RIGHT, |rate: u64| bytes(rate));
     canvas.text_at((LEFT - 8.0, TOP - 12.0), "unit end", "bytes a second");
     let x = |index: usize| time.x(Moment(point_micros.saturating_mul(index as u64)));
