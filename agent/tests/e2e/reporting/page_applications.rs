@@ -28,7 +28,10 @@ state.every = "1m"
 fn two_environments() -> Fleet {
     let mut fleet = Fleet::founded();
     for (name, ring) in [("a", "production"), ("b", "production"), ("c", "staging")] {
-        fleet.join(name, &format!("--labels ring={ring}"));
+        fleet.prepare(name, &format!("--labels ring={ring}"));
+        // With this table, a machine takes any component.
+        fleet.machine(name).prepend("allow.root = true");
+        fleet.start(name);
     }
     fleet.admit(&["a", "b", "c"]);
     fleet.write_plan();
