@@ -25,6 +25,17 @@ const FORBIDDEN_IN_PROTOCOL: [&str; 17] = [
     "getrandom",
     "println!",
 ];
+const FORBIDDEN_BELOW_CLI: [&str; 9] = [
+    "clap::",
+    "indicatif",
+    "console::Term",
+    "print!(",
+    "println!(",
+    "stdin()",
+    "stdout()",
+    "io::stderr(),",
+    "ExitCode",
+];
 /// Markers of unfinished work.
 const LEFTOVERS: [&str; 4] = ["todo!(", "unimplemented!(", "dbg!(", "#[allow(dead_code)]"];
 
@@ -53,9 +64,9 @@ const LAYERS: [&str; 34] = [
     "agent/scrape",
     "agent/web",
     "agent/project",
+    "agent/operations",
     "agent/terminal",
     "agent/console",
-    "agent/operations",
     // The operator's commands come before everything that runs an agent.
     "agent/cli",
     "agent/network",
@@ -104,6 +115,23 @@ fn the_core_uses_no_clock_io_or_randomness() {
         for (number, line) in source.code() {
             for word in FORBIDDEN_IN_PROTOCOL.iter().filter(|word| line.contains(*word)) {
                 problems.push(format!("{}:{number}: {word}", source.path.display()));
+            }
+        }
+    }
+    assert_no_problems(&problems);
+}
+
+/// The console and the page run the same code as the command line, on screens that are not its to write on.
+#[test]
+fn no_library_of_the_operator_prints_prompts_or_parses_arguments() {
+    let below_terminal = LAYERS.into_iter().take_while(|package| *package != "agent/terminal");
+    let mut problems = Vec::new();
+    for package in below_terminal.filter(|package| package.starts_with("agent/")) {
+        for source in sources(&format!("{package}/src")).iter().filter(|source| !source.is_test) {
+            for (number, line) in source.code() {
+                for word in FORBIDDEN_BELOW_CLI.iter().filter(|word| line.contains(*word)) {
+                    problems.push(format!("{}:{number}: {word}", source.path.display()));
+                }
             }
         }
     }

@@ -78,9 +78,7 @@ impl CommonArgs {
             accepted: self.accept,
         };
         let passphrase_source = prompt::is_interactive().then_some(ask_for_passphrase as PassphraseSource);
-        let mut context = Context::new(choices, Arc::new(screen), passphrase_source);
-        context.screen = screen;
-        context
+        Context::new(choices, Arc::new(screen), passphrase_source)
     }
 }
 

@@ -106,7 +106,6 @@ pub mod moves;
 pub mod new_file;
 pub mod operation;
 pub mod operator;
-pub mod options;
 pub mod orders;
 pub mod pin;
 pub mod publishing;

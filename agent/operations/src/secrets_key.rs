@@ -5,7 +5,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use clap::Args;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource, WrappedKey};
@@ -16,16 +15,11 @@ use crate::context::Context;
 
 const VARIABLE: &str = "SWELL_SECRETS_KEY";
 
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SecretsKey {
-    /// The key that protects secrets: a file, or `command:PROGRAM` for a key service [default: $SWELL_SECRETS_KEY, else
-    /// keys/secrets.key in the fleet directory]
-    #[arg(long, value_name = "KEY")]
     secrets_key: Option<String>,
     /// A dry run keeps a new key here, and writes it nowhere.
-    #[arg(skip)]
     unsaved: Option<Arc<OnceLock<KeyPair>>>,
-    #[arg(skip)]
     handover: Option<Arc<Handover>>,
 }
 

@@ -20,7 +20,6 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::observer::SharedObserver;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::shell_word;
 
 use self::agent::SharedClient;
@@ -54,7 +53,6 @@ pub type PassphraseSource = fn(&Path, u32) -> Result<String, Problem>;
 /// the command asks for it.
 #[derive(Clone)]
 pub struct Context {
-    pub screen: Screen,
     pub observer: SharedObserver,
     /// The fleet directory, which need not exist.
     pub directory: FleetDirectory,
@@ -78,7 +76,6 @@ impl Context {
             _ => args.dir.as_deref().unwrap_or(Path::new(USUAL_DIRECTORY)),
         };
         Self {
-            screen: Screen::new(true),
             observer,
             passphrase_source,
             is_unattended: false,
@@ -159,10 +156,6 @@ impl Context {
 
     pub fn is_directory_named(&self) -> bool {
         self.args.dir.is_some()
-    }
-
-    pub fn next(&self, command: &str) -> String {
-        self.screen.faint(&format!("next: {}", self.command_line(command))) + "\n"
     }
 
     /// Returns `swell COMMAND`, with the options that keep it on this fleet and this agent.
