@@ -15,9 +15,14 @@ use groundswell_protocol::trust::names::ComponentName;
 pub struct Releases(BTreeMap<RolloutId, Option<Release>>);
 
 impl Releases {
-    /// Returns the rollouts whose manifests are still needed. Those of settings add nothing to a status.
+    /// Returns the rollouts whose manifests are still needed. That of settings only says whose output explains a failure.
     pub fn missing(&self, status: &Status) -> Vec<RolloutId> {
-        let needed = status.rollouts.iter().filter(|rollout| rollout.kind != ComponentKind::Config);
+        let is_needed = |rollout: &&RolloutStatus| {
+            rollout.kind != ComponentKind::Config
+                || rollout.tally.bad > 0
+                || rollout.ending == Some(Ending::Stopped)
+        };
+        let needed = status.rollouts.iter().filter(is_needed);
         needed.map(|rollout| rollout.rollout).filter(|id| !self.0.contains_key(id)).collect()
     }
 

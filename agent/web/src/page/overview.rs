@@ -209,7 +209,7 @@ fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Html {
     let status = &view.snapshot.agent.node;
     html! {
         article.card {
-            h3 { (view.rollout_link(rollout.rollout, release_name(rollout))) (history::audience_note(view, &rollout.select)) " " (state_badges(rollout)) }
+            h3 { (view.rollout_link(rollout.rollout, release_name(rollout))) " " (state_badges(rollout)) }
             (charts::progress(rollout))
             @if view.mode == Mode::File {
                 @for line in explain_with(status, rollout, view.wording).lines() { p { (sentence(line)) } }
@@ -226,7 +226,7 @@ fn rollout_row(view: &View<'_>, rollout: &RolloutStatus) -> [Html; 4] {
         Some(_) => stops::reason(rollout).unwrap_or_default(),
     };
     [
-        html! { (view.rollout_link(rollout.rollout, release_name(rollout))) (history::audience_note(view, &rollout.select)) },
+        view.rollout_link(rollout.rollout, release_name(rollout)),
         state_badges(rollout),
         cell(format!("{} of {}", machines_reached(rollout), rollout.members)),
         cell(why),

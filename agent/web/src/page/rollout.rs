@@ -48,7 +48,7 @@ pub(super) fn sections(
 
     let title = release_name(rollout);
     let heading = html! {
-        h1 { (title) (history::audience_note(view, &rollout.select)) " " (state_badges(rollout)) }
+        h1 { (title) " " (state_badges(rollout)) }
         p.soft {
             "Rollout " (id.0.short()) ", sequence " (rollout.order.sequence) ", " (bytes(rollout.bytes))
             ", signed by " (describe_signers(&rollout.signed_by)) "."
