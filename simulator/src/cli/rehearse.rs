@@ -6,7 +6,7 @@ use std::num::NonZero;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_protocol::wire::codec;
+use groundswell_protocol::trust::plan::Plan;
 use groundswell_simulator::whatif::{Durations, Rehearsal, Unplayable, durations};
 use serde::Deserialize;
 use serde_json::json;
@@ -21,8 +21,8 @@ const TIME_FOR_RUNS: Duration = Duration::from_secs(60);
 struct Request {
     /// Another version would play other rules than the fleet's.
     version: String,
-    /// It is encoded as in a manifest.
-    plan: Vec<u8>,
+    /// It is in TOML, since its binary form leaves out what a manifest has as extensions.
+    plan: String,
     members: Vec<Enrolment>,
     start: u64,
     expires: u64,
@@ -37,7 +37,7 @@ pub(crate) fn run() -> Result<u8, CliError> {
     if version != env!("CARGO_PKG_VERSION") {
         return Err(unusable(format!("the request is from swell {version}")));
     }
-    let plan = codec::decode(&plan).map_err(|_| unusable("the plan is malformed".to_owned()))?;
+    let plan = toml::from_str::<Plan>(&plan).map_err(|error| unusable(error.to_string()))?;
 
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     let seeds = runs.unwrap_or(RUNS.min(threads as u64));

@@ -9,7 +9,6 @@ use std::process::{Command, Stdio};
 
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::plan::Plan;
-use groundswell_protocol::wire::codec;
 use groundswell_release::observer::Observer;
 use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
@@ -73,7 +72,7 @@ pub(super) fn run(
 
     let request = json!({
         "version": VERSION,
-        "plan": codec::encode(&plan),
+        "plan": toml::to_string(&plan).expect("BUG: a plan must serialise"),
         "members": known.members(),
         "start": valid.start,
         "expires": valid.end,
