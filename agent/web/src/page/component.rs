@@ -168,14 +168,15 @@ fn output(subject: &Subject<'_>, last_lines: &LastLines) -> Html {
     if view.mode < Mode::Admin || sources.is_empty() {
         return html! {};
     }
-    let read = sources.iter().filter_map(|source| last_lines.get_key_value(source));
+    let read: Vec<_> = sources.iter().filter_map(|source| last_lines.get_key_value(source)).collect();
     html! {
         div.title {
             h2 { "Last lines" }
             (view.link(&Address::within(name, environment).href("logs"), "Search and follow the logs"))
         }
+        @if read.is_empty() { p.soft { "None have come." } }
         div.beside {
-            @for (source, lines) in read.take(PROCESSES_PRINTED) {
+            @for (source, lines) in read.into_iter().take(PROCESSES_PRINTED) {
                 div { (printed(view, source, &lines[lines.len().saturating_sub(LINES_PRINTED)..])) }
             }
         }
