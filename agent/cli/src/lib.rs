@@ -1,4 +1,17 @@
-//! The operator's commands: their arguments, questions and output. The crate `operations` does the work.
+//! The operator's commands: their arguments, questions and output, in one file or folder each. The crate `operations`
+//! does the work.
+//!
+//! [`run`] hands a [`Verb`] to its command. One that changes the fleet turns its arguments into an `Operation`, and gives
+//! that to `operate::run`, which shows the plan, asks and applies it. The command's `operate::Command` says how its plan
+//! and outcome look. One that only reads calls a function of `operations`, and renders the result. [`options`] has what
+//! several commands take.
+//!
+//! # Invariants
+//! - **Every command and option in `agent/src/released_commands.txt` must still parse.** Rename with a hidden `alias`.
+//! - **This crate compiles for macOS.**
+//!
+//! # What is deliberately absent
+//! No command decides what happens to a fleet, since the console and the web page could then decide otherwise.
 
 mod access;
 mod busy;

@@ -107,7 +107,7 @@
 //! ```text
 //! agent/release  definition/hosts.rs  turns `host` and an audience into sites
 //! application    routes.rs            says who backs and fronts each, and which component has a host
-//! agent/cli      publishing/hosts.rs  refuses a second claim to a host name
+//! operations     publishing/hosts.rs  refuses a second claim to a host name
 //! fronts/                             finds this machine's role for each site, asks the others what is ready,
 //!                                     and writes the front's table
 //! certificates/                       orders by ACME when the core says so, and shares the result
@@ -121,13 +121,13 @@
 //!                                 figures while somebody is watching
 //! agent/api                       the status carries every member's report
 //! agent/explain    health         turns the reports into what needs attention, with suggested fixes
-//! agent/cli, agent/web            show it; `operations` in the former runs a fix as a `swell` command
+//! agent/cli, agent/web            show it; `runner` in agent/operations applies a fix
 //! agent/reporting                 sends one message when a problem begins, and one when it is over
 //! ```
 //! Health travels in calls between agents, outside the core. It changes often and is worthless once stale, so as signed
 //! facts it would cost every idle machine traffic and disk writes. A problem carries its cause as data (`causes.rs` in
 //! `agent/api`). It never carries a program's output, which readers fetch with their own key (`last_lines.rs` in
-//! `agent/cli`).
+//! `agent/operations`).
 //!
 //! # Invariants
 //! - **No part sees the loop's state or the backend.** It gets what it needs when it is made, and asks the loop through

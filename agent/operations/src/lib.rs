@@ -1,68 +1,38 @@
-//! The operator's commands, one file or folder each. They reach an agent only by the control API.
+//! What an operator does to a fleet. The command line, the console and the web page all call this, and it reaches an agent
+//! only by the control API.
 //!
-//! [`run`] hands a [`Verb`] to its command. A command takes its parsed arguments and a [`Context`], calls the crate that
-//! does the work, and returns a `CommandOutput` or a [`Problem`].
-//!
-//! # The way of `swell deploy`
-//! It begins at `run` in `deploy/mod.rs`, or for a Compose project at `run` in `deploy/compose.rs`. An indented step
-//! happens within the one above it. A *part* is the release of one component, such as the code or its settings.
-//! `release/` is this crate's folder for `swell release`; the crate `release` is written `agent/release/`. `Daemon` is a
-//! client of a running agent, and no part of the crate `daemon`.
-//!
-//! 1. `Session::open` and `Session::audience` in `deploy/session.rs` find the fleet, an agent and the machines.
-//! 2. `DeployArgs::add_project` in `deploy/mod.rs` has the crate `project` make the files.
-//!    - `Parts::add_project_output` in `deploy/code.rs` goes on with them, unless the fleet has them already.
-//!      - `Parts::build_code`, beside it, fetches the base of a delta where that pays.
-//!        - `Parts::build` in `deploy/parts.rs` adds a part to the deployment.
-//!          - `build_release` in `release/build/mod.rs` writes its unsigned release.
-//! 3. `roll_out` in `deploy/publication.rs` bundles the parts, and takes them to the fleet.
-//!    1. `Publisher::check` in `publishing/mod.rs` checks them against the fleet.
-//!    2. `describe` in `deploy/overview.rs` shows what will change, before the operator agrees.
-//!    3. `Publication::sign` in `publishing/mod.rs` signs the manifests.
-//!    4. `Publication::publish`, beside it, hands them to the agent.
-//!       - `publish_set` in `agent/release/src/publish.rs` sends missing blobs, then the manifests, to a `Recipient`.
-//!         - `Daemon` in `daemon.rs` implements that trait with the `Client` in `agent/api/src/client.rs`.
-//!    5. `follow` in `following/mod.rs` polls the agent until the rollout ends or waits.
-//!
-//! Publishing ends in `Client::submit`. From there the crate `daemon` carries the release on, with or without this
-//! command. `release publish`, `config publish` and `rollback` go through `publishing` too, and
-//! `publishing/procedure.rs` lists how the four differ.
+//! Whatever changes a fleet is an [`operation::Operation`]: it *gathers* facts, *plans* from them without IO, and *applies*
+//! the plan. A plan's `Outline` lists its steps, what gets signed, the downtime and the risks, and is what every interface
+//! shows. A [`operation::Proposal`] holds a plan while a person decides, and checks it again before it is applied.
+//! ARCHITECTURE.md follows `swell deploy` through these phases.
 //!
 //! # Modules
-//! | commands | what they are about |
+//! | operations | what they are about |
 //! |---|---|
-//! | `init`, `deploy`, `release`, `rollback`, `settings` | releases of code, configuration, secrets and flags |
-//! | `rollout`, `pin` | steering and holding rollouts |
-//! | `component`, `replicas`, `snapshot` | what runs, where, and its state |
-//! | `access` | a command or a port where a component runs |
-//! | `maintenance`, `busy`, `reload`, `identity` | one machine |
-//! | [`fleet`] | members, keys, the policy, and recovery |
-//! | [`status`], `doctor`, `history`, `incident`, `notifications` | what goes on, and what has happened |
-//! | `console`, [`web`], `operations` | the interactive views, and the commands that they run |
+//! | [`init`], [`deploy`], [`release`], [`delivery`], [`rollback`], [`settings`] | releases of code, configuration, secrets and flags |
+//! | [`rollout`], [`pin`], [`silence`] | steering and holding rollouts, and notifications |
+//! | [`component`], [`replicas`], [`access`] | what runs and where; a command or a port there |
+//! | [`relocation`], [`snapshot`], [`recovery`] | moving and restoring state, machines and fleets |
+//! | [`fleet`] | members, keys and the policy |
+//! | [`status`], [`doctor`], [`history`], [`incident`] | what goes on, and what has happened |
+//! | [`runner`], [`web`] | the same operations for the console and the page |
 //!
-//! | shared by commands | contents |
+//! | done in one way | where |
 //! |---|---|
-//! | [`context`] | the options of every command; the fleet directory, the agent and the keys |
-//! | [`daemon`], `remote` | blocking calls to an agent, on this machine or over ssh |
-//! | `backups`, `copies` | where backups and copies of state are, and their keys |
-//! | `catalog` | the releases that exist already: their sequences, audiences and files |
-//! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
-//! | `datasets`, `moves`, `losses` | which machines own a component's data, which moves are in force, and what a new policy would undo |
-//! | `following` | a rollout's progress and outcome |
-//! | `ingress` | who can connect to what the releases open |
-//! | `secret_readers` | which machines the secrets of a settings directory are for |
-//! | `last_lines` | the output that `status` and the page show beside a trouble |
-//! | [`members`] | machines by name |
-//! | `operator`, `orders` | what an operator signs besides releases |
-//! | `options`, [`risks`], `local_bundle`, `secrets_key` | options that several commands take |
+//! | finding the fleet directory, the agent and the keys | [`context`]; [`daemon`] and [`remote`] call that agent |
+//! | building a release | `Draft::build` in `release/build/` |
+//! | checking, signing and publishing it | [`publishing`]; [`following`] waits for its outcome |
+//! | moving state | the steps and the executor of [`transit`] |
+//! | changing the member list | `fleet/member_list.rs` plans, and `fleet/store.rs` writes |
+//! | orders to machines, and standing orders | [`orders`], [`operator`], `replicas/directive.rs` |
+//!
+//! [`catalog`], [`datasets`], [`copies`] and [`backups`] look up which releases and which data exist.
 //!
 //! # Invariants
-//! - **A command gets its agent, keys and fleet directory only from `Context`** (`context/`).
-//! - **Every command and option in `agent/src/released_commands.txt` must still parse.** Rename with a hidden `alias`.
+//! - **An operation gets its agent, keys and fleet directory only from `Context`.**
+//! - **Each operation exists once.** The console and the page have no checks or previews of their own.
 //! - **`swell deploy` keeps no state between runs.** It asks the fleet what has changed, and for the base of a delta. The
 //!   exception is a `pull_policy` with an interval, which depends on when this computer last asked the registry.
-//! - **Each operation exists once, as a command.** The console and the web page run that command, so their checks and
-//!   wording cannot differ.
 //! - **A component with state on one machine is a stateful replica, although its definition does not say so.**
 //!   `deploy/homes.rs` chooses its home machine, and later releases and rollbacks inherit that choice (`replicas/homes.rs`).
 //!   The owner of its data comes before that choice (`replicas/location.rs`).
@@ -74,8 +44,9 @@
 //! - **This crate compiles for macOS.** Files that need Linux say so at their top, and `.ci/nightly macos` checks it.
 //!
 //! # What is deliberately absent
-//! Nothing here runs an agent or decides a rollout. Building a project is in the crate `project`, the formats of
-//! releases in `release`, and output, questions and exit codes in `terminal`.
+//! Nothing here prints, prompts or parses a command line: progress goes to the context's `Observer`, and results are
+//! returned. Nothing runs an agent or decides a rollout. Building a project is in the crate `project`, and the formats of
+//! releases in `release`.
 
 #![allow(unreachable_pub, private_interfaces)]
 

@@ -1,4 +1,4 @@
-//! The option that says which key protects secrets, and the keys of encrypted releases.
+//! Finds the key that protects secrets, and the keys of encrypted releases.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;

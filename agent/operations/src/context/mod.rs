@@ -1,4 +1,4 @@
-//! The options that every command takes, and what they lead to: the fleet directory, the agent and the keys.
+//! What the operator has chosen for every operation, and what that leads to: the fleet directory, the agent and the keys.
 //!
 //! Each command gets a [`Context`]. Its methods for finding the agent are in `agent`, and those for the keys in `keys`.
 //! `search` tries the agents that may be used, and `reached` lists those that can stand in for the remembered one.
