@@ -69,7 +69,9 @@ fn assert_says(page: &str, words: &str) {
 
 /// One machine, and the project `shop`, whose processes note their starts and fail in the version `bad`.
 fn shop(more: &str) -> Fleet {
-    let fleet = Fleet::joined(&["a"]);
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--component shop,shop-mail");
+    fleet.admit(&["a"]);
     let script = format!("test $SWELL_VERSION != bad || exit 1; echo >> $CACHE_DIRECTORY/starts; {SLEEPS}");
     fleet.write_all(&[
         ("quick.toml", "trial_s = 2\nbake_s = 0\nbeacon_ms = 500\nrevert_spread_s = 0\n"),
