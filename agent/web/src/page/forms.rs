@@ -96,7 +96,7 @@ pub(crate) fn number(operation: &Operation) -> String {
 pub(crate) fn refusal(operation: &Operation, refusal: &Refusal) -> String {
     let Refusal { problem, alternatives } = refusal;
     let content = html! {
-        (notice(Severity::Bad, &format!("{}: {}", capitalise(&problem.what), problem.why)))
+        (notice(Severity::Bad, &format!("{}: {}", problem.what, problem.why)))
         p { (sentence(&capitalise(&problem.todo))) "." }
         @if !alternatives.is_empty() {
             ul #alternatives { @for other in alternatives { li { a href=(href(other)) { (other.label()) } } } }
