@@ -2,14 +2,12 @@
 
 use std::net::TcpListener;
 
-use groundswell_release::problem::ProblemKind;
-
 use crate::support::https::{fetch, front_section};
 use crate::support::{Fleet, component};
 
 const DEPLOY: &str = "deploy --yes --plan quick.toml";
 const QUICK: &str = "ladder = [{ permille = 1000 }]\ntrial_s = 1\nbake_s = 0\nbeacon_ms = 500\n";
-const REFUSED: i32 = ProblemKind::Refused as i32;
+const REFUSED: i32 = 6;
 
 /// Machines that allow no port but 80 and 443, and a static site as `swell init` describes it.
 fn begin(machines: usize) -> Fleet {
@@ -71,7 +69,7 @@ fn a_taken_port_is_reported_and_staging_gets_no_host_of_production() {
     let _taken = TcpListener::bind(front).unwrap();
     let port = front.port().to_string();
     let said = ["done", "https://shop.test does not work yet", port.as_str()];
-    fleet.says(&format!("{DEPLOY} site --ring production"), ProblemKind::Waiting as i32, &said);
+    fleet.says(&format!("{DEPLOY} site --ring production"), 8, &said);
     fleet.says(&format!("{DEPLOY} site --ring staging"), REFUSED, &["would also lead to staging"]);
 
     let definition = "name = 'api'\nserve = 'public'\nhost = 'shop.test/api'\nhttps.authority = 'own'";

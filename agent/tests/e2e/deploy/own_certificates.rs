@@ -4,14 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use groundswell_release::problem::ProblemKind;
-
 use super::project::{SERVER, begin};
 use crate::support::https::{fetch, front_section};
 use crate::support::{Fleet, read, until};
 
 const DEPLOY: &str = "deploy web --yes --plan quick.toml";
-const BAD_INPUT: i32 = ProblemKind::BadInput as i32;
+const BAD_INPUT: i32 = 3;
 
 fn named_project(machines: usize, lines: &str) -> Fleet {
     let fleet = begin(machines);
@@ -87,7 +85,7 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
     fleet.says(&format!("{DEPLOY} --force --dry-run"), 0, &["is not renewed"]);
     fleet.write("web/component.toml", fleet.read("web/component.toml").replace("www.", "api."));
     let deploy = format!("{DEPLOY} --force --secrets-key {}", public.trim());
-    fleet.says(&deploy, ProblemKind::Refused as i32, &["whoever has it"]);
+    fleet.says(&deploy, 6, &["whoever has it"]);
 }
 
 #[test]
