@@ -157,8 +157,10 @@ impl Browser {
     }
 
     fn click_times(&mut self, selector: &str, times: u32) {
+        self.until(&format!("document.querySelector({}) != null", json!(selector)));
+        // A live page holds still while a button is down. Here it must do so from the moment of aiming.
+        self.value("window.isOld = true; isPressed = true");
         let point = self.point_on(selector);
-        self.value("window.isOld = true");
         for clicks in 1..=times {
             self.mouse("mousePressed", &point, clicks);
             self.mouse("mouseReleased", &point, clicks);
