@@ -84,7 +84,7 @@ fn an_application_is_shown_in_one_environment_and_stays_still_under_the_mouse() 
     visit.until_text("h1", "Logs of shop in staging");
 
     visit.go("logs?name=shop&ring=staging&follow=on");
-    visit.until_text("#lines", "line 80");
+    visit.until("document.querySelectorAll('.log bdi').length >= 80");
     visit.inspect("followed-logs");
     visit.value(
         "window.log = document.querySelector('.log'); log.scrollTop = -300; window.before = log.innerText",
