@@ -204,7 +204,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let options = ConsoleOptions {
                 names: Default::default(),
                 client: groundswell_api::Client::new(socket),
-                reconnect: std::sync::Arc::new(|| None),
+                reconnect: Arc::new(|| None),
                 runner: None,
                 no_color,
                 explain,
