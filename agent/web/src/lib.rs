@@ -8,8 +8,7 @@
 //! | [`releases`] | fetches the signed releases behind a status |
 //! | [`page`] | each page as a pure function of that, through [`groundswell_explain::model`]; also the pages that are saved as files |
 //! | [`access`] | tokens, client certificates and TLS; slows wrong tries down |
-//! | [`operations`] | what it asks of `swell web`: an operation's plan, its progress, and logs |
-//! | `tickets` | ties what is done to what was shown, and does it once |
+//! | [`operations`] | what it asks of `swell web`: plans, progress and logs; tickets, by which a form acts once |
 //! | [`server`] | connections, routes, and the stream of changes |
 //!
 //! The page reads the control API like any other client, so it cannot delay a rollout.
@@ -22,7 +21,6 @@ pub mod operations;
 pub mod page;
 pub mod releases;
 pub mod server;
-mod tickets;
 
 /// Returns 128 random bits as hexadecimal digits.
 pub fn random_token() -> String {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::operations::{Preview, Progress};
+use super::{Preview, Progress};
 
 /// How many unused tickets are kept, and how many operations that have ended.
 const TICKETS_MAX: usize = 64;

@@ -1,6 +1,8 @@
 //! What the page and the console can have done with an operator's keys. They only ask: a [`Runner`] plans and applies
 //! the operations of the command line.
 
+mod tickets;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,7 @@ use groundswell_explain::outline::Outline;
 use groundswell_release::problem::Problem;
 use tokio::sync::watch;
 
-use crate::tickets::Tickets;
+use self::tickets::Tickets;
 
 const LINES_FRESH_FOR: Duration = Duration::from_secs(10);
 
