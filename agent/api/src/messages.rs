@@ -42,13 +42,13 @@ use groundswell_protocol::transfer::shortage::Shortage;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
-use crate::calls::CopyView;
 use crate::components::ComponentView;
 use crate::hosts::HostReport;
 use crate::maintenance::MaintenanceView;
 use crate::network::{Caps, JoinView, Notice, Route};
 use crate::receivers::ReceiverView;
 use crate::reports::FleetHealth;
+use crate::snapshots::CopyView;
 
 /// Bytes of a submitted fact: the largest body, and its signatures.
 pub const FACT_BODY_MAX: usize = CENSUS_MAX + 64 * 1024;

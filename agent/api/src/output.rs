@@ -12,8 +12,8 @@
 
 use std::fmt;
 
-use crate::calls::CopyView;
 use crate::messages::AgentStatus;
+use crate::snapshots::CopyView;
 
 const MARKER: &str = "; its last output: ";
 /// Stands in the place of the output in a vote.

@@ -13,13 +13,13 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, OpenedBy, Port, SwitchMode};
 use serde::{Deserialize, Serialize};
 
-use crate::calls::CopyView;
 use crate::causes::Obstacle;
 use crate::components::{ComponentState, HistoryEntry};
 use crate::hosts::{HostPort, HostReport};
 use crate::maintenance::DiskView;
 use crate::network::Route;
 use crate::schedules::ScheduleReport;
+use crate::snapshots::CopyView;
 
 /// What one agent knows of the fleet's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

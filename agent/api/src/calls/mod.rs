@@ -47,4 +47,5 @@ mod wire;
 pub use self::caller::{AnswerStream, Answers, Caller, Reply, Transport};
 pub use self::error::{CallError, CallErrorKind};
 pub use self::request::{REACH_WITHIN, Request};
-pub use self::wire::{BATCH_BYTES, BATCH_ITEMS, Call, CopyStep, CopyView, Platform};
+pub use self::wire::{BATCH_BYTES, BATCH_ITEMS, Call, CopyStep, Platform};
+pub use crate::snapshots::CopyView;

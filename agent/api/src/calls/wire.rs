@@ -5,7 +5,6 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::failover;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::lease::{duty, scheduled};
-use groundswell_protocol::state::{DatasetId, Position};
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
@@ -20,7 +19,6 @@ use crate::network::Waiting;
 use crate::receivers;
 use crate::reports::{Findings, Period, Troubles};
 use crate::rollouts::RolloutRecord;
-use crate::snapshots::Unsaved;
 use crate::takeover::Project;
 
 /// A batch of blobs or objects is filled until it has this many bytes, or [`BATCH_ITEMS`] items.
@@ -189,56 +187,6 @@ pub enum CopyStep {
     List,
     /// Carries names, and is answered with a batch.
     Get,
-}
-
-/// How the copies of one component's state fare.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyView {
-    pub component: ComponentName,
-    /// When the snapshot was made that `holders` have.
-    pub unix_ms: Option<u64>,
-    /// That snapshot's place in history.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stamp: Option<(DatasetId, Position)>,
-    pub holders: Vec<NodeId>,
-    /// The data was restored, and `holders` do not have the result.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unsaved: Option<Unsaved>,
-    pub problem: Option<String>,
-    /// `problem` keeps copies from being made, rather than from being made often.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_failing: bool,
-    /// There is a newer snapshot that no member has taken, or snapshots are overdue.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_stale: bool,
-    /// What the copy lacks of the state, and why.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lacks: Option<String>,
-    /// When the oldest snapshot on the machine was made.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub history_since_unix_ms: Option<u64>,
-    /// It has files in `$STATE_DIRECTORY`, but its definition has no `[state]`, so no copy is ever made.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_undeclared: bool,
-}
-
-impl CopyView {
-    /// Returns the view of a component that has no copy yet.
-    pub fn new(component: ComponentName) -> Self {
-        Self {
-            component,
-            unix_ms: None,
-            stamp: None,
-            holders: Vec::new(),
-            unsaved: None,
-            problem: None,
-            is_failing: false,
-            is_stale: false,
-            lacks: None,
-            history_since_unix_ms: None,
-            is_undeclared: false,
-        }
-    }
 }
 
 /// What a build must know of a machine.

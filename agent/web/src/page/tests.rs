@@ -76,7 +76,7 @@ async fn pages_of_the_largest_fleet_are_small_and_hide_no_failure() {
     // The one machine that failed has rank 1,000, and shares row 4 with 249 healthy ones.
     let heat = all[1].split("Heat map").nth(1).unwrap();
     let failed = heat.split("class=\"s9\" d=\"").nth(1).unwrap().split('"').next().unwrap();
-    assert!(failed.contains(" 4.5h") && failed.matches('M').count() == 1, "{failed}");
+    assert!(failed.contains(" 4.5H") && failed.matches('M').count() == 1, "{failed}");
     assert!(all[1].contains("First failures"));
     let [_, last, machines, _] =
         pages(&snapshot, &steps, &Address { from: Some(usize::MAX), ..Address::default() });
