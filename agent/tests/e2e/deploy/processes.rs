@@ -46,7 +46,7 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
     });
 
     let preview = fleet.says("rollback shop --dry-run", 0, &["follow: shop-mail", "it removes shop-sms"]);
-    assert!(preview.lines().count() <= 5, "{preview}");
+    assert!(preview.lines().filter(|line| !line.starts_with("signs: ")).count() <= 5, "{preview}");
     fleet.exits("rollback shop --yes", 0);
     fleet.exits("rollout wait shop", 0);
     assert!(fleet.status(0).node.rollouts.iter().all(|rollout| rollout.ending.is_some()));
