@@ -53,7 +53,7 @@ pub(crate) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, Problem>
         Ok(config) if config.warnings.is_empty() => report.check(&config),
         Ok(config) => report.mistakes = config.warnings,
         Err(ConfigError::Invalid { mistakes, .. }) => report.mistakes = mistakes,
-        Err(ConfigError::Unreadable(problem)) => return Err(problem.into()),
+        Err(ConfigError::Unreadable(problem)) => return Err(problem),
     }
     report.ok = report.mistakes.is_empty() && report.lacks.is_empty();
     Ok(CommandOutput::new(report.render(screen), &report).with_success(report.ok))

@@ -159,8 +159,8 @@ fn agent_failure(error: &AgentError, config: &Path) -> Problem {
         return Problem::local(what, why, todo);
     }
     let (kind, todo) = match error {
-        AgentError::Documents(problem) => return problem.clone().into(),
-        AgentError::Config(ConfigError::Unreadable(problem)) => return problem.clone().into(),
+        AgentError::Documents(problem) => return problem.clone(),
+        AgentError::Config(ConfigError::Unreadable(problem)) => return problem.clone(),
         AgentError::Config(_) | AgentError::Logs(_) => (
             ProblemKind::BadInput,
             "correct it; `swell agent --check --config FILE` checks the machine as well",

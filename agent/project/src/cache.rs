@@ -84,7 +84,7 @@ fn entry_in(
     if let Err(error) = fs::rename(&pending, &entry)
         && !entry.is_dir()
     {
-        return Err(failed(error).into());
+        return Err(failed(error));
     }
     Ok(entry)
 }

@@ -206,7 +206,7 @@ impl Project {
             root = node::root(&self.folder);
         }
         if context.build.command.is_none() {
-            return Ok(Sources::read(&root)?);
+            return Sources::read(&root);
         }
         Sources::with_build(&root, context, || {
             let mut variables = context.command_environment();

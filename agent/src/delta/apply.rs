@@ -90,7 +90,7 @@ fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>)
 /// Rejects a file where the delta needs a directory, and vice versa.
 fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), Problem> {
     if !old.exists() {
-        return Err(Problem::reading(old, &std::io::ErrorKind::NotFound.into()).into());
+        return Err(Problem::reading(old, &std::io::ErrorKind::NotFound.into()));
     }
     let (wanted, is_directory) = match kind {
         DeltaKind::Files => ("a file", false),

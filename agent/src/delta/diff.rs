@@ -105,7 +105,7 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, Problem> {
 
     let (directory, other) = if old_is_directory { (old, new) } else { (new, old) };
     if !other.exists() {
-        return Err(Problem::reading(other, &std::io::ErrorKind::NotFound.into()).into());
+        return Err(Problem::reading(other, &std::io::ErrorKind::NotFound.into()));
     }
     Err(Problem::usage(
         format!("cannot make a delta from {} to {}", old.display(), new.display()),

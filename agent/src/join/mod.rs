@@ -353,7 +353,7 @@ impl JoinArgs {
         );
         if self.run {
             screen.show(&CommandOutput::new(line, &report))?;
-            return Err(exec_agent(&self.config).into());
+            return Err(exec_agent(&self.config));
         }
 
         if is_systemd_running() && start::enable_unit(&self.config) {

@@ -90,7 +90,7 @@ impl Command for Move {
                 Origin::Stateless => {}
                 Origin::Live => text += &format!("The state of {component} moves to {to}. "),
                 Origin::AtTarget => {
-                    text += &format!("The data of {component} is on {to}, and stays as it is. ")
+                    text += &format!("The data of {component} is on {to}, and stays as it is. ");
                 }
                 Origin::Copy(found) => {
                     text += &format!(

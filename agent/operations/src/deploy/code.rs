@@ -243,7 +243,7 @@ impl<'a> Parts<'a> {
 
     /// Refuses a name or a port that is another component's, before time is spent on a build.
     pub(super) fn refuse_taken(&self, name: &ComponentName, definition: &Definition) -> Result<(), Problem> {
-        Ok(deploy::check(&self.session.model, self.request(name, definition))?)
+        deploy::check(&self.session.model, self.request(name, definition))
     }
 
     /// Indexes the trees. If the fleet has them already, marks the component as unchanged and returns `None`.
@@ -258,7 +258,7 @@ impl<'a> Parts<'a> {
         let mut indexes = Vec::new();
         for tree in &trees {
             let index = scan_tree(&tree.path, &|at| report_progress(&*progress, at));
-            indexes.push(index.map_err(|problem| session.error_with_project_paths(problem.into()))?);
+            indexes.push(index.map_err(|problem| session.error_with_project_paths(problem))?);
         }
 
         // Builds that are the same on every platform become one build for all machines.

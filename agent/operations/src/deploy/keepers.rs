@@ -54,7 +54,7 @@ impl<'a> Keepers<'a> {
             }
             // A new key would be lost with the scratch folder.
             [] if session.has_no_directory() => "no key for secrets is known here",
-            [] => return Ok(secrets_key.existing_or_new(&session.context)?),
+            [] => return secrets_key.existing_or_new(&session.context),
             [only] => match only.parse() {
                 Ok(public) => return Ok(Box::new(FileSource::of_public(public))),
                 Err(_) => "a key service protects the secrets",

@@ -70,14 +70,14 @@ impl Applicant {
 
 impl Editor {
     pub fn connect(context: &Context) -> Result<Self, Problem> {
-        let editor = Self::open(context.directory.clone(), context.daemon()?)?;
+        let editor = Self::open(&context.directory, context.daemon()?)?;
         // Each change hands over what was signed without an agent too.
         departures::check(&editor.daemon, &editor.bundle, context)?;
         Ok(editor)
     }
 
-    pub fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
-        let store = Store::read(&directory)?;
+    pub fn open(directory: &FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
+        let store = Store::read(directory)?;
         let mut bundle = store.bundle.clone();
         let status = daemon.status()?;
         if status.node.fleet != bundle.fleet() {
@@ -95,14 +95,7 @@ impl Editor {
         if status.node.policy > 0 {
             bundle = handover::newest(Some(&daemon), bundle)?;
         }
-        Ok(Self {
-            admitted: Admitted::read(&directory)?,
-            daemon,
-            status,
-            bundle,
-            may_be_behind: false,
-            store,
-        })
+        Ok(Self { admitted: Admitted::read(directory)?, daemon, status, bundle, may_be_behind: false, store })
     }
 
     /// Keeps other commands out of the directory until the editing ends. Fails if one has changed it since it was read.

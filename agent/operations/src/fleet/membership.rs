@@ -92,7 +92,7 @@ impl Operation for ChangeMembers {
         let mut changes = Changes::default();
         match &self.action {
             Action::Enrol(enrol) => {
-                changes.coming.extend(nodes.iter().map(|node| enrol.enrolment(*node, &bundle)))
+                changes.coming.extend(nodes.iter().map(|node| enrol.enrolment(*node, &bundle)));
             }
             Action::Retire => changes.leaving.extend(nodes),
         }

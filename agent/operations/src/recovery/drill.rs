@@ -113,7 +113,7 @@ pub fn run(request: &DrillRequest, context: &Context) -> Result<DrillReport, Pro
     let mut drill =
         Drill { scratch, backup: &opened, keys: &keys, recovery, context, began, steps: Vec::new() };
     drill.verify(&heads)?;
-    let mut gaps = drill.restore(directory, &members, &heads)?;
+    let mut gaps = drill.restore(&directory, &members, &heads)?;
     // A backup from before 0.5.0 may hold an incomplete copy without noting a gap.
     if contents.gaps.is_empty() {
         for head in in_use.iter().filter(|head| head.is_incomplete) {
@@ -202,11 +202,11 @@ impl Drill<'_> {
     /// Starts the agents, and lets them replace the first of `members`. Returns what is missing afterwards.
     fn restore(
         &mut self,
-        directory: FleetDirectory,
+        directory: &FleetDirectory,
         members: &[NodeId],
         heads: &[Head],
     ) -> Result<Vec<String>, Problem> {
-        let sockets = self.start_agents(&directory, heads)?;
+        let sockets = self.start_agents(directory, heads)?;
         let agents = sockets.iter().map(|socket| Daemon::at(socket)).collect::<Result<Vec<_>, _>>()?;
         self.wait_until("joining", || {
             Ok(agents[0].status().is_ok_and(|status| status.membership.waiting + 1 == agents.len()))

@@ -59,7 +59,7 @@ fn lost(number: u8, state: State) -> Lost {
         State::Undone => lost.undone.push(copy.head.clone()),
         State::Incomplete => copy.head.is_incomplete = true,
         State::Locked => {
-            lost.locked = [(copy.head.component.clone(), Problem::not_found("no key", "", ""))].into()
+            lost.locked = [(copy.head.component.clone(), Problem::not_found("no key", "", ""))].into();
         }
     }
     lost.state.push(FoundCopy { copy, holders: vec![self::enrolment(0).node] });

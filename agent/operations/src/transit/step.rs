@@ -180,7 +180,7 @@ pub fn outline(steps: &[Step]) -> Outline {
                 outline.downtime.push(format!("{site} is down meanwhile"));
             }
             Step::HandOver(hand_over) => {
-                outline.signs.push(format!("the move of {}", name(&hand_over.group)))
+                outline.signs.push(format!("the move of {}", name(&hand_over.group)));
             }
             Step::ChangeMembers { .. } => outline.signs.push("a new member list".to_owned()),
             Step::AwaitStart { machine, groups, .. } => {

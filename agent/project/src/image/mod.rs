@@ -399,7 +399,7 @@ impl<'a> Images<'a> {
         for Choice { platform, index } in wanted.choose(name, &offered)? {
             let is_ambiguous = offered[index + 1..].contains(&offered[index]);
             if is_ambiguous {
-                return Err(unusable(std::io::Error::other("it holds several images")).into());
+                return Err(unusable(std::io::Error::other("it holds several images")));
             }
             let image = &images[index];
             for (layer, digits) in image.layers.iter().zip(&image.config.layers) {

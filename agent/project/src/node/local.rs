@@ -26,7 +26,7 @@ const RECORDS: [&str; 5] = [
 pub(super) fn install(installer: &Installer<'_>) -> Result<(), Problem> {
     let stamp = stamp(installer)?;
     if installer.context.build.command.as_deref().is_some_and(installs_by_itself) {
-        return Ok(paths::remove(&stamp)?);
+        return paths::remove(&stamp);
     }
     let is_current = fs::read_to_string(&stamp).ok() == Some(fingerprint(installer)?);
     // Some scripts work only on fresh packages, so one that fails is tried again with those.
@@ -42,7 +42,7 @@ pub(super) fn install(installer: &Installer<'_>) -> Result<(), Problem> {
 
 /// Makes the next build install its packages again.
 pub(super) fn forget(installer: &Installer<'_>) -> Result<(), Problem> {
-    Ok(paths::remove(&stamp(installer)?)?)
+    paths::remove(&stamp(installer)?)
 }
 
 /// Managers keep a package whose version fits, even if a script has changed it, or it is an old copy of a local folder.

@@ -170,7 +170,7 @@ impl<'a> Stage<'a> {
         command.envs(native::variables(machine, &top));
         self.installer.run("installing Node packages", &mut command)?;
         self.install_added(machine)?;
-        Ok(files::write(&entry.join(INSTALLED), self.visible_packages()?.join("\n").as_bytes())?)
+        files::write(&entry.join(INSTALLED), self.visible_packages()?.join("\n").as_bytes())
     }
 
     /// Returns the packages that the application can load, as paths from the base.

@@ -51,7 +51,7 @@ impl Installer<'_> {
         } else if !self.prefers_wheels(list) || run(&["--only-binary=:all:"]).is_err() {
             run(&[])?;
         }
-        Ok(layout::tidy(site)?)
+        layout::tidy(site)
     }
 
     /// uv's cache knows a file in a folder of wheels by its name, so it misses that one was built again.

@@ -103,7 +103,7 @@ fn install_for_build(context: &Context<'_>, listing: &Listing) -> Result<Variabl
 
     let mut key = layout::key_of(&site);
     key.add(&shim);
-    let folder = cache::folder("python-build", &key, |folder| Ok(cache::copy_out(scratch.path(), folder)?))?;
+    let folder = cache::folder("python-build", &key, |folder| cache::copy_out(scratch.path(), folder))?;
     let mut path = folder.join("bin").into_os_string();
     path.push(":");
     path.push(std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into()));

@@ -55,7 +55,7 @@ impl Packages<'_> {
             let remainder = Remainder { local: list.local, warnings: list.warnings };
             let bytes =
                 serde_json::to_vec(&remainder).map_err(|error| Problem::writing(&file, &error.into()))?;
-            Ok(files::write(&file, &bytes)?)
+            files::write(&file, &bytes)
         })?;
         let file = folder.join("remainder.json");
         let remainder: Remainder =
@@ -97,7 +97,7 @@ impl Packages<'_> {
         key.add(format!("{:?} {:?} {:?}", list.packages, list.constraints, list.options));
         list.indexes.add_to(&mut key);
         let folder = cache::folder("python", &key, |folder| self.install_with_add(list, folder))?;
-        Ok(cache::copy_out(&folder, site)?)
+        cache::copy_out(&folder, site)
     }
 
     /// Resolves `add` together with a list, so that versions which the list leaves open suit both.

@@ -122,5 +122,5 @@ fn run(installer: &Installer<'_>, list: &Requirements, site: &Path) -> Result<()
     }
     layout::tidy(&installed)?;
     layout::drop_duplicates(&installed, site)?;
-    Ok(cache::copy_out(&installed, site)?)
+    cache::copy_out(&installed, site)
 }

@@ -30,7 +30,7 @@ pub(super) fn draw(canvas: &mut Canvas, map: &Map) {
     for (row, parts) in map.parts().chunks(COLUMNS).enumerate() {
         for (column, part) in parts.iter().enumerate() {
             canvas.group("", &tooltip(map, row * COLUMNS + column, part), |canvas| {
-                draw_cell(canvas, column, part)
+                draw_cell(canvas, column, part);
             });
         }
         canvas.down(ROW);

@@ -177,7 +177,7 @@ fn with_earlier(mut error: Problem, earlier: &[Changed]) -> Problem {
     for changed in earlier {
         match changed.last_shipment().map(super::Shipment::directory) {
             Some(Some(path)) => {
-                error.why += &format!("; the change of {} waits in {}", changed.target, path.display())
+                error.why += &format!("; the change of {} waits in {}", changed.target, path.display());
             }
             Some(None) => error.why += &format!("; {} has its change already", changed.target),
             None => {}

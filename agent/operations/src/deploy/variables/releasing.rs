@@ -154,7 +154,7 @@ impl<'a> Releaser<'a> {
             let mut draft = self.prepare(situation, plan, step, folder, highest)?;
             match step.kind {
                 StepKind::Begin => {
-                    context.observer.say("an empty set goes first, so that there is one to roll back to")
+                    context.observer.say("an empty set goes first, so that there is one to roll back to");
                 }
                 StepKind::Change => {
                     changed.changes.clone_from(&plan.releases.changes);
