@@ -35,7 +35,7 @@ Session = Callable[[str], str]
 
 
 def read_record(path: Path) -> Json:
-    """An agent reuses the file of a record that it has replaced, so a reading counts only if the next one is the same."""
+    """An agent reuses the file of a record that it has replaced, so it is read until two readings agree."""
     text = path.read_bytes()
     while (again := path.read_bytes()) != text:
         text = again

@@ -151,7 +151,7 @@ mod tests {
     fn an_entry_is_filled_once_and_kept_until_it_expires() {
         let folder = tempfile::tempdir().unwrap();
         let cache = folder.path();
-        assert!(entry_in(cache, "a", |_| Err(Problem::local("", "", "").into())).is_err());
+        assert!(entry_in(cache, "a", |_| Err(Problem::local("", "", ""))).is_err());
         assert!(!cache.join("a").exists());
 
         let entry = entry_in(cache, "a", |_| Ok(())).unwrap();
