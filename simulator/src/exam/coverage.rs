@@ -14,8 +14,8 @@ const NODES: u32 = 7;
 pub type ReachedMarks = BTreeMap<Mark, (String, u64)>;
 
 /// Seeds that CI runs in addition to the catalogue. `swell-exam --marks 300` shows which add coverage.
-pub const SEEDS: [u64; 21] =
-    [1, 3, 4, 6, 7, 17, 18, 19, 20, 21, 26, 35, 40, 45, 55, 60, 64, 119, 161, 180, 458];
+pub const SEEDS: [u64; 22] =
+    [1, 3, 4, 6, 7, 17, 18, 19, 20, 21, 26, 35, 40, 45, 55, 60, 64, 119, 127, 161, 180, 458];
 
 /// Runs the catalogue and then these seeds, stopping once every mark is reached.
 pub fn measure_coverage(seeds: impl IntoIterator<Item = u64>) -> ReachedMarks {
