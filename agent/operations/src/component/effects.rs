@@ -76,7 +76,8 @@ impl Subject<'_> {
             None => outline.steps.push("it does not run there now, so nothing is interrupted".to_owned()),
             Some(Downtime::None) => outline.steps.push(of_switch(Downtime::None).to_owned()),
             Some(downtime) => {
-                let (component, switch) = (self.component, of_switch(downtime));
+                let component = self.component;
+                let switch = of_switch(downtime);
                 let line = format!("downtime: {component}: {switch}; {}", self.describe_others(first));
                 // What is not ready serves nobody now.
                 if reports.iter().any(|report| report.is_ready()) {
