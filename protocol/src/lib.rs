@@ -130,6 +130,7 @@
 //! Clocks, IO, threads, randomness and hash-ordered maps are banned by `clippy.toml`. [`node::Event`]s replace logging.
 //! No decision uses floating point. Lost frames need no retry queue, since due work is re-evaluated after every input.
 
+pub mod backoff;
 pub mod bounds;
 pub mod certificates;
 pub mod committee;
