@@ -45,7 +45,38 @@ pub fn holds_key<'a>(component: &ComponentName, secrets: impl IntoIterator<Item 
     is_certificate(component) && secrets.into_iter().map(String::as_str).eq([SECRET])
 }
 
-/// A chain of certificates, and a private key. No error quotes either.
+/// Why a certificate cannot be used. It quotes neither the chain nor the key.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum CertificateError {
+    #[error("it has more than {} KiB", BYTES_MAX >> 10)]
+    TooLarge,
+    #[error("its PEM is damaged, or its key has a passphrase")]
+    DamagedPem,
+    #[error("it has no certificate in PEM")]
+    NoCertificate,
+    #[error("one of its certificates is damaged")]
+    DamagedCertificate,
+    #[error("it has no private key, or that has a passphrase")]
+    NoKey,
+    #[error("its key does not belong to its first certificate")]
+    ForeignKey,
+    #[error("its key is not ECDSA, Ed25519, or RSA of 2048 bits or more")]
+    WeakKey,
+    #[error("it is not for servers, by its extended key usage")]
+    NotForServers,
+    #[error("it is not valid yet, by this computer's clock")]
+    NotYetValid,
+    #[error("it has expired, by this computer's clock")]
+    Expired,
+    #[error("its first certificate is not fit for TLS: {0}")]
+    UnfitForTls(rustls::Error),
+    #[error("{0} is no host name")]
+    NoHostName(String),
+    #[error("it is not for {0}, by its subject alternative names")]
+    OtherHost(String),
+}
+
+/// A chain of certificates, and a private key.
 pub struct Certified {
     /// It is never empty.
     chain: Vec<CertificateDer<'static>>,
@@ -57,16 +88,16 @@ pub struct Certified {
 
 impl Certified {
     /// Reads PEM, in which the key may stand anywhere.
-    pub fn parse(pem: &[u8]) -> Result<Self, String> {
+    pub fn parse(pem: &[u8]) -> Result<Self, CertificateError> {
         if pem.len() > BYTES_MAX {
-            return Err(format!("it has more than {} KiB", BYTES_MAX >> 10));
+            return Err(CertificateError::TooLarge);
         }
         let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(pem).collect();
-        let chain = chain.map_err(|_| "its PEM is damaged, or its key has a passphrase")?;
-        let first = chain.first().ok_or("it has no certificate in PEM")?;
+        let chain = chain.map_err(|_| CertificateError::DamagedPem)?;
+        let first = chain.first().ok_or(CertificateError::NoCertificate)?;
         let validity = decode(first)?.validity().clone();
         let key = PrivateKeyDer::from_pem_slice(pem);
-        let key = key.map_err(|_| "it has no private key, or that has a passphrase")?;
+        let key = key.map_err(|_| CertificateError::NoKey)?;
         Ok(Self {
             chain,
             key,
@@ -76,31 +107,32 @@ impl Certified {
     }
 
     /// Checks that a front can serve `name` with it at the time `now`. Whom clients trust is not known here.
-    pub fn check(&self, name: &str, now: u64) -> Result<(), String> {
+    pub fn check(&self, name: &str, now: u64) -> Result<(), CertificateError> {
         let first = ParsedCertificate::try_from(&self.chain[0]);
-        let first = first.map_err(|error| format!("its first certificate is not fit for TLS: {error}"))?;
+        let first = first.map_err(CertificateError::UnfitForTls)?;
         match CertifiedKey::from_der(self.chain.clone(), self.key.clone_key(), &aws_lc_rs::default_provider())
         {
             Ok(_) => {}
             Err(rustls::Error::InconsistentKeys(_)) => {
-                return Err("its key does not belong to its first certificate".to_owned());
+                return Err(CertificateError::ForeignKey);
             }
-            Err(_) => return Err("its key is not ECDSA, Ed25519, or RSA of 2048 bits or more".to_owned()),
+            Err(_) => return Err(CertificateError::WeakKey),
         }
 
-        let server_name = ServerName::try_from(name).map_err(|_| format!("{name} is no host name"))?;
+        let server_name =
+            ServerName::try_from(name).map_err(|_| CertificateError::NoHostName(name.to_owned()))?;
         if verify_server_name(&first, &server_name).is_err() {
-            return Err(format!("it is not for {name}, by its subject alternative names"));
+            return Err(CertificateError::OtherHost(name.to_owned()));
         }
         let decoded = decode(&self.chain[0])?;
         if matches!(decoded.extended_key_usage(), Ok(Some(usage)) if !usage.value.server_auth) {
-            return Err("it is not for servers, by its extended key usage".to_owned());
+            return Err(CertificateError::NotForServers);
         }
         if now < self.not_before {
-            return Err("it is not valid yet, by this computer's clock".to_owned());
+            return Err(CertificateError::NotYetValid);
         }
         if now >= self.not_after {
-            return Err("it has expired, by this computer's clock".to_owned());
+            return Err(CertificateError::Expired);
         }
         for issuer in &self.chain[1..] {
             decode(issuer)?;
@@ -129,10 +161,10 @@ impl Certified {
     }
 }
 
-fn decode(der: &[u8]) -> Result<X509Certificate<'_>, &'static str> {
+fn decode(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
     match x509_parser::parse_x509_certificate(der) {
         Ok((_, certificate)) => Ok(certificate),
-        Err(_) => Err("one of its certificates is damaged"),
+        Err(_) => Err(CertificateError::DamagedCertificate),
     }
 }
 
@@ -152,7 +184,7 @@ mod tests {
         [made.cert.pem(), made.signing_key.serialize_pem()]
     }
 
-    fn check(pem: &str, name: &str, now: u64) -> Result<(), String> {
+    fn check(pem: &str, name: &str, now: u64) -> Result<(), CertificateError> {
         Certified::parse(pem.as_bytes())?.check(name, now)
     }
 
@@ -161,17 +193,17 @@ mod tests {
         let pem = wildcard().concat();
         assert_eq!(check(&pem, "www.shop.test", NOW), Ok(()));
         for name in ["shop.test", "a.b.shop.test", "www.other.test"] {
-            assert!(check(&pem, name, NOW).unwrap_err().contains("is not for"), "{name}");
+            assert!(check(&pem, name, NOW).unwrap_err().to_string().contains("is not for"), "{name}");
         }
-        assert!(check(&pem, "www.shop.test", 0).unwrap_err().contains("not valid yet"));
-        assert!(check(&pem, "www.shop.test", u64::MAX).unwrap_err().contains("expired"));
+        assert!(check(&pem, "www.shop.test", 0).unwrap_err().to_string().contains("not valid yet"));
+        assert!(check(&pem, "www.shop.test", u64::MAX).unwrap_err().to_string().contains("expired"));
     }
 
     #[test]
     fn a_missing_or_foreign_half_is_refused() {
         let [chain, key] = wildcard();
         let [_, other_key] = wildcard();
-        let refusal = |pem: &str| check(pem, "www.shop.test", NOW).unwrap_err();
+        let refusal = |pem: &str| check(pem, "www.shop.test", NOW).unwrap_err().to_string();
         assert!(refusal(&chain).contains("no private key"));
         assert!(refusal(&key).contains("no certificate"));
         assert!(refusal(&chain[..100]).contains("damaged"));

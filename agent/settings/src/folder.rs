@@ -16,7 +16,7 @@ use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::{DEFINITION_FILE, is_executable};
 
 use crate::formats::{Document, Format, decode};
-use crate::overlay::{Machine, Overlay};
+use crate::overlay::{Machine, Overlay, PathError};
 use crate::{Mistake, secret_files};
 
 /// Notes which release the folder was last published as.
@@ -62,7 +62,8 @@ fn unusable(path: &Path, why: impl std::fmt::Display, todo: &str) -> Problem {
 
 impl File {
     pub(crate) fn parse(&self, format: Format) -> Result<Document, Mistake> {
-        decode(&self.bytes).and_then(|text| format.parse(text)).map_err(|why| Mistake::new(&self.origin, why))
+        let text = decode(&self.bytes).map_err(|why| Mistake::new(&self.origin, why))?;
+        format.parse(text).map_err(|why| Mistake::new(&self.origin, why))
     }
 }
 
@@ -125,11 +126,11 @@ impl Folder {
     }
 
     /// Puts a file into the overlay that its path names. Reports it as an error if that had one of the same name.
-    pub fn insert(&mut self, file: File) -> Result<(), String> {
+    pub fn insert(&mut self, file: File) -> Result<(), PathError> {
         let (overlay, name) = Overlay::split(&file.origin)?;
         let name = name.to_owned();
         match self.overlays.entry(overlay).or_default().insert(name, file) {
-            Some(other) => Err(format!("{} is for the same machines", other.origin)),
+            Some(other) => Err(PathError::Taken { other: other.origin }),
             None => Ok(()),
         }
     }

@@ -2,6 +2,15 @@
 
 use serde_json::{Map, Value};
 
+/// Why no value can be put at a key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    #[error("the list has {length} items, counted from 0, and no {key}")]
+    NoItem { length: usize, key: String },
+    #[error("what stands before {0} is a value, and no table")]
+    NoTable(String),
+}
+
 /// Returns whether `table` is a feature flag, and `key` holds the rule that chooses its variant.
 pub(crate) fn is_targeting_rule(table: &Value, key: &str) -> bool {
     key == "targeting" && table.get("variants").is_some()
@@ -72,7 +81,7 @@ pub fn get<'a>(value: &'a Value, key: &str) -> Option<&'a Value> {
 }
 
 /// Sets the value at `path`, and makes the tables on the way.
-pub(crate) fn put(value: &mut Value, path: &[&str], new: Value) -> Result<(), String> {
+pub(crate) fn put(value: &mut Value, path: &[&str], new: Value) -> Result<(), KeyError> {
     let Some((key, rest)) = path.split_first() else {
         *value = new;
         return Ok(());
@@ -83,10 +92,10 @@ pub(crate) fn put(value: &mut Value, path: &[&str], new: Value) -> Result<(), St
     let inner = match value {
         Value::Object(table) => table.entry(*key).or_insert(Value::Null),
         Value::Array(items) => {
-            let missing = format!("the list has {} items, counted from 0, and no {key}", items.len());
+            let missing = KeyError::NoItem { length: items.len(), key: (*key).to_owned() };
             key.parse().ok().and_then(|index: usize| items.get_mut(index)).ok_or(missing)?
         }
-        _ => return Err(format!("what stands before {key} is a value, and no table")),
+        _ => return Err(KeyError::NoTable((*key).to_owned())),
     };
     put(inner, rest, new)
 }

@@ -36,7 +36,8 @@ pub mod variables;
 use serde::Serialize;
 
 /// What is wrong in one file. It never quotes a secret.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
+#[error("{file}: {why}")]
 pub struct Mistake {
     pub file: String,
     pub why: String,
@@ -46,14 +47,8 @@ pub struct Mistake {
 }
 
 impl Mistake {
-    pub fn new(file: &str, why: impl Into<String>) -> Self {
-        Self { file: file.to_owned(), why: why.into(), lacks_secret: false }
-    }
-}
-
-impl std::fmt::Display for Mistake {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.file, self.why)
+    pub fn new(file: &str, why: impl std::fmt::Display) -> Self {
+        Self { file: file.to_owned(), why: why.to_string(), lacks_secret: false }
     }
 }
 

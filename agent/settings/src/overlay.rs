@@ -30,6 +30,17 @@ pub struct Machine {
     pub labels: Labels,
 }
 
+/// Why a file cannot have its path in a folder.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PathError {
+    #[error(
+        "an overlay's files are in overlays/KIND/NAME/, where KIND is environment, zone, class or machine"
+    )]
+    NoOverlay,
+    #[error("{other} is for the same machines")]
+    Taken { other: String },
+}
+
 impl Machine {
     /// Returns the overlays that would apply to it, in their order.
     pub fn overlays(&self) -> Vec<Overlay> {
@@ -42,16 +53,14 @@ impl Machine {
 
 impl Overlay {
     /// Splits a path into its overlay and the path inside that.
-    pub fn split(path: &str) -> Result<(Self, &str), String> {
+    pub fn split(path: &str) -> Result<(Self, &str), PathError> {
         let parts: Vec<&str> = path.splitn(4, '/').collect();
         let overlay = match parts[..] {
             [FOLDER, "environment" | "ring", name, _] => Self::Environment(name.to_owned()),
             [FOLDER, "zone", name, _] => Self::Zone(name.to_owned()),
             [FOLDER, "class", name, _] => Self::Class(name.to_owned()),
             [FOLDER, "machine", name, _] => Self::Machine(name.to_owned()),
-            [FOLDER, ..] => {
-                return Err("an overlay's files are in overlays/KIND/NAME/, where KIND is environment, zone, class or machine".to_owned());
-            }
+            [FOLDER, ..] => return Err(PathError::NoOverlay),
             _ => return Ok((Self::Base, path)),
         };
         Ok((overlay, parts[3]))

@@ -6,7 +6,9 @@ use groundswell_release::placeholders::Part;
 use serde_json::Value;
 
 use crate::folder::{FILE_BYTES_MAX, File, Folder};
-use crate::formats::{Document, Format, Written, decode, describe_dispute, fill_text, is_template};
+use crate::formats::{
+    Document, EditError, FillError, Format, Written, decode, describe_dispute, fill_text, is_template,
+};
 use crate::overlay::{Machine, Overlay};
 use crate::{Mistake, keys, schema, secret_files, suggest};
 
@@ -34,10 +36,9 @@ struct Filler<'a> {
     /// The names of the secrets that are set for this machine.
     known: BTreeSet<&'a str>,
     secrets: Option<&'a BTreeMap<String, Vec<u8>>>,
-    /// The secrets that the current file uses. This and the next two fields start anew with each file.
+    /// The secrets that the current file uses. This and the next field start anew with each file.
     used: BTreeSet<String>,
     added_bytes: usize,
-    lacks_secret: bool,
     doubts: Vec<Mistake>,
 }
 
@@ -71,7 +72,6 @@ pub(crate) fn render_with_doubts(
         secrets,
         used: BTreeSet::new(),
         added_bytes: 0,
-        lacks_secret: false,
         doubts: Vec::new(),
     };
 
@@ -84,7 +84,7 @@ pub(crate) fn render_with_doubts(
             Ok(file) => {
                 rendered.insert((*name).to_owned(), file);
             }
-            Err(mistake) => mistakes.push(Mistake { lacks_secret: filler.lacks_secret, ..mistake }),
+            Err(mistake) => mistakes.push(mistake),
         }
     }
     if mistakes.is_empty() { Ok((rendered, filler.doubts)) } else { Err(mistakes) }
@@ -105,26 +105,36 @@ fn merged(format: Format, files: &[&File]) -> Result<Document, Mistake> {
     })
 }
 
+fn unfilled(file: &str, error: &EditError) -> Mistake {
+    let lacks_secret = matches!(error, EditError::Fill(FillError::UnsetSecret { .. }));
+    Mistake { lacks_secret, ..Mistake::new(file, error) }
+}
+
 impl Filler<'_> {
     /// Merges the layers of one file and fills it in. If its format is unknown, only the last layer counts.
     fn render_file(&mut self, name: &str, files: &[&File]) -> Result<RenderedFile, Mistake> {
         let last = files[files.len() - 1];
         self.used = BTreeSet::new();
         self.added_bytes = 0;
-        self.lacks_secret = false;
-        let mistake = |why| Mistake::new(if files.len() == 1 { &last.origin } else { name }, why);
+        let origin = if files.len() == 1 { &last.origin } else { name };
         let (bytes, value) = match (Format::of(name), decode(&last.bytes)) {
             (Some(format), _) => {
                 let filled = merged(format, files)?.fill(&mut |part| self.fill(part));
-                let filled = filled.map_err(|why| mistake(why + &self.describe_used_secrets()))?;
-                self.doubts.extend(filled.disputed.iter().map(|key| mistake(describe_dispute(key))));
+                let filled = filled.map_err(|error| {
+                    let mut mistake = unfilled(origin, &error);
+                    mistake.why += &self.describe_used_secrets();
+                    mistake
+                })?;
+                self.doubts
+                    .extend(filled.disputed.iter().map(|key| Mistake::new(origin, describe_dispute(key))));
                 (filled.text.into_bytes(), Some(filled.value))
             }
             (None, Ok(text)) if !text.contains('\0') && is_template(&text) => {
-                (fill_text(&text, &mut |part| self.fill(part)).map_err(mistake)?.into_bytes(), None)
+                let filled = fill_text(&text, &mut |part| self.fill(part));
+                (filled.map_err(|error| unfilled(origin, &error.into()))?.into_bytes(), None)
             }
             (None, Err(why)) if is_template(&String::from_utf8_lossy(&last.bytes)) => {
-                return Err(mistake(why));
+                return Err(Mistake::new(origin, why));
             }
             (None, _) => (last.bytes.clone(), None),
         };
@@ -144,24 +154,25 @@ impl Filler<'_> {
         self.used.iter().map(|name| format!("; it holds the secret {name}")).collect()
     }
 
-    fn value(&mut self, key: &str) -> Result<Written, String> {
+    fn value(&mut self, key: &str) -> Result<Written, FillError> {
         let found = keys::get(&self.values, key).cloned().ok_or_else(|| {
             let known = keys::flatten(&self.values);
-            format!("values.toml has no {key}{}", suggest(key, known.iter().map(|(key, _)| key.as_str())))
+            let near = suggest(key, known.iter().map(|(key, _)| key.as_str()));
+            FillError::UnknownValue { key: key.to_owned(), near }
         })?;
         Ok(match found {
             Value::String(text) => {
                 Value::from(fill_text(&text, &mut |part| self.fill_inside_value(part))?).into()
             }
             value if is_template(&value.to_string()) => {
-                return Err(format!("the list or table {key} holds a placeholder: use its items"));
+                return Err(FillError::NestedPlaceholder(key.to_owned()));
             }
             value => Written { value, digits: self.numbers.get(key).cloned() },
         })
     }
 
     /// Returns what a placeholder stands for.
-    fn fill(&mut self, part: Part<'_>) -> Result<Written, String> {
+    fn fill(&mut self, part: Part<'_>) -> Result<Written, FillError> {
         let filled = match part {
             Part::Text(text) => Value::from(text).into(),
             Part::Value(key) => self.value(key)?,
@@ -170,42 +181,38 @@ impl Filler<'_> {
         };
         self.added_bytes += filled.text().len();
         if self.added_bytes > FILE_BYTES_MAX {
-            return Err("its placeholders add more than 4 MiB".to_owned());
+            return Err(FillError::TooLarge);
         }
         Ok(filled)
     }
 
     /// Fills in a placeholder that stands in the file of values itself.
-    fn fill_inside_value(&mut self, part: Part<'_>) -> Result<Written, String> {
+    fn fill_inside_value(&mut self, part: Part<'_>) -> Result<Written, FillError> {
         if let Part::Value(key) = part {
-            return Err(format!("a value cannot use another, such as {key}"));
+            return Err(FillError::ValueInValue(key.to_owned()));
         }
         self.fill(part)
     }
 
-    fn label(&self, label: &str) -> Result<String, String> {
+    fn label(&self, label: &str) -> Result<String, FillError> {
         let Machine { node, labels } = self.machine;
         Ok(match label {
             "environment" | "ring" => labels.ring.clone(),
             "zone" => labels.zone.clone(),
             "class" => labels.class.clone(),
             "id" => node.map_or_else(|| "0".repeat(64), |node| node.to_string()),
-            _ => return Err(format!("a machine has an environment, zone, class and id, but no {label}")),
+            _ => return Err(FillError::UnknownLabel(label.to_owned())),
         })
     }
 
-    fn secret(&mut self, name: &str) -> Result<String, String> {
+    fn secret(&mut self, name: &str) -> Result<String, FillError> {
         if !self.known.contains(name) {
-            self.lacks_secret = true;
             let near = suggest(name, self.known.iter().copied());
-            return Err(format!(
-                "it uses the secret {name}, which is not set: run `swell secret set {name}`{near}"
-            ));
+            return Err(FillError::UnsetSecret { name: name.to_owned(), near });
         }
         self.used.insert(name.to_owned());
         let Some(secrets) = self.secrets else { return Ok(format!("${{secret:{name}}}")) };
-        let bytes = secrets.get(name).ok_or_else(|| format!("the secret {name} is not for this machine"))?;
-        String::from_utf8(bytes.clone())
-            .map_err(|_| format!("the secret {name} is not text, so it can only be a file of its own"))
+        let bytes = secrets.get(name).ok_or_else(|| FillError::ForeignSecret(name.to_owned()))?;
+        String::from_utf8(bytes.clone()).map_err(|_| FillError::BinarySecret(name.to_owned()))
     }
 }

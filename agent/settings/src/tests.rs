@@ -145,8 +145,8 @@ fn a_value_is_set_in_its_type_and_shows_in_the_difference() {
         set::read_value(&old, &set::file_with(&old, key, false)?, key, text, false).map(|read| read.value)
     };
     assert_eq!(read("db.version", "2.10"), Ok(json!("2.10")));
-    assert!(read("db.port", "many").unwrap_err().contains("a number"));
-    assert!(read("port", "2").unwrap_err().contains("did you mean db.port?"));
+    assert!(read("db.port", "many").unwrap_err().to_string().contains("a number"));
+    assert!(read("port", "2").unwrap_err().to_string().contains("did you mean db.port?"));
     let ini = set::set(&old, &Overlay::Base, "b.ini", "php.date.zone", &json!("CET").into()).unwrap();
     assert_eq!(ini.file.bytes, b"[php]\ndate.zone = CET\n");
 

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::fractional::Fractional;
-use super::rules::{Rule, resolve};
+use super::rules::{Rule, RuleError, resolve};
 use super::{FlagSet, definitions, table, targeting};
 use crate::formats::text_of;
 use crate::suggest;
@@ -63,7 +63,7 @@ pub struct FlagFindings {
 /// Checks every flag in a file of flags.
 pub fn check(document: &Value) -> FlagFindings {
     let mut in_file = FlagFindings::default();
-    in_file.mistakes.extend(FlagSet::parse(document).err());
+    in_file.mistakes.extend(FlagSet::parse(document).err().map(|error| error.to_string()));
     let mut seen = std::collections::BTreeSet::new();
     for (key, flag) in definitions(document).unwrap_or_default() {
         let mut in_flag = FlagFindings::default();
@@ -168,7 +168,7 @@ impl FlagFindings {
         rule: &Value,
         document: &Value,
         variants: &Map<String, Value>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RuleError> {
         let rule = resolve(rule, document)?;
         self.check_operators(&rule);
         self.check_results(&rule, variants);

@@ -27,12 +27,13 @@ pub(super) enum Fractional {
 }
 
 impl Fractional {
-    /// Reads the choice from `fractional` in a flag's metadata, which includes that of its set.
-    pub(super) fn of(metadata: &Map<String, Value>) -> Result<Self, String> {
+    /// Reads the choice from `fractional` in a flag's metadata, which includes that of its set. Returns `None`
+    /// for an unknown one.
+    pub(super) fn of(metadata: &Map<String, Value>) -> Option<Self> {
         match metadata.get("fractional").map(Value::as_str) {
-            None | Some(Some("text")) => Ok(Self::Text),
-            Some(Some("cbor")) => Ok(Self::Cbor),
-            Some(_) => Err("`fractional` in its metadata is \"text\" or \"cbor\"".to_owned()),
+            None | Some(Some("text")) => Some(Self::Text),
+            Some(Some("cbor")) => Some(Self::Cbor),
+            Some(_) => None,
         }
     }
 

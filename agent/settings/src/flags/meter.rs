@@ -11,7 +11,7 @@ use datalogic_rs::{ArenaExt, CustomOperator, DataValue};
 use serde_json::{Map, Value, json};
 
 pub(super) const OPERATOR: &str = "flagd_metered";
-const BYTES_MAX: usize = 16 << 20;
+pub(super) const BYTES_MAX: usize = 16 << 20;
 /// What a value takes besides its text.
 const VALUE_BYTES: usize = 32;
 /// This is deeper than any JSON that is parsed. A loop can nest values further than the stack allows.
@@ -37,17 +37,11 @@ pub(super) fn metered(mut operation: Map<String, Value>) -> Value {
     if reads { counted(operation.into()) } else { operation.into() }
 }
 
-/// Runs one evaluation, and fails if it works through more than [`BYTES_MAX`].
-pub(super) fn within_limit<T>(evaluate: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+/// Runs one evaluation. Returns `None` if it works through more than [`BYTES_MAX`].
+pub(super) fn within_limit<T>(evaluate: impl FnOnce() -> T) -> Option<T> {
     LEFT.set(Some(BYTES_MAX));
     let outcome = evaluate();
-    if LEFT.take().is_none() {
-        return Err(format!(
-            "it works through more than {} MiB for this context: send shorter lists",
-            BYTES_MAX >> 20
-        ));
-    }
-    outcome
+    LEFT.take().map(|_| outcome)
 }
 
 /// Subtracts the value's size from the bytes that are `left`. Returns `None` if it is too large or too deep.

@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 pub use check::{FlagFindings, check};
 use fractional::Fractional;
-use rules::Rule;
+use rules::{Rule, RuleError};
 
 /// Each flag has a copy of its file's metadata, and so has its answer.
 const METADATA_BYTES_MAX: usize = 16 << 20;
@@ -41,7 +41,7 @@ pub struct Flag {
     /// Its own metadata, merged over that of its set.
     pub metadata: Map<String, Value>,
     /// A rule that cannot be used fails only its own flag.
-    targeting: Option<Result<Rule, String>>,
+    targeting: Option<Result<Rule, RuleError>>,
 }
 
 /// The flags of one file.
@@ -65,15 +65,30 @@ pub struct Failure {
     pub details: String,
 }
 
+/// Why a file of flags cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FlagsError {
+    #[error("it needs a table \"flags\"")]
+    NoFlags,
+    #[error("each flag in a list needs a \"key\"")]
+    Unkeyed,
+    #[error("its metadata, repeated for each flag, has more than {} MiB: shorten it", METADATA_BYTES_MAX >> 20)]
+    MetadataTooLarge,
+    #[error("flag {key}: its defaultVariant {name} is none of its variants{near}")]
+    UnknownDefault { key: String, name: String, near: String },
+    #[error("flag {0}: `fractional` in its metadata is \"text\" or \"cbor\"")]
+    UnknownFractional(String),
+}
+
 /// Each flag's key and definition. flagd takes a table, or a list whose items have a `key`.
-fn definitions(document: &Value) -> Result<Vec<(&str, &Value)>, String> {
+fn definitions(document: &Value) -> Result<Vec<(&str, &Value)>, FlagsError> {
     match document.get("flags") {
         Some(Value::Object(table)) => Ok(table.iter().map(|(key, flag)| (key.as_str(), flag)).collect()),
         Some(Value::Array(list)) => {
             let keyed = list.iter().map(|flag| Some((flag.get("key")?.as_str()?, flag)));
-            keyed.collect::<Option<_>>().ok_or_else(|| "each flag in a list needs a \"key\"".to_owned())
+            keyed.collect::<Option<_>>().ok_or(FlagsError::Unkeyed)
         }
-        _ => Err("it needs a table \"flags\"".to_owned()),
+        _ => Err(FlagsError::NoFlags),
     }
 }
 
@@ -89,14 +104,11 @@ fn targeting(flag: &Value) -> Option<&Value> {
 
 impl FlagSet {
     /// Reads a file of flags. It takes all that flagd takes; [`check()`] is stricter.
-    pub fn parse(document: &Value) -> Result<Self, String> {
+    pub fn parse(document: &Value) -> Result<Self, FlagsError> {
         let mut set = Self { flags: BTreeMap::new(), metadata: table(document, "metadata") };
         let flags = definitions(document)?;
         if document["metadata"].to_string().len().saturating_mul(flags.len()) > METADATA_BYTES_MAX {
-            let most = METADATA_BYTES_MAX >> 20;
-            return Err(format!(
-                "its metadata, repeated for each flag, has more than {most} MiB: shorten it"
-            ));
+            return Err(FlagsError::MetadataTooLarge);
         }
 
         for (key, flag) in flags {
@@ -105,11 +117,12 @@ impl FlagSet {
                 flag["defaultVariant"].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
             if let Some(name) = default_variant.as_ref().filter(|name| !variants.contains_key(*name)) {
                 let near = crate::suggest(name, variants.keys().map(String::as_str));
-                return Err(format!("flag {key}: its defaultVariant {name} is none of its variants{near}"));
+                return Err(FlagsError::UnknownDefault { key: key.to_owned(), name: name.clone(), near });
             }
             let mut metadata = set.metadata.clone();
             metadata.extend(table(flag, "metadata").into_iter().filter(|(_, value)| !value.is_null()));
-            let fractional = Fractional::of(&metadata).map_err(|why| format!("flag {key}: {why}"))?;
+            let fractional =
+                Fractional::of(&metadata).ok_or_else(|| FlagsError::UnknownFractional(key.to_owned()))?;
             let targeting =
                 targeting(flag).map(|rule| Rule::compile(&rules::resolve(rule, document)?, fractional));
             let is_enabled = flag["state"] != "DISABLED";
@@ -162,9 +175,9 @@ impl Flag {
         if let Some(context) = context.as_object_mut() {
             context.insert("$flagd".to_owned(), json!({ "flagKey": key, "timestamp": unix_s }));
         }
-        let failed = |why| Failure {
+        let failed = |why: RuleError| Failure {
             code: "PARSE_ERROR",
-            details: format!("the rule of flag {key} failed: {why:.256}"),
+            details: format!("the rule of flag {key} failed: {:.256}", why.to_string()),
         };
         let Some(name) = rule.and_then(|rule| rule.variant(context)).map_err(failed)? else {
             return Ok(Answer { variant: default, reason: "DEFAULT" });

@@ -35,23 +35,36 @@ fn engine(fractional: Fractional) -> Engine {
         .build()
 }
 
+/// Why a rule cannot be compiled or evaluated.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum RuleError {
+    #[error("it is too large or too deep, or its evaluators refer to each other in a circle")]
+    TooLarge,
+    #[error("$evaluators has no {0}")]
+    UnknownEvaluator(String),
+    #[error("it works through more than {} MiB for this context: send shorter lists", meter::BYTES_MAX >> 20)]
+    TooMuchWork,
+    #[error("it divides by zero, or calculates with what is no number")]
+    NotANumber,
+    #[error(transparent)]
+    Engine(#[from] datalogic_rs::Error),
+}
+
 pub(super) struct Rule {
     logic: Logic,
     engine: &'static Engine,
 }
 
 /// Replaces each `{"$ref": NAME}` by that entry of `$evaluators`.
-pub(super) fn resolve(rule: &Value, document: &Value) -> Result<Value, String> {
-    fn expand(rule: &Value, shared: &Value, depth: usize, count: &mut usize) -> Result<Value, String> {
+pub(super) fn resolve(rule: &Value, document: &Value) -> Result<Value, RuleError> {
+    fn expand(rule: &Value, shared: &Value, depth: usize, count: &mut usize) -> Result<Value, RuleError> {
         *count += 1;
         if depth > DEPTH_MAX || *count > VALUES_MAX {
-            return Err(
-                "it is too large or too deep, or its evaluators refer to each other in a circle".to_owned()
-            );
+            return Err(RuleError::TooLarge);
         }
         if let Some(name) = rule.get("$ref").and_then(Value::as_str) {
             return expand(
-                shared.get(name).ok_or_else(|| format!("$evaluators has no {name}"))?,
+                shared.get(name).ok_or_else(|| RuleError::UnknownEvaluator(name.to_owned()))?,
                 shared,
                 depth + 1,
                 count,
@@ -92,24 +105,22 @@ fn prepare(rule: &Value) -> Value {
 }
 
 impl Rule {
-    pub(super) fn compile(rule: &Value, fractional: Fractional) -> Result<Self, String> {
+    pub(super) fn compile(rule: &Value, fractional: Fractional) -> Result<Self, RuleError> {
         let engine = &ENGINES[fractional as usize];
-        engine.compile(&prepare(rule)).map(|logic| Self { logic, engine }).map_err(|error| error.to_string())
+        Ok(Self { logic: engine.compile(&prepare(rule))?, engine })
     }
 
-    pub(super) fn evaluate(&self, context: &Value) -> Result<Value, String> {
-        let evaluate =
-            || self.engine.session().eval_into(&self.logic, context).map_err(|error| error.to_string());
-        within_limit(evaluate).map_err(|why| match why {
-            why if why.contains("NaN") => {
-                "it divides by zero, or calculates with what is no number".to_owned()
-            }
-            why => why,
-        })
+    pub(super) fn evaluate(&self, context: &Value) -> Result<Value, RuleError> {
+        let outcome = within_limit(|| self.engine.session().eval_into(&self.logic, context));
+        match outcome.ok_or(RuleError::TooMuchWork)? {
+            Ok(value) => Ok(value),
+            Err(error) if error.to_string().contains("NaN") => Err(RuleError::NotANumber),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Returns the name of the variant that the rule chooses, or `None` for the default.
-    pub(super) fn variant(&self, context: &Value) -> Result<Option<String>, String> {
+    pub(super) fn variant(&self, context: &Value) -> Result<Option<String>, RuleError> {
         self.evaluate(context).map(|value| (!value.is_null()).then(|| text_of(&value)))
     }
 }

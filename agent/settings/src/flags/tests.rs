@@ -119,7 +119,7 @@ fn no_context_makes_a_rule_grow_without_bound() {
     }
     let flags: Vec<Value> = (0..300).map(|key| json!({"key": key.to_string()})).collect();
     let repeated = json!({"flags": flags, "metadata": {"about": "x".repeat(1 << 16)}});
-    assert!(FlagSet::parse(&repeated).is_err_and(|why| why.contains("metadata")));
+    assert!(FlagSet::parse(&repeated).is_err_and(|why| why == super::FlagsError::MetadataTooLarge));
 }
 
 #[test]

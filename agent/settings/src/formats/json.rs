@@ -7,6 +7,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::ParseError;
 use super::patch::{Mode, Patch};
 
 /// An object's keys in their order, each with the text of its value.
@@ -43,14 +44,14 @@ fn repeated_key(text: &str) -> Option<String> {
         .find_map(|(key, value)| if seen.insert(key.clone()) { repeated_key(value.get()) } else { Some(key) })
 }
 
-pub(super) fn parse(text: &str) -> Result<Value, String> {
+pub(super) fn parse(text: &str) -> Result<Value, ParseError> {
     let value = serde_json::from_str(text).map_err(|error| {
         let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
         let is_comment =
             line.as_bytes().get(error.column().saturating_sub(1)).is_some_and(|byte| b"/#".contains(byte));
-        format!("{error}{}", if is_comment { ": JSON has no comments" } else { "" })
+        ParseError::Json { message: error.to_string(), is_comment }
     })?;
-    repeated_key(text).map_or(Ok(value), |key| Err(format!("the key {key:?} stands twice: remove one")))
+    repeated_key(text).map_or(Ok(value), |key| Err(ParseError::RepeatedKey(key)))
 }
 
 /// Returns the document as a patch, with each value as it is written.

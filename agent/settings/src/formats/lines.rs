@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::env_quoting::is_literal;
 use super::references::{BadReference, Expanded, Scope};
-use super::{Fill, Format, is_template};
+use super::{EditError, EnvFileError, Fill, Format, ParseError, is_template};
 
 /// One occurrence of a key. Its ranges are byte offsets in the file.
 #[derive(Default)]
@@ -39,8 +39,13 @@ fn line_end(text: &str, from: usize) -> usize {
     text[from..].find('\n').map_or(text.len(), |end| from + end + 1)
 }
 
+/// Returns the number of the line that holds the offset `at`.
+fn line_number(text: &str, at: usize) -> usize {
+    text[..at].matches('\n').count() + 1
+}
+
 /// Finds all sections and their entries.
-fn read(text: &str, format: Format) -> Result<Sections, String> {
+fn read(text: &str, format: Format) -> Result<Sections, ParseError> {
     let mut sections = Sections::from([(None, Section::default())]);
     let mut heading = None;
     let mut at = 0;
@@ -48,18 +53,19 @@ fn read(text: &str, format: Format) -> Result<Sections, String> {
         let start = at;
         at = line_end(text, start);
         let line = text[start..at].trim();
-        let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
         if format == Format::Ini && line.starts_with('[') {
-            let (name, _) = line[1..].split_once(']').ok_or_else(|| mistake("the heading has no ]"))?;
+            let (name, _) = line[1..]
+                .split_once(']')
+                .ok_or_else(|| ParseError::OpenHeading { line: line_number(text, start) })?;
             heading = Some(name.trim().to_owned());
             sections.entry(heading.clone()).or_default().end = at;
             continue;
         }
 
-        let (key, entry) = read_entry(text, start, format).map_err(mistake)?;
+        let (key, entry) = read_entry(text, start, format)?;
         at = entry.lines.end;
         let section = sections.entry(heading.clone()).or_default();
         section.entries.entry(key.to_owned()).or_default().push(entry);
@@ -69,7 +75,7 @@ fn read(text: &str, format: Format) -> Result<Sections, String> {
 }
 
 /// Reads the key and the entry whose first line begins at `start`.
-fn read_entry(text: &str, start: usize, format: Format) -> Result<(&str, Entry), &'static str> {
+fn read_entry(text: &str, start: usize, format: Format) -> Result<(&str, Entry), ParseError> {
     let line = &text[start..line_end(text, start)];
     let mut separator = line.find('=');
     if separator.is_none() && format == Format::Ini {
@@ -79,12 +85,13 @@ fn read_entry(text: &str, start: usize, format: Format) -> Result<(&str, Entry),
     if format == Format::Env {
         key = key.trim_prefix("export ").trim();
         if separator.is_none() || key.is_empty() || key.contains(char::is_whitespace) {
-            return Err("write NAME=value");
+            return Err(ParseError::NoAssignment { line: line_number(text, start) });
         }
     }
 
     let mut entry = match separator {
-        Some(separator) => read_value(text, start + separator + 1, format).ok_or("a quote is not closed")?,
+        Some(separator) => read_value(text, start + separator + 1, format)
+            .ok_or_else(|| ParseError::OpenQuote { line: line_number(text, start) })?,
         None => {
             let end = start + line.trim_end().len();
             Entry { span: end..end, ..Entry::default() }
@@ -154,7 +161,7 @@ fn read_value(text: &str, from: usize, format: Format) -> Option<Entry> {
     }
 }
 
-pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
+pub(super) fn parse(text: &str, format: Format) -> Result<Value, ParseError> {
     let mut table = Map::new();
     for (name, section) in read(text, format)? {
         let entries = section
@@ -173,11 +180,11 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
 
 /// Reads a `.env` file whose values are taken out of it, so that no part of one may be overlooked. `shell` gives the
 /// operator's own variables. Errors name the line, and quote no value.
-pub fn read_variables(
+pub fn read_variables<E>(
     text: &str,
-    check_name: impl Fn(&str) -> Result<(), String>,
+    check_name: impl Fn(&str) -> Result<(), E>,
     shell: &dyn Fn(&str) -> Option<String>,
-) -> Result<BTreeMap<String, Expanded>, String> {
+) -> Result<BTreeMap<String, Expanded>, EnvFileError<E>> {
     let mut entries = Vec::new();
     for (name, repeats) in read(text, Format::Env)?.into_values().flat_map(|section| section.entries) {
         entries.extend(repeats.into_iter().map(|entry| (name.clone(), entry)));
@@ -187,24 +194,25 @@ pub fn read_variables(
 
     let mut variables = BTreeMap::new();
     for (name, entry) in entries {
-        let start = entry.lines.start;
-        let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
-        check_name(&name).map_err(|why| mistake(&why))?;
+        let line = || line_number(text, entry.lines.start);
+        check_name(&name).map_err(|why| EnvFileError::Name { line: line(), why })?;
 
         let rest = text[entry.span.end..entry.lines.end].trim_end();
         let is_comment = rest.starts_with(char::is_whitespace) && rest.trim_start().starts_with('#');
         if entry.is_quoted && !rest.is_empty() && !is_comment {
-            return Err(mistake(
-                r#"the value goes on after its closing quote: put all of it in double quotes, with \" for each within"#,
-            ));
+            return Err(EnvFileError::AfterQuote { line: line() });
         }
         let scope = Scope { earlier: &variables, shell };
-        let value = expand(&entry, text, &scope).map_err(|why| mistake(&format!("{name}: {why}")))?;
+        let value = expand(&entry, text, &scope).map_err(|why| EnvFileError::Reference {
+            line: line(),
+            name: name.clone(),
+            why,
+        })?;
         variables.insert(name, value);
     }
     // A failed export leaves such a file.
     if variables.is_empty() {
-        return Err("it has no variables".to_owned());
+        return Err(EnvFileError::Empty);
     }
     Ok(variables)
 }
@@ -288,7 +296,7 @@ struct Spelling {
 }
 
 /// Writes the value that replaces `before`. It keeps the old quotes if it can; in `.env` it may choose others.
-fn write(pieces: &[Piece], before: &str, format: Format) -> Result<Spelling, String> {
+fn write(pieces: &[Piece], before: &str, format: Format) -> Result<Spelling, EditError> {
     let old_quote = ['"', '\'']
         .into_iter()
         .find(|quote| before.len() > 1 && before.starts_with(*quote) && before.ends_with(*quote));
@@ -299,8 +307,10 @@ fn write(pieces: &[Piece], before: &str, format: Format) -> Result<Spelling, Str
         Some(format!("{quote}{inside}{quote}"))
     };
     if format != Format::Env {
-        let why = "a value in INI has one line, and needs other quotes if it has a # or ; after a space, or a quote";
-        return Ok(Spelling { text: in_quotes(old_quote).ok_or(why)?, is_disputed: false });
+        return Ok(Spelling {
+            text: in_quotes(old_quote).ok_or(EditError::UnfitForIni)?,
+            is_disputed: false,
+        });
     }
 
     for quote in [old_quote, Some('\''), Some('"')] {
@@ -311,7 +321,7 @@ fn write(pieces: &[Piece], before: &str, format: Format) -> Result<Spelling, Str
         }
     }
     let for_shell = in_quotes(Some('\'')).or_else(|| in_quotes(Some('"')));
-    Ok(Spelling { text: for_shell.ok_or("put the value in double quotes")?, is_disputed: true })
+    Ok(Spelling { text: for_shell.ok_or(EditError::NeedsDoubleQuotes)?, is_disputed: true })
 }
 
 /// Replaces ranges of `text`, which must not overlap.
@@ -337,7 +347,7 @@ pub(super) struct Edited {
 }
 
 /// Fills in the placeholders of all values.
-pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Edited, String> {
+pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Edited, EditError> {
     let mut edits = Vec::new();
     let mut disputed = Vec::new();
     let keys = read(text, format)?.into_values().flat_map(|section| section.entries);
@@ -367,7 +377,7 @@ pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Ed
 }
 
 /// Merges an overlay into `text`. All lines of a key in `over` take the place of all its lines in `text`.
-pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, String> {
+pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, ParseError> {
     let text = whole_lines(text);
     let over = whole_lines(over);
     let sections = read(&text, format)?;
@@ -403,8 +413,8 @@ pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, St
 }
 
 /// Changes or adds one value. `path` is a key, or a section and a key.
-pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Result<Edited, String> {
-    let (&key, parents) = path.split_last().ok_or("there is no key")?;
+pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Result<Edited, EditError> {
+    let (&key, parents) = path.split_last().ok_or(EditError::NoKey)?;
     let name = parents.first().map(|name| (*name).to_owned());
     let equals =
         if format == Format::Ini && (text.contains(" = ") || !text.contains('=')) { " = " } else { "=" };
@@ -420,7 +430,7 @@ pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Res
             let edit = (entry.span.clone(), format!("{separator}{}{gap}", value.text));
             Ok(Edited { text: with_edits(text, vec![edit]), disputed: disputed(&value) })
         }
-        Some(_) => Err(format!("{key} stands several times: edit the file by hand")),
+        Some(_) => Err(EditError::RepeatedKey(key.to_owned())),
         None => {
             let heading = name.map(|name| format!("[{name}]\n")).unwrap_or_default();
             let value = write(&pieces, "", format)?;

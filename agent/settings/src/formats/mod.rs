@@ -6,6 +6,7 @@
 //! `lines`.
 
 mod env_quoting;
+mod error;
 mod json;
 mod lines;
 mod patch;
@@ -20,15 +21,15 @@ mod yaml_values;
 use std::collections::BTreeMap;
 
 use groundswell_release::placeholders::{Part, parts};
+use groundswell_units::text::EncodingError;
 use serde_json::Value;
 
 use crate::keys;
 pub(crate) use env_quoting::describe_dispute;
+pub use error::{EditError, EnvFileError, FillError, ParseError};
 pub use lines::read_variables;
 use patch::{Mode, Patch};
-pub use references::Expanded;
-
-const NOT_IN_PLACE: &str = "the value cannot be changed without changing others";
+pub use references::{BadReference, Expanded};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -60,7 +61,7 @@ impl Written {
 }
 
 /// Says what a placeholder stands for.
-pub type Fill<'a> = dyn FnMut(Part<'_>) -> Result<Written, String> + 'a;
+pub type Fill<'a> = dyn FnMut(Part<'_>) -> Result<Written, FillError> + 'a;
 
 /// A file's text, and what it reads as.
 #[derive(Clone, Debug)]
@@ -100,7 +101,7 @@ impl Format {
         }
     }
 
-    fn read(self, text: &str) -> Result<Value, String> {
+    fn read(self, text: &str) -> Result<Value, ParseError> {
         match self {
             _ if text.trim().is_empty() => Ok(Value::Object(Default::default())),
             Self::Toml => toml::parse(text),
@@ -111,7 +112,7 @@ impl Format {
     }
 
     /// Parses a file. An empty text is an empty table.
-    pub fn parse(self, text: String) -> Result<Document, String> {
+    pub fn parse(self, text: String) -> Result<Document, ParseError> {
         let has_unquoted = |kind: &str| {
             [": ${", "= ${", "=${"].iter().any(|start| text.contains(&format!("{start}{kind}:")))
         };
@@ -121,12 +122,9 @@ impl Format {
                 if matches!(self, Self::Toml | Self::Json)
                     && (has_unquoted("value") || has_unquoted("secret")) =>
             {
-                Err(format!("{why}; put ${{…}} in quotes, and a value keeps its type"))
+                Err(ParseError::UnquotedPlaceholder(Box::new(why)))
             }
-            Err(why) => {
-                let hint = typography::hint(self, &text, &why).unwrap_or_default();
-                Err(why + &hint)
-            }
+            Err(why) => Err(typography::explain(self, &text, why)),
         }
     }
 
@@ -145,7 +143,7 @@ impl Format {
     }
 
     /// Returns the value that `written` will read as in this format, and the patch that writes it.
-    fn patch_of(self, written: &Written) -> Result<(Value, Patch), String> {
+    fn patch_of(self, written: &Written) -> Result<(Value, Patch), EditError> {
         if let Some(number) = written.digits.as_deref().and_then(|digits| self.number(digits)) {
             return Ok((number.value.clone(), Patch::of_text(number.text())));
         }
@@ -153,7 +151,7 @@ impl Format {
             |(key, value): (&String, &Value)| Ok((key.clone(), self.patch_of(&value.clone().into())?.1));
         let patch = match (&written.value, self) {
             (Value::Object(table), _) => Patch {
-                entries: table.iter().map(of_entry).collect::<Result<_, String>>()?,
+                entries: table.iter().map(of_entry).collect::<Result<_, EditError>>()?,
                 ..Patch::default()
             },
             (value, Self::Toml) => Patch::of_text(toml::literal(value)?),
@@ -174,7 +172,7 @@ impl Document {
     }
 
     /// Applies the patch and parses the result. Fails unless `is_meant` accepts what that reads as.
-    fn apply(&self, patch: &Patch, is_meant: impl FnOnce(&Value) -> bool) -> Result<Self, String> {
+    fn apply(&self, patch: &Patch, is_meant: impl FnOnce(&Value) -> bool) -> Result<Self, EditError> {
         let text = match self.format {
             Format::Toml => toml::apply(&self.text, patch)?,
             Format::Yaml => yaml::apply(&self.text, patch),
@@ -182,7 +180,7 @@ impl Document {
         };
         // The parser's message is dropped, since it may quote a secret.
         let edited = self.format.parse(text).ok().filter(|edited| is_meant(&edited.value));
-        edited.ok_or_else(|| format!("{NOT_IN_PLACE}: write its table out, without an alias"))
+        edited.ok_or(EditError::NotPatchedInPlace)
     }
 
     /// Returns whether YAML's aliases can explain a difference. They follow their anchors, as after an edit by hand.
@@ -191,21 +189,19 @@ impl Document {
     }
 
     /// Returns this document with an overlay's merged into it.
-    pub fn merge(&self, over: &Self) -> Result<Self, String> {
+    pub fn merge(&self, over: &Self) -> Result<Self, EditError> {
         match (&self.value, &over.value) {
             (_, Value::Object(table)) if table.is_empty() => Ok(self.clone()),
             (Value::Object(_), Value::Object(_)) if self.format.is_untyped() => {
-                self.format.parse(lines::merge(&self.text, &over.text, self.format)?)
+                Ok(self.format.parse(lines::merge(&self.text, &over.text, self.format)?)?)
             }
             (Value::Object(_), Value::Object(_)) => self.merge_tables(over),
-            (Value::Object(_), _) | (_, Value::Object(_)) => {
-                Err("only one of it and the file below it is a table; a list, or several documents, can only be replaced whole".to_owned())
-            }
+            (Value::Object(_), _) | (_, Value::Object(_)) => Err(EditError::OnlyOneTable),
             _ => Ok(over.clone()),
         }
     }
 
-    fn merge_tables(&self, over: &Self) -> Result<Self, String> {
+    fn merge_tables(&self, over: &Self) -> Result<Self, EditError> {
         let mut patch = over.read_patch();
         patch.mark_tables_to_merge(&self.value, &over.value);
 
@@ -218,12 +214,12 @@ impl Document {
     }
 
     /// Returns this document with a new value at `path`.
-    pub fn set(&self, path: &[&str], new: &Written) -> Result<Self, String> {
+    pub fn set(&self, path: &[&str], new: &Written) -> Result<Self, EditError> {
         if self.format.is_untyped() {
             let lines::Edited { text, disputed } = lines::set(&self.text, self.format, path, &new.text())?;
             let edited = self.format.parse(text).ok().map(|edited| Self { disputed, ..edited });
             let is_meant = |edited: &Self| keys::at(&edited.value, path) == Some(&new.text().into());
-            return edited.filter(is_meant).ok_or_else(|| format!("{NOT_IN_PLACE}: edit the file by hand"));
+            return edited.filter(is_meant).ok_or(EditError::NotSetInPlace);
         }
         let (value, patch) = self.format.patch_of(new)?;
         let mut expected = self.value.clone();
@@ -235,11 +231,11 @@ impl Document {
     }
 
     /// Replaces the placeholders in its values.
-    pub fn fill(&self, fill: &mut Fill<'_>) -> Result<Self, String> {
+    pub fn fill(&self, fill: &mut Fill<'_>) -> Result<Self, EditError> {
         if self.format.is_untyped() {
             let lines::Edited { text, disputed } = lines::fill(&self.text, self.format, fill)?;
             let edited = self.format.parse(text).map(|edited| Self { disputed, ..edited });
-            return edited.map_err(|_| NOT_IN_PLACE.to_owned());
+            return edited.map_err(|_| EditError::NotFilledInPlace);
         }
         let mut expected = self.value.clone();
         match self.fill_value(&mut expected, fill)? {
@@ -249,7 +245,7 @@ impl Document {
     }
 
     /// Fills in the placeholders in `value`. Returns the patch that does the same to the text, if there were any.
-    fn fill_value(&self, value: &mut Value, fill: &mut Fill<'_>) -> Result<Option<Patch>, String> {
+    fn fill_value(&self, value: &mut Value, fill: &mut Fill<'_>) -> Result<Option<Patch>, EditError> {
         let inner: Vec<(String, &mut Value)> = match value {
             Value::Array(items) => {
                 items.iter_mut().enumerate().map(|(index, item)| (index.to_string(), item)).collect()
@@ -301,7 +297,7 @@ pub(crate) fn is_template(text: &str) -> bool {
 }
 
 /// Fills in the placeholders of plain text. Nothing is escaped.
-pub(crate) fn fill_text(text: &str, fill: &mut Fill<'_>) -> Result<String, String> {
+pub(crate) fn fill_text(text: &str, fill: &mut Fill<'_>) -> Result<String, FillError> {
     let fill_part = |part| {
         if let Part::Text(text) = part { Ok(text.to_owned()) } else { fill(part).map(|found| found.text()) }
     };
@@ -309,8 +305,8 @@ pub(crate) fn fill_text(text: &str, fill: &mut Fill<'_>) -> Result<String, Strin
 }
 
 /// Turns what editors save into UTF-8 with line feeds.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = groundswell_units::text::decode(bytes).map_err(|error| error.to_string())?;
+pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
+    let text = groundswell_units::text::decode(bytes)?;
     let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
     Ok(text.replace(line_end, "\n"))
 }

@@ -19,7 +19,7 @@ pub struct Expanded {
 
 /// No variant has a name, since what follows a `$` may be the rest of a password.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum BadReference {
+pub enum BadReference {
     Unset,
     FromShell,
     Malformed,
@@ -152,10 +152,12 @@ fn closing_brace(text: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use crate::formats::read_variables;
+    use std::convert::Infallible;
+
+    use crate::formats::{EnvFileError, read_variables};
 
     /// Returns the value of `X=written`, or why it is refused.
-    fn read(written: &str) -> Result<String, String> {
+    fn read(written: &str) -> Result<String, EnvFileError<Infallible>> {
         let text = format!("Z=zero\nZ=one\nEMPTY=\nUSER=shop\nLANG=C\nX={written}\nZ=two\nLATER=1\n");
         let shell = |name: &str| ["HOME", "USER", "LANG"].contains(&name).then(|| "C".to_owned());
         read_variables(&text, |_| Ok(()), &shell).map(|variables| variables["X"].text.clone())
@@ -192,7 +194,7 @@ mod tests {
             "${secret:sesame}",
             &deep,
         ] {
-            let why = read(written).unwrap_err();
+            let why = read(written).unwrap_err().to_string();
             assert!(why.starts_with("line 6: ") && !why.contains("sesame"), "{written}: {why}");
         }
     }

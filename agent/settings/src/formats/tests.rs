@@ -4,13 +4,13 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::Format::{self, Env, Ini, Json, Toml, Yaml};
-use super::{Document, Written};
+use super::{Document, EditError, Written};
 
 fn read(format: Format, text: &str) -> Document {
     format.parse(text.to_owned()).unwrap_or_else(|why| panic!("{text}: {why}"))
 }
 
-fn filled(document: &Document, value: &str) -> Result<Document, String> {
+fn filled(document: &Document, value: &str) -> Result<Document, EditError> {
     document.fill(&mut |_| Ok(json!(value).into()))
 }
 
@@ -93,9 +93,15 @@ fn an_overlay_brings_its_values_as_they_are_written() {
     ] {
         assert_eq!(read(format, base).merge(&read(format, over)).map(|one| one.text).as_deref(), Ok(merged));
     }
-    assert!(read(Yaml, "a: 1\n---\nb: 2").merge(&read(Yaml, "a: 2")).unwrap_err().contains("replaced whole"));
+    assert!(
+        read(Yaml, "a: 1\n---\nb: 2")
+            .merge(&read(Yaml, "a: 2"))
+            .unwrap_err()
+            .to_string()
+            .contains("replaced whole")
+    );
     let nested = read(Yaml, "a: &a\n  t: {x: 1, y: 1}\nb: *a\n").merge(&read(Yaml, "b: {t: {x: 2}}"));
-    assert!(nested.unwrap_err().contains("without an alias"));
+    assert!(nested.unwrap_err().to_string().contains("without an alias"));
 }
 
 #[test]
@@ -115,7 +121,7 @@ fn a_placeholder_changes_nothing_beside_it() {
         assert_eq!(filled(&document, "x").map(|one| one.text), Ok(text.replace('@', "\"x\"")));
     }
     assert_eq!(filled(&read(Env, "A=${HOME}/${secret:a}"), "a $b").unwrap().text, "A=\"${HOME}/a \\$b\"");
-    assert!(filled(&read(Ini, "a = ${secret:a}"), "a #b").unwrap_err().contains("quotes"));
+    assert!(filled(&read(Ini, "a = ${secret:a}"), "a #b").unwrap_err().to_string().contains("quotes"));
     assert_eq!(
         read(Yaml, "a:\n  mode: 0644 # x\nv: 1.10").numbers().into_values().collect::<Vec<_>>(),
         ["0644", "1.10"]
@@ -154,7 +160,7 @@ fn mistakes_name_their_cause() {
         (Env, "A=\"1\n", "not closed"),
         (Ini, "[a\n", "no ]"),
     ] {
-        let why = format.parse(text.to_owned()).unwrap_err();
+        let why = format.parse(text.to_owned()).unwrap_err().to_string();
         assert!(why.contains(cause), "{why}");
     }
 }

@@ -4,11 +4,15 @@ use serde_json::Value;
 use toml_edit::{DocumentMut, Item};
 
 use super::patch::{Mode, Patch};
+use super::{EditError, ParseError};
 
-pub(super) fn parse(text: &str) -> Result<Value, String> {
+pub(super) fn parse(text: &str) -> Result<Value, ParseError> {
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.matches('\n').count() + 1, error.message().trim())
+        ParseError::Toml {
+            line: before.matches('\n').count() + 1,
+            message: error.message().trim().to_owned(),
+        }
     })?;
     Ok(to_json(toml::Value::Table(table)))
 }
@@ -25,9 +29,9 @@ fn to_json(value: toml::Value) -> Value {
     }
 }
 
-fn from_json(value: &Value) -> Result<toml_edit::Value, String> {
+fn from_json(value: &Value) -> Result<toml_edit::Value, EditError> {
     Ok(match value {
-        Value::Null => return Err("TOML has no null".to_owned()),
+        Value::Null => return Err(EditError::NullInToml),
         Value::Bool(truth) => (*truth).into(),
         Value::String(text) => text.into(),
         Value::Number(number) => {
@@ -42,7 +46,7 @@ fn from_json(value: &Value) -> Result<toml_edit::Value, String> {
 }
 
 /// Writes a value in TOML's syntax.
-pub(super) fn literal(value: &Value) -> Result<String, String> {
+pub(super) fn literal(value: &Value) -> Result<String, EditError> {
     from_json(value).map(|value| value.to_string())
 }
 
@@ -65,21 +69,21 @@ fn patch_of(item: &Item) -> Patch {
     }
 }
 
-pub(super) fn apply(text: &str, patch: &Patch) -> Result<String, String> {
-    let mut document: DocumentMut = text.parse().map_err(|_| "it is no TOML")?;
+pub(super) fn apply(text: &str, patch: &Patch) -> Result<String, EditError> {
+    let mut document: DocumentMut = text.parse().map_err(|_| EditError::NotToml)?;
     apply_to_item(document.as_item_mut(), patch)?;
     Ok(document.to_string())
 }
 
 /// Builds the new value that the patch stands for.
-fn write(patch: &Patch) -> Result<toml_edit::Value, String> {
+fn write(patch: &Patch) -> Result<toml_edit::Value, EditError> {
     match &patch.text {
-        Some(text) => text.parse().map_err(|_| "TOML has no such value".to_owned()),
+        Some(text) => text.parse().map_err(|_| EditError::UnfitForToml),
         None => patch.entries.iter().map(|(key, inner)| Ok((key, write(inner)?))).collect(),
     }
 }
 
-fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), String> {
+fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), EditError> {
     let has_entries = item.is_table_like() || item.is_array() || item.is_array_of_tables();
     if patch.mode == Mode::Replace || !has_entries {
         let mut value = write(patch)?;
@@ -101,7 +105,7 @@ fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), String> {
             Some(_) => item.get_mut(key),
             None => key.parse().ok().and_then(|index: usize| item.get_mut(index)),
         };
-        apply_to_item(inner.ok_or("the list has no such item")?, patch)?;
+        apply_to_item(inner.ok_or(EditError::NoItem)?, patch)?;
     }
     Ok(())
 }

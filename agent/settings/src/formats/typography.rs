@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::Format;
+use super::{Format, ParseError};
 
 pub(crate) const ODD_SPACE: &str = "a non-ASCII space, such as a no-break space";
 
@@ -12,16 +12,18 @@ pub(crate) fn is_odd_space(letter: char) -> bool {
     letter.is_whitespace() && !letter.is_ascii()
 }
 
-/// Returns what to add to `error`, if such a character has caused it.
-pub(super) fn hint(format: Format, text: &str, error: &str) -> Option<String> {
-    let differs = |mended: &str| format.read(mended).err().as_deref() != Some(error);
+/// Adds to `error` the line of such a character, if one has caused it.
+pub(super) fn explain(format: Format, text: &str, error: ParseError) -> ParseError {
+    let differs = |mended: &str| format.read(mended).err().as_ref() != Some(&error);
     if let Some(line) = first_line_that_matters(text, with_plain_spaces, differs) {
-        return Some(format!(" (line {line} holds {ODD_SPACE})"));
+        return ParseError::OddSpace { error: Box::new(error), line };
     }
     // A plain quote within a string would be a mistake of its own, so only success counts.
     let with_plain_quotes = |text: &str| text.replace(['“', '”', '„', '‘', '’', '«', '»'], "\"");
-    let line = first_line_that_matters(text, with_plain_quotes, |mended| format.read(mended).is_ok())?;
-    Some(format!(" (line {line} holds a typographic quote: write \")"))
+    match first_line_that_matters(text, with_plain_quotes, |mended| format.read(mended).is_ok()) {
+        Some(line) => ParseError::TypographicQuote { error: Box::new(error), line },
+        None => error,
+    }
 }
 
 /// Warns of YAML that is valid, and has other keys than it seems to, since such a space is a letter there.

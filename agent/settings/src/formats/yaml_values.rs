@@ -5,6 +5,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
+use super::ParseError;
 use super::yaml::is_content;
 
 /// Deserializes like [`Value`], but also takes the numbers that JSON lacks: huge integers, infinity and NaN.
@@ -59,7 +60,7 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 }
 
-pub(super) fn parse(text: &str) -> Result<Value, String> {
+pub(super) fn parse(text: &str) -> Result<Value, ParseError> {
     let options = serde_saphyr::options! {
         strict_booleans: true,
         legacy_octal_numbers: true,
@@ -71,10 +72,10 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
             let has_tab =
                 |line: &str| is_content(line) && line[..line.len() - line.trim_start().len()].contains('\t');
             match text.lines().position(has_tab) {
-                Some(line) => {
-                    format!("line {} is indented with a tab, and YAML allows only spaces", line + 1)
-                }
-                None => error.to_string().lines().next().unwrap_or_default().to_owned(),
+                Some(index) => ParseError::YamlTab { line: index + 1 },
+                None => ParseError::Yaml {
+                    message: error.to_string().lines().next().unwrap_or_default().to_owned(),
+                },
             }
         })?;
     let mut documents: Vec<Value> = documents.into_iter().map(|AnyValue(value)| value).collect();

@@ -43,6 +43,22 @@ impl Value {
     }
 }
 
+/// Why variables cannot be used. It quotes no value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VariableError {
+    /// The name is not quoted, since it may be a misplaced password.
+    #[error("a variable's name has only letters, digits and _, and begins with no digit")]
+    MalformedName,
+    #[error("the name {0} is reserved for the agent, or too long")]
+    ReservedName(String),
+    #[error("{0} has a NUL byte, which no variable can hold")]
+    NulByte(String),
+    #[error("{0} has more than {kib} KiB", kib = VALUE_BYTES_MAX >> 10)]
+    TooLarge(String),
+    #[error("it was not made by `swell env`")]
+    Foreign,
+}
+
 /// Whether the agents must provide a database's certificates for one of these variables.
 pub fn need_certificates(variables: &Variables) -> bool {
     variables.values().filter_map(Value::database_url).any(|url| url.tls == Tls::Provided)
@@ -78,24 +94,23 @@ pub fn read_by(component: &ComponentName, definition: &Definition) -> Option<Com
 }
 
 /// Accepts the names that every definition could have in `[environment]`.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_name(name: &str) -> Result<(), VariableError> {
     let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if !is_word || !name.starts_with(|first: char| !first.is_ascii_digit()) {
-        // It is not quoted, since it may be a misplaced password.
-        return Err("a variable's name has only letters, digits and _, and begins with no digit".to_owned());
+        return Err(VariableError::MalformedName);
     }
     if Definition::parse(&format!("run = ['true']\nenvironment.{name} = 'value'")).is_err() {
-        return Err(format!("the name {name} is reserved for the agent, or too long"));
+        return Err(VariableError::ReservedName(name.to_owned()));
     }
     Ok(())
 }
 
-pub fn check_value(name: &str, value: &str) -> Result<(), String> {
+pub fn check_value(name: &str, value: &str) -> Result<(), VariableError> {
     if value.contains('\0') {
-        return Err(format!("{name} has a NUL byte, which no variable can hold"));
+        return Err(VariableError::NulByte(name.to_owned()));
     }
     if value.len() > VALUE_BYTES_MAX {
-        return Err(format!("{name} has more than {} KiB", VALUE_BYTES_MAX >> 10));
+        return Err(VariableError::TooLarge(name.to_owned()));
     }
     Ok(())
 }
@@ -137,21 +152,21 @@ pub fn are_alike(one: &Folder, other: &Folder) -> bool {
 }
 
 /// Reads the variables from a release's files. What is sealed stays so.
-pub fn from_released(folder: &Folder) -> Result<Variables, String> {
-    let foreign = || "it was not made by `swell env`".to_owned();
-    let files = folder.overlays.get(&Overlay::Base).ok_or_else(foreign)?;
-    let file = files.get(VARIABLES_FILE).ok_or_else(foreign)?;
-    let plain: BTreeMap<String, String> = serde_json::from_slice(&file.bytes).map_err(|_| foreign())?;
+pub fn from_released(folder: &Folder) -> Result<Variables, VariableError> {
+    let files = folder.overlays.get(&Overlay::Base).ok_or(VariableError::Foreign)?;
+    let file = files.get(VARIABLES_FILE).ok_or(VariableError::Foreign)?;
+    let plain: BTreeMap<String, String> =
+        serde_json::from_slice(&file.bytes).map_err(|_| VariableError::Foreign)?;
 
     let mut variables: Variables = plain.into_iter().map(|(name, text)| (name, Value::Plain(text))).collect();
     for (path, file) in files {
         // A rollback keeps the newest secrets, so a name may be plain too. The secret wins.
         if let Some(name) = secrets::name_of(path) {
-            let about = secrets::about(file).map_err(|_| foreign())?;
+            let about = secrets::about(file).map_err(|_| VariableError::Foreign)?;
             let value = if about.is_plain {
                 Value::SealedPlain(about)
             } else {
-                Value::Secret(Stored::from_sealed(file).ok_or_else(foreign)?)
+                Value::Secret(Stored::from_sealed(file).ok_or(VariableError::Foreign)?)
             };
             variables.insert(name.to_owned(), value);
         }
