@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use groundswell_http::post::parse_url;
+use groundswell_http::post::{UrlError, parse_url};
 use groundswell_http::secret::Secret;
 use groundswell_release::diagnostics::Diagnostics;
 use serde::Deserialize;
@@ -28,14 +28,24 @@ pub(super) struct AcmeBindingFile {
     hmac_key: String,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum BindingError {
+    #[error("authority: {0}")]
+    Authority(#[from] UrlError),
+    #[error("this authority has a binding already")]
+    Repeated,
+    #[error("`key_id` and `hmac_key` must not be empty")]
+    EmptyKey,
+}
+
 impl AcmeBindingFile {
-    fn check(&self, earlier: &[AcmeBinding], base: &Path) -> Result<AcmeBinding, String> {
-        let url = parse_url(self.authority.trim(), &["https"]).map_err(|why| format!("authority: {why}"))?;
+    fn check(&self, earlier: &[AcmeBinding], base: &Path) -> Result<AcmeBinding, BindingError> {
+        let url = parse_url(self.authority.trim(), &["https"])?;
         if earlier.iter().any(|binding| binding.authority == url.as_str()) {
-            return Err("this authority has a binding already".to_owned());
+            return Err(BindingError::Repeated);
         }
         if self.key_id.trim().is_empty() || self.hmac_key.trim().is_empty() {
-            return Err("`key_id` and `hmac_key` must not be empty".to_owned());
+            return Err(BindingError::EmptyKey);
         }
         Ok(AcmeBinding {
             authority: url.into(),

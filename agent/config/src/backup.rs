@@ -6,7 +6,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use groundswell_http::post::parse_url;
+use groundswell_http::post::{UrlError, parse_url};
 use groundswell_http::secret::Secret;
 use groundswell_release::definition::values::Time;
 use serde::Deserialize;
@@ -46,11 +46,19 @@ pub(super) struct BackupFile {
     keep_days: Option<NonZeroU16>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SectionError {
+    #[error("`every` must be between a second and 31 days")]
+    Every,
+    #[error(transparent)]
+    To(#[from] S3AddressError),
+}
+
 impl BackupFile {
-    pub(super) fn check(self, base: &Path) -> Result<BackupConfig, String> {
+    pub(super) fn check(self, base: &Path) -> Result<BackupConfig, SectionError> {
         let every = self.every.map_or(DEFAULT_EVERY, |time| time.0);
         if !(EVERY_MIN..=EVERY_MAX).contains(&every) {
-            return Err("`every` must be between a second and 31 days".to_owned());
+            return Err(SectionError::Every);
         }
         Ok(BackupConfig {
             to: self.to.parse()?,
@@ -75,18 +83,33 @@ pub struct S3Address {
     written: String,
 }
 
-impl FromStr for S3Address {
-    type Err = String;
+/// Why a text is no [`S3Address`]. It does not repeat the text, into which somebody may have put a key.
+#[derive(Debug, thiserror::Error)]
+pub enum S3AddressError {
+    #[error("the address must begin with s3://")]
+    Scheme,
+    #[error("write s3://BUCKET/FOLDER, with only letters, digits, `-`, `_` and `.` in each name")]
+    Name,
+    #[error("after `?` the address takes only endpoint=URL and region=NAME")]
+    UnknownOption,
+    #[error("add ?region=REGION for Amazon S3, or ?endpoint=https://HOST for other storage")]
+    NoStorage,
+    #[error("endpoint: {0}")]
+    Endpoint(#[from] UrlError),
+    #[error("the address must not hold a key")]
+    HoldsKey,
+}
 
-    /// The error does not repeat the text, into which somebody may have put a key.
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for S3Address {
+    type Err = S3AddressError;
+
+    fn from_str(text: &str) -> Result<Self, S3AddressError> {
         let written = text.trim();
-        let rest = written.strip_prefix("s3://").ok_or("the address must begin with s3://")?;
+        let rest = written.strip_prefix("s3://").ok_or(S3AddressError::Scheme)?;
         let (path, options) = rest.split_once('?').unwrap_or((rest, ""));
         let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
         if !parts.iter().copied().all(is_plain) {
-            return Err("write s3://BUCKET/FOLDER, with only letters, digits, `-`, `_` and `.` in each name"
-                .to_owned());
+            return Err(S3AddressError::Name);
         }
 
         let mut endpoint = None;
@@ -95,22 +118,20 @@ impl FromStr for S3Address {
             match option.split_once('=') {
                 Some(("endpoint", url)) => endpoint = Some(url.to_owned()),
                 Some(("region", name)) if is_plain(name) => region = Some(name),
-                _ => return Err("after `?` the address takes only endpoint=URL and region=NAME".to_owned()),
+                _ => return Err(S3AddressError::UnknownOption),
             }
         }
         if endpoint.is_none() && region.is_none() {
-            return Err(
-                "add ?region=REGION for Amazon S3, or ?endpoint=https://HOST for other storage".to_owned()
-            );
+            return Err(S3AddressError::NoStorage);
         }
 
         let region = region.unwrap_or(DEFAULT_REGION).to_owned();
         // Amazon's certificate does not cover a bucket with a dot in its name.
         let is_virtual_host = endpoint.is_none() && !parts[0].contains('.');
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-        let endpoint = parse_url(&endpoint, &["https", "http"]).map_err(|why| format!("endpoint: {why}"))?;
+        let endpoint = parse_url(&endpoint, &["https", "http"])?;
         if !endpoint.username().is_empty() || endpoint.password().is_some() {
-            return Err("the address must not hold a key".to_owned());
+            return Err(S3AddressError::HoldsKey);
         }
         Ok(Self {
             bucket: parts[0].to_owned(),
@@ -157,7 +178,7 @@ mod tests {
             "shop?key=hush",
             "shop?endpoint=https://id:hush@host",
         ] {
-            assert!(!format!("s3://{rest}").parse::<S3Address>().unwrap_err().contains("hush"));
+            assert!(!format!("s3://{rest}").parse::<S3Address>().unwrap_err().to_string().contains("hush"));
         }
     }
 }

@@ -8,6 +8,8 @@ use groundswell_release::definition::values::Size;
 use groundswell_units::parse;
 use serde::Deserialize;
 
+use crate::values::ValueError;
+
 const DEFAULT_CHECK_IN_S: u32 = 5 * 60;
 const DEFAULT_METERED_CHECK_IN_S: u32 = 30 * 60;
 /// The smallest budget besides 0. Anything less is a number whose unit was forgotten.
@@ -49,26 +51,24 @@ impl DeviceConfig {
 }
 
 impl TryFrom<String> for Interval {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         let (least, most) = CHECK_IN_EVERY_RANGE_S;
         let seconds = parse::duration(&text).and_then(|time| u32::try_from(time.as_secs()).ok());
         match seconds {
             Some(seconds) if (least..=most).contains(&seconds) => Ok(Self(seconds)),
-            _ => Err(format!("`{text}` is not a time from 1 s to 7 days: write it like `30 min`")),
+            _ => Err(ValueError::Interval(text)),
         }
     }
 }
 
 impl TryFrom<Size> for Budget {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(Size(bytes): Size) -> Result<Self, String> {
+    fn try_from(Size(bytes): Size) -> Result<Self, ValueError> {
         match bytes {
-            1..BUDGET_BYTES_MIN => {
-                Err(format!("{bytes} bytes would not last a day: write it like \"50 MB\""))
-            }
+            1..BUDGET_BYTES_MIN => Err(ValueError::LowBudget(bytes)),
             _ => Ok(Self(bytes)),
         }
     }

@@ -3,6 +3,7 @@
 //! Each check records its mistakes in `Diagnostics` and goes on, so that all of them are reported together.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
@@ -240,7 +241,7 @@ impl ConfigFile {
         for (index, section) in self.component.iter().enumerate() {
             let component = section.get_ref();
             if let Err(why) = component.check() {
-                diagnostics.add_error(Some(section.span()), why);
+                diagnostics.add_error(Some(section.span()), why.to_string());
             }
             let has_run = raw.get("component").and_then(|tables| tables.get(index)?.get("run")).is_some();
             if let Some(why) = warnings::check_run(component, has_run) {
@@ -293,11 +294,11 @@ impl ConfigFile {
 }
 
 /// Validates an optional section with `check`. A mistake is recorded under `name`, and the section then counts as absent.
-fn check_section<Written, Checked>(
+fn check_section<Written, Checked, Error: Display>(
     section: Option<Spanned<Written>>,
     name: &str,
     diagnostics: &mut Diagnostics<'_>,
-    check: impl FnOnce(Written) -> Result<Checked, String>,
+    check: impl FnOnce(Written) -> Result<Checked, Error>,
 ) -> Option<Checked> {
     let section = section?;
     let span = section.span();
@@ -411,7 +412,7 @@ fn check_caps(
     }
     let span = section.span();
     TransferConfig::check(section.get_ref()).unwrap_or_else(|why| {
-        diagnostics.add_error(Some(span), why);
+        diagnostics.add_error(Some(span), why.to_string());
         TransferConfig::default()
     })
 }

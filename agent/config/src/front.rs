@@ -6,6 +6,8 @@ use groundswell_release::definition::values::Address;
 use serde::Deserialize;
 use toml::Value;
 
+use crate::values::ValueError;
+
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "FrontFile")]
 pub struct FrontConfig {
@@ -34,9 +36,9 @@ impl Default for FrontConfig {
 }
 
 impl TryFrom<FrontFile> for FrontConfig {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(file: FrontFile) -> Result<Self, String> {
+    fn try_from(file: FrontFile) -> Result<Self, ValueError> {
         let usual = Self::default();
         let http = file.http.as_ref().map_or(Ok(usual.http), addresses)?;
         let https = file.https.as_ref().map_or(Ok(usual.https), addresses)?;
@@ -44,7 +46,7 @@ impl TryFrom<FrontFile> for FrontConfig {
         let mut earlier: Vec<SocketAddr> = Vec::new();
         for address in http.iter().chain(&https) {
             if earlier.iter().any(|other| clash(*other, *address)) {
-                return Err(format!("[front] listens twice on {address}"));
+                return Err(ValueError::RepeatedFrontAddress(*address));
             }
             earlier.push(*address);
         }
@@ -62,7 +64,7 @@ fn clash(first: SocketAddr, second: SocketAddr) -> bool {
     first.port() == second.port() && first.is_ipv4() == second.is_ipv4() && share_interface
 }
 
-fn addresses(value: &Value) -> Result<Vec<SocketAddr>, String> {
+fn addresses(value: &Value) -> Result<Vec<SocketAddr>, ValueError> {
     let mut addresses = Vec::new();
     for item in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
         let Address(address) = Address::try_from(item.clone())?;
@@ -74,7 +76,7 @@ fn addresses(value: &Value) -> Result<Vec<SocketAddr>, String> {
         }
     }
     if addresses.is_empty() {
-        return Err("`http` and `https` in [front] each need a port or an address".to_owned());
+        return Err(ValueError::NoFrontAddress);
     }
     Ok(addresses)
 }

@@ -3,20 +3,18 @@
 use groundswell_protocol::identity::PublicKey;
 use serde::Deserialize;
 
+use crate::values::ValueError;
+
 /// A public key, written in hexadecimal digits of either case.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Key(pub(super) PublicKey);
 
 impl TryFrom<String> for Key {
-    type Error = &'static str;
+    type Error = ValueError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        text.trim()
-            .to_lowercase()
-            .parse()
-            .map(Self)
-            .map_err(|_| "a public key is 64 hexadecimal digits, as `swell fleet key FILE` prints them")
+        text.trim().to_lowercase().parse().map(Self).map_err(|_| ValueError::Key)
     }
 }
 
@@ -30,14 +28,12 @@ pub enum KeyHolder {
 }
 
 impl TryFrom<String> for KeyHolder {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         if text.trim().eq_ignore_ascii_case("operator") {
             return Ok(Self::Operator);
         }
-        Key::try_from(text)
-            .map(|key| Self::Key(key.0))
-            .map_err(|why| format!("an entry is \"operator\" or a public key, and {why}"))
+        Key::try_from(text).map(|key| Self::Key(key.0)).map_err(|_| ValueError::KeyHolder)
     }
 }

@@ -40,7 +40,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 
 pub use acme::AcmeBinding;
-pub use component::{Allow, ComponentConfig, ReadyConfig, own_user, runs_as_agent};
+pub use component::{Allow, AllowError, ComponentConfig, ReadyConfig, own_user, runs_as_agent};
 pub use device::DeviceConfig;
 pub use dns::Dns;
 pub use front::FrontConfig;
@@ -49,6 +49,7 @@ use groundswell_release::diagnostics::Diagnostics;
 pub use keys::KeyHolder;
 pub use maintenance::{FreeSpace, JobCommand, JobConfig, JobKind};
 pub use transfer::TransferConfig;
+pub use values::ValueError;
 
 use groundswell_http::post::Endpoint;
 use groundswell_release::disk::read_bounded;

@@ -11,6 +11,8 @@ use tracing_subscriber::EnvFilter;
 /// old address token, and then connects without it.
 const QUIET_LIBRARIES: &str = "libp2p_gossipsub=error,libp2p_mdns=warn,quinn_proto::bloom_token_log=error";
 
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// How a log line is written.
@@ -31,9 +33,20 @@ pub enum LogSetupError {
     #[error(
         "the log level {level:?} is not understood: {why}; use one such as \"info\" or \"info,groundswell=debug\""
     )]
-    Level { level: String, why: String },
+    Level { level: String, why: LevelError },
     #[error("logging was set up before in this process")]
     AlreadyInitialised,
+}
+
+/// Why a level is not understood.
+#[derive(Debug, thiserror::Error)]
+pub enum LevelError {
+    #[error("it is empty")]
+    Empty,
+    #[error("{word:?} is not a level{hint}; the levels are {}", LEVELS.join(", "))]
+    Unknown { word: String, hint: String },
+    #[error(transparent)]
+    Filter(#[from] tracing_subscriber::filter::ParseError),
 }
 
 /// Sets up logging for this process. `level` is in `tracing`'s env-filter syntax.
@@ -65,34 +78,34 @@ pub fn check_level(level: &str) -> Result<(), LogSetupError> {
 
 /// The filter for a level, as people write it.
 pub fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
-    let bad = |why: String| LogSetupError::Level { level: level.to_owned(), why };
+    let bad = |why: LevelError| LogSetupError::Level { level: level.to_owned(), why };
     if level.trim().is_empty() {
-        return Err(bad("it is empty".to_owned()));
+        return Err(bad(LevelError::Empty));
     }
     let directives = normalise_filter(level).map_err(bad)?;
-    EnvFilter::try_new(format!("{QUIET_LIBRARIES},{directives}")).map_err(|error| bad(error.to_string()))
+    EnvFilter::try_new(format!("{QUIET_LIBRARIES},{directives}")).map_err(|error| bad(error.into()))
 }
 
 /// Maps level aliases to the names that `tracing` knows. It would take an unknown word for a module, and log only that
 /// module.
-fn normalise_filter(filter: &str) -> Result<String, String> {
+fn normalise_filter(filter: &str) -> Result<String, LevelError> {
     // Within brackets a comma separates fields.
     if filter.contains('[') {
         return Ok(filter.to_owned());
     }
     let directive = |text: &str| match text.trim().split_once('=') {
         Some((module, level)) => {
-            let level = level_named(level).ok_or_else(|| unknown_level_message(level))?;
+            let level = level_named(level).ok_or_else(|| unknown_level(level))?;
             Ok(format!("{}={level}", module.trim()))
         }
         None => match level_named(text) {
             Some(level) => Ok(level.to_owned()),
             None if is_module(text.trim()) => Ok(text.trim().to_owned()),
-            None => Err(unknown_level_message(text)),
+            None => Err(unknown_level(text)),
         },
     };
     let directives = filter.split(',').filter(|text| !text.trim().is_empty()).map(directive);
-    Ok(directives.collect::<Result<Vec<_>, String>>()?.join(","))
+    Ok(directives.collect::<Result<Vec<_>, LevelError>>()?.join(","))
 }
 
 /// Returns `tracing`'s name for a level. It also accepts the names of other logging systems.
@@ -113,11 +126,10 @@ fn is_module(word: &str) -> bool {
     word.starts_with("groundswell") || word.contains("::") || word.contains('_')
 }
 
-fn unknown_level_message(word: &str) -> String {
-    let levels = ["off", "error", "warn", "info", "debug", "trace"];
-    let near = nearest(&word.trim().to_ascii_lowercase(), &levels);
+fn unknown_level(word: &str) -> LevelError {
+    let near = nearest(&word.trim().to_ascii_lowercase(), &LEVELS);
     let hint = near.map(|near| format!(" (did you mean {near:?}?)")).unwrap_or_default();
-    format!("{:?} is not a level{hint}; the levels are {}", word.trim(), levels.join(", "))
+    LevelError::Unknown { word: word.trim().to_owned(), hint }
 }
 
 #[cfg(test)]
@@ -148,7 +160,7 @@ mod tests {
             ("3", "info"),
             ("info,[span{a=1}]=debug", "info,[span{a=1}]=debug"),
         ] {
-            assert_eq!(normalise_filter(written).as_deref(), Ok(meant), "{written}");
+            assert_eq!(normalise_filter(written).unwrap(), meant, "{written}");
             filter(written).unwrap();
         }
     }

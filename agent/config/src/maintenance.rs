@@ -3,11 +3,13 @@
 //! [`check`] turns each written [`JobFile`] into a [`JobConfig`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_api::components::RunnerKind;
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::names::{BadName, ComponentName};
 use groundswell_release::definition::values::{Time, command_line, name_or_number};
 use groundswell_release::diagnostics::Diagnostics;
 use groundswell_release::nearest::nearest;
@@ -16,6 +18,7 @@ use serde::Deserialize;
 use toml::{Spanned, Value};
 
 use crate::timetable::Timetable;
+use crate::values::ValueError;
 use crate::window::LocalWindow;
 
 const JOBS_MAX: usize = 64;
@@ -82,17 +85,15 @@ pub enum FreeSpace {
 }
 
 impl TryFrom<Value> for FreeSpace {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, ValueError> {
         let read = match value.as_str().and_then(|text| text.trim().strip_suffix('%')) {
             Some(number) => number.trim().parse().ok().filter(|percent| *percent <= 100).map(Self::Percent),
             // A bare number could mean either.
             None => value.as_str().and_then(parse::size).map(Self::Bytes),
         };
-        read.ok_or_else(|| {
-            format!("{value} is neither a share nor a size: write it like \"10%\" or \"5 GB\"")
-        })
+        read.ok_or(ValueError::FreeSpace(value))
     }
 }
 
@@ -160,11 +161,19 @@ pub(super) struct JobFile {
     timeout: Option<Spanned<Time>>,
 }
 
-/// A message, and the place in the file if it is narrower than the section.
-type Mistake = (Option<std::ops::Range<usize>>, String);
+/// What is wrong in a section.
+struct Mistake {
+    /// The place in the file, if it is narrower than the section.
+    span: Option<std::ops::Range<usize>>,
+    what: String,
+}
 
-fn mistake_at<T>(value: &Spanned<T>, what: impl Into<String>) -> Mistake {
-    (Some(value.span()), what.into())
+fn mistake(what: impl Display) -> Mistake {
+    Mistake { span: None, what: what.to_string() }
+}
+
+fn mistake_at<T>(value: &Spanned<T>, what: impl Display) -> Mistake {
+    Mistake { span: Some(value.span()), ..mistake(what) }
 }
 
 /// Records the first mistake of each section, and returns the jobs of the sections that have none.
@@ -192,7 +201,7 @@ pub(super) fn check(
                 format!("two maintenance jobs are named {}: give this one another `name`", job.name),
             ),
             Ok(job) => jobs.push(job),
-            Err((span, what)) => diagnostics.add_error(span.or(Some(section.span())), what),
+            Err(Mistake { span, what }) => diagnostics.add_error(span.or(Some(section.span())), what),
         }
     }
     jobs
@@ -228,7 +237,7 @@ impl JobFile {
             given.iter().find(|(key, is_given)| *is_given && !kind.settings().contains(key))
         {
             let own = kind.settings().join(", ");
-            return Err((None, format!("`{key}` means nothing to a {} job, which has: {own}", kind.name())));
+            return Err(mistake(format!("`{key}` means nothing to a {} job, which has: {own}", kind.name())));
         }
         Ok(())
     }
@@ -260,7 +269,7 @@ impl JobFile {
     fn name(&self, kind: &JobKind) -> Result<String, Mistake> {
         let Some(written) = &self.name else {
             return match kind {
-                JobKind::Command(_) => Err((None, "a maintenance job with `run` needs a `name`".to_owned())),
+                JobKind::Command(_) => Err(mistake("a maintenance job with `run` needs a `name`")),
                 _ => Ok(kind.name().to_owned()),
             };
         };
@@ -289,10 +298,9 @@ impl JobFile {
             },
             "rotate-logs" => JobKind::RotateLogs { keep: self.keep_or_default()? },
             "check-disks" => {
-                let paths = self
-                    .paths
-                    .as_ref()
-                    .map(|paths| read_list(paths, "paths", PATHS_MAX, |path| Ok(base.join(path))));
+                let paths = self.paths.as_ref().map(|paths| {
+                    read_list(paths, "paths", PATHS_MAX, |path| Ok::<_, Infallible>(base.join(path)))
+                });
                 JobKind::CheckDisks { paths: paths.transpose()?.unwrap_or_default(), free: self.free }
             }
             _ => {
@@ -316,10 +324,10 @@ impl JobFile {
     fn command(&self, base: &Path) -> Result<JobCommand, Mistake> {
         let mut run = self.run.clone();
         let Some(program) = run.first_mut().filter(|program| !program.trim().is_empty()) else {
-            return Err((
-                None,
-                format!("a maintenance job needs `job` ({}), or a command in `run`", KINDS.join(", ")),
-            ));
+            return Err(mistake(format!(
+                "a maintenance job needs `job` ({}), or a command in `run`",
+                KINDS.join(", ")
+            )));
         };
         if program.contains('/') {
             *program = base.join(&program).components().collect::<PathBuf>().display().to_string();
@@ -343,33 +351,49 @@ fn time(written: &Spanned<Time>, key: &str) -> Result<Duration, Mistake> {
 }
 
 /// Reads a string, or a list of 1 to `most`.
-fn read_list<T>(
+fn read_list<T, E: Display>(
     written: &Spanned<Value>,
     key: &str,
     most: usize,
-    read: impl Fn(&str) -> Result<T, String>,
+    read: impl Fn(&str) -> Result<T, E>,
 ) -> Result<Vec<T>, Mistake> {
     let values = written.get_ref().as_array().map_or(std::slice::from_ref(written.get_ref()), Vec::as_slice);
-    let wrong =
-        || format!("`{key}` is a string or a list of 1 to {most} strings; leave it out for the default");
+    let wrong = || {
+        mistake_at(
+            written,
+            format!("`{key}` is a string or a list of 1 to {most} strings; leave it out for the default"),
+        )
+    };
     if !(1..=most).contains(&values.len()) {
-        return Err(mistake_at(written, wrong()));
+        return Err(wrong());
     }
     let read = |value: &Value| {
-        read(value.as_str().map(str::trim).filter(|text| !text.is_empty()).ok_or_else(wrong)?)
+        let text = value.as_str().map(str::trim).filter(|text| !text.is_empty()).ok_or_else(wrong)?;
+        read(text).map_err(|why| mistake_at(written, why))
     };
-    values.iter().map(read).collect::<Result<_, _>>().map_err(|what| mistake_at(written, what))
+    values.iter().map(read).collect()
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ComponentError {
+    #[error(transparent)]
+    Name(#[from] BadName),
+    #[error("{written:?} is not a component of this machine: {todo}")]
+    Unknown { written: String, todo: String },
 }
 
 /// Finds the component that `written` names. `known` is `None` on a machine that takes any.
-fn component(written: &str, known: Option<&BTreeSet<ComponentName>>) -> Result<ComponentName, String> {
+fn component(
+    written: &str,
+    known: Option<&BTreeSet<ComponentName>>,
+) -> Result<ComponentName, ComponentError> {
     let name = written.to_lowercase();
-    let Some(known) = known else { return ComponentName::new(&name).map_err(|error| error.to_string()) };
+    let Some(known) = known else { return Ok(ComponentName::new(&name)?) };
     known.iter().find(|component| component.as_str() == name).cloned().ok_or_else(|| {
         let names: Vec<&str> = known.iter().map(ComponentName::as_str).collect();
         let todo = nearest(&name, &names)
             .map_or_else(|| "add a [[component]] for it".to_owned(), |near| format!("did you mean {near}?"));
-        format!("{written:?} is not a component of this machine: {todo}")
+        ComponentError::Unknown { written: written.to_owned(), todo }
     })
 }
 
@@ -380,12 +404,12 @@ mod tests {
     use jiff::tz::TimeZone;
 
     use super::*;
-    use crate::Config;
+    use crate::{Config, Diagnostic};
 
-    fn read(lines: &str) -> Result<Vec<JobConfig>, String> {
+    fn read(lines: &str) -> Result<Vec<JobConfig>, Diagnostic> {
         let text = format!("data = 'd'\nfleet = 'f'\n[[component]]\nname = 'web'\n[[maintenance]]\n{lines}");
         let config = Config::parse(&text, Path::new("/etc/g"));
-        config.map(|config| config.maintenance).map_err(|mistakes| mistakes[0].to_string())
+        config.map(|config| config.maintenance).map_err(|mut mistakes| mistakes.remove(0))
     }
 
     #[test]
@@ -431,7 +455,7 @@ mod tests {
             ("job = 'backup'\nkeep = 0", 7, "from 1 to"),
             ("job = 'check-disks'\nfree = 10", 7, "neither a share nor a size"),
         ] {
-            let why = read(lines).unwrap_err();
+            let why = read(lines).unwrap_err().to_string();
             assert!(why.contains(words) && why.contains(&format!("line {line}")), "{lines}: {why}");
         }
     }

@@ -5,11 +5,15 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
+use groundswell_http::post::EndpointError;
 use groundswell_http::secret::Secret;
 use serde::Deserialize;
 use url::{Position, Url};
 
 use crate::values::{Short, endpoint};
+
+const NOT_A_SERVER: &str = "not the URL of a Prometheus server";
+const EXAMPLE: &str = "write it like \"http://prometheus.example:9090\"";
 
 /// `[prometheus]` before validation.
 #[derive(Deserialize)]
@@ -26,19 +30,36 @@ pub(super) struct PrometheusFile {
     proxy: Option<String>,
 }
 
+/// Why a setting names no Prometheus server. It does not repeat the URL, which may hold a password.
+#[derive(Debug, thiserror::Error)]
+pub enum PrometheusError {
+    #[error("{NOT_A_SERVER}: it must begin with http:// or https://; {EXAMPLE}")]
+    Scheme,
+    #[error("{NOT_A_SERVER}: {0}; {EXAMPLE}")]
+    Malformed(#[from] url::ParseError),
+    #[error("{NOT_A_SERVER}: in a password, `/`, `?` and `#` must be written %2F, %3F and %23; {EXAMPLE}")]
+    RawPassword,
+    #[error("it needs the server's address, as in url = \"http://127.0.0.1:9090\"")]
+    NoUrl,
+    #[error("`token` is the header Authorization, which `headers` has too: keep one")]
+    TwoTokens,
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+}
+
 impl Short<PrometheusFile> {
-    pub(super) fn check(self, base: &Path) -> Result<PrometheusServer, String> {
+    pub(super) fn check(self, base: &Path) -> Result<PrometheusServer, PrometheusError> {
         let file = match self {
             Self::Text(url) => return url.parse(),
             Self::Section(file) => file,
         };
-        let url = file.url.ok_or("it needs the server's address, as in url = \"http://127.0.0.1:9090\"")?;
+        let url = file.url.ok_or(PrometheusError::NoUrl)?;
         let mut server: PrometheusServer = url.parse()?;
         let checked = endpoint(&url, file.headers.as_ref(), file.proxy.as_deref(), base)?;
         if file.token.is_some()
             && checked.headers.keys().any(|name| name.eq_ignore_ascii_case("authorization"))
         {
-            return Err("`token` is the header Authorization, which `headers` has too: keep one".to_owned());
+            return Err(PrometheusError::TwoTokens);
         }
         server.token = file.token.map(|token| Secret::new(&token, base));
         server.headers = checked.headers;
@@ -57,24 +78,18 @@ pub struct PrometheusServer {
 }
 
 impl FromStr for PrometheusServer {
-    type Err = String;
+    type Err = PrometheusError;
 
-    /// Parses the server's URL. The error does not repeat the text, which may hold a password.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let refuse = |why: &str| {
-            format!(
-                "not the URL of a Prometheus server: {why}; write it like \"http://prometheus.example:9090\""
-            )
-        };
+    fn from_str(text: &str) -> Result<Self, PrometheusError> {
         let text = text.trim();
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         if !matches!(scheme.as_deref(), Some("http" | "https")) {
-            return Err(refuse("it must begin with http:// or https://"));
+            return Err(PrometheusError::Scheme);
         }
-        let mut url = Url::parse(text).map_err(|error| refuse(&error.to_string()))?;
+        let mut url = Url::parse(text)?;
         // Part of a password would be taken for the host, and the rest shown.
         if url[Position::BeforePath..].contains('@') {
-            return Err(refuse("in a password, `/`, `?` and `#` must be written %2F, %3F and %23"));
+            return Err(PrometheusError::RawPassword);
         }
 
         // Each query adds the API's path, so it is taken off if the URL has it already.

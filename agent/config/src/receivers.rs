@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use groundswell_http::post::{Endpoint, parse_url};
-use groundswell_http::secret::Secret;
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_http::post::{Endpoint, EndpointError, UrlError, parse_url};
+use groundswell_http::secret::{Secret, SecretError};
+use groundswell_protocol::trust::names::{BadName, ComponentName};
 use groundswell_release::definition::values::{Time, command_line};
 use groundswell_release::diagnostics::Diagnostics;
 use groundswell_release::nearest::nearest;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use crate::values::{Texts, endpoint};
-use crate::window::LocalWindow;
+use crate::window::{LocalWindow, WindowError};
 
 const RECEIVERS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
@@ -248,31 +248,49 @@ impl Receiver {
     }
 
     /// Checks that this machine has the receiver's program and secrets. Blocks, and sends nothing.
-    pub fn check_machine(&self) -> Result<(), String> {
+    pub fn check_machine(&self) -> Result<(), ReceiverError> {
         if let Channel::Command(command) = &self.channel
             && command[0].contains('/')
         {
             rustix::fs::access(&command[0], rustix::fs::Access::EXEC_OK)
-                .map_err(|error| format!("{} cannot be run: {error}", command[0]))?;
+                .map_err(|error| ReceiverError::Program { program: command[0].clone(), error })?;
         }
         check_secrets(&self.channel)
     }
 }
 
+/// Why this machine could not deliver to a receiver.
+#[derive(Debug, thiserror::Error)]
+pub enum ReceiverError {
+    #[error("{program} cannot be run: {error}")]
+    Program { program: String, error: rustix::io::Errno },
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error(transparent)]
+    MailServer(#[from] UrlError),
+}
+
 /// Checks that the channel's files can be read and make sense. Sends nothing.
-fn check_secrets(channel: &Channel) -> Result<(), String> {
+fn check_secrets(channel: &Channel) -> Result<(), ReceiverError> {
     match channel {
-        Channel::Webhook(endpoint) | Channel::Slack(endpoint) => endpoint.read().map(drop),
-        Channel::PagerDuty { endpoint, key } => endpoint.read().and(key.read()).map(drop),
+        Channel::Webhook(endpoint) | Channel::Slack(endpoint) => {
+            endpoint.read()?;
+        }
+        Channel::PagerDuty { endpoint, key } => {
+            endpoint.read()?;
+            key.read()?;
+        }
         Channel::Email(mail) => {
             parse_url(&mail.server.read()?, &SMTP_SCHEMES)?;
             if let Some(password) = &mail.password {
                 password.read()?;
             }
-            Ok(())
         }
-        Channel::Command(_) => Ok(()),
+        Channel::Command(_) => {}
     }
+    Ok(())
 }
 
 /// `[notifications]` before validation.
@@ -334,6 +352,48 @@ pub(super) struct ReceiverFile {
     after: Option<Time>,
 }
 
+/// Why a `[[receiver]]` section is refused. It quotes no secret.
+#[derive(Debug, thiserror::Error)]
+enum SectionError {
+    #[error("a machine has at most {RECEIVERS_MAX} receivers")]
+    TooMany,
+    #[error("{0:?} cannot name a receiver: use up to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`")]
+    Name(String),
+    #[error("two receivers are named {0}: give this one another `name`")]
+    RepeatedName(String),
+    #[error(
+        "a receiver needs exactly one of `webhook`, `slack`, `pagerduty`, `email` and `run`, as in \
+         webhook = \"https://example.org/hook\""
+    )]
+    NotOneChannel,
+    #[error("`{key}` means nothing to a receiver of the kind {kind}: remove it")]
+    ForeignKey { key: &'static str, kind: &'static str },
+    #[error("{written:?} is not {what}{near}: there are {}", .names.join(", "))]
+    UnknownChoice { written: String, what: &'static str, near: String, names: Vec<&'static str> },
+    #[error("`severity` or `after` keeps every `{}` from this receiver: leave one of them out", .0.as_str())]
+    FilteredOut(EventKind),
+    #[error("components: {0}")]
+    Component(#[from] BadName),
+    #[error("quiet: {0}")]
+    Quiet(#[from] WindowError),
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+    #[error("`pagerduty` takes the integration key of Events API v2; an address goes into `url`")]
+    NoIntegrationKey,
+    #[error("`pagerduty` is no key; for a file write pagerduty = \"file:PATH\"")]
+    PathAsKey,
+    #[error("{0:?} is not a mail address such as ops@example.org")]
+    MailAddress(String),
+    #[error("a mail needs a sender, as in from = \"swell@example.org\"")]
+    NoSender,
+    #[error("`email` has no address")]
+    NoRecipient,
+    #[error("smtp: {0}")]
+    Smtp(UrlError),
+    #[error("`password` needs a user, as in smtp = \"smtp://swell@mail.example.org\"")]
+    PasswordWithoutUser,
+}
+
 /// Validates `[notifications]` and the receivers. A receiver with a mistake is recorded and left out.
 pub(super) fn check(
     file: NotificationsFile,
@@ -344,19 +404,17 @@ pub(super) fn check(
     let mut receivers: Vec<Receiver> = Vec::new();
     for section in sections.iter().take(RECEIVERS_MAX + 1) {
         let mistake = match section.get_ref().check(base) {
-            Err(what) => what,
-            Ok(_) if receivers.len() == RECEIVERS_MAX => {
-                format!("a machine has at most {RECEIVERS_MAX} receivers")
-            }
+            Err(mistake) => mistake,
+            Ok(_) if receivers.len() == RECEIVERS_MAX => SectionError::TooMany,
             Ok(receiver) if receivers.iter().any(|other| other.name == receiver.name) => {
-                format!("two receivers are named {}: give this one another `name`", receiver.name)
+                SectionError::RepeatedName(receiver.name)
             }
             Ok(receiver) => {
                 receivers.push(receiver);
                 continue;
             }
         };
-        diagnostics.add_error(Some(section.span()), mistake);
+        diagnostics.add_error(Some(section.span()), mistake.to_string());
     }
 
     if let Some(time) = file.lost_after.as_ref().filter(|time| time.get_ref().0 < Duration::from_secs(1)) {
@@ -382,19 +440,19 @@ fn choose<T: Copy>(
     written: &str,
     choices: &[T],
     name: fn(T) -> &'static str,
-    what: &str,
-) -> Result<T, String> {
+    what: &'static str,
+) -> Result<T, SectionError> {
     let wanted = written.trim().to_lowercase().replace([' ', '-'], "_");
     choices.iter().copied().find(|choice| name(*choice) == wanted).ok_or_else(|| {
         let names: Vec<&str> = choices.iter().copied().map(name).collect();
         let near =
             nearest(&wanted, &names).map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
-        format!("{written:?} is not {what}{near}: there are {}", names.join(", "))
+        SectionError::UnknownChoice { written: written.to_owned(), what, near, names }
     })
 }
 
 impl ReceiverFile {
-    fn check(&self, base: &Path) -> Result<Receiver, String> {
+    fn check(&self, base: &Path) -> Result<Receiver, SectionError> {
         let channel = self.channel(base)?;
         self.check_keys_fit(&channel)?;
         let name = self.name(&channel)?;
@@ -415,49 +473,42 @@ impl ReceiverFile {
         };
 
         if let Some(event) = receiver.events.iter().find(|event| receiver.never_gets(**event)) {
-            return Err(format!(
-                "`severity` or `after` keeps every `{}` from this receiver: leave one of them out",
-                event.as_str()
-            ));
+            return Err(SectionError::FilteredOut(*event));
         }
         Ok(receiver)
     }
 
-    fn name(&self, channel: &Channel) -> Result<String, String> {
+    fn name(&self, channel: &Channel) -> Result<String, SectionError> {
         let name = self.name.as_deref().unwrap_or(channel.kind()).trim().to_lowercase();
         let is_allowed = |letter: char| letter.is_alphanumeric() || "-_.".contains(letter);
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_allowed) {
-            return Err(format!(
-                "{name:?} cannot name a receiver: use up to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`"
-            ));
+            return Err(SectionError::Name(name));
         }
         Ok(name)
     }
 
-    fn events(&self) -> Result<Vec<EventKind>, String> {
+    fn events(&self) -> Result<Vec<EventKind>, SectionError> {
         let names = Texts::split_at_commas(self.events.as_ref());
         names.map(|name| choose(name, &EventKind::ALL, EventKind::as_str, "an event")).collect()
     }
 
-    fn components(&self) -> Result<Vec<ComponentName>, String> {
+    fn components(&self) -> Result<Vec<ComponentName>, SectionError> {
         let names = Texts::split_at_commas(self.components.as_ref());
-        let parsed: Result<_, _> = names.map(|name| ComponentName::new(&name.to_lowercase())).collect();
-        parsed.map_err(|error| format!("components: {error}"))
+        names.map(|name| Ok(ComponentName::new(&name.to_lowercase())?)).collect()
     }
 
-    fn quiet_hours(&self) -> Result<Vec<(String, Vec<LocalWindow>)>, String> {
+    fn quiet_hours(&self) -> Result<Vec<(String, Vec<LocalWindow>)>, SectionError> {
         let mut quiet = Vec::new();
         for written in Texts::all(self.quiet.as_ref()) {
-            let windows = LocalWindow::read(written).map_err(|why| format!("quiet: {why}"))?;
-            quiet.push((written.to_owned(), windows));
+            quiet.push((written.to_owned(), LocalWindow::read(written)?));
         }
         Ok(quiet)
     }
 
-    fn channel(&self, base: &Path) -> Result<Channel, String> {
+    fn channel(&self, base: &Path) -> Result<Channel, SectionError> {
         match (&self.webhook, &self.slack, &self.pagerduty, &self.email, &self.run[..]) {
-            (Some(url), None, None, None, []) => self.endpoint(url, base).map(Channel::Webhook),
-            (None, Some(url), None, None, []) => self.endpoint(url, base).map(Channel::Slack),
+            (Some(url), None, None, None, []) => Ok(Channel::Webhook(self.endpoint(url, base)?)),
+            (None, Some(url), None, None, []) => Ok(Channel::Slack(self.endpoint(url, base)?)),
             (None, None, Some(key), None, []) => self.pagerduty(key, base),
             (None, None, None, Some(_), []) => self.mail(base).map(Channel::Email),
             (None, None, None, None, [program, ..]) => {
@@ -467,30 +518,27 @@ impl ReceiverFile {
                 }
                 Ok(Channel::Command(command))
             }
-            _ => Err("a receiver needs exactly one of `webhook`, `slack`, `pagerduty`, `email` and `run`, \
-                      as in webhook = \"https://example.org/hook\""
-                .to_owned()),
+            _ => Err(SectionError::NotOneChannel),
         }
     }
 
-    fn endpoint(&self, url: &str, base: &Path) -> Result<Endpoint, String> {
+    fn endpoint(&self, url: &str, base: &Path) -> Result<Endpoint, EndpointError> {
         endpoint(url, self.headers.as_ref(), self.proxy.as_deref(), base)
     }
 
-    fn pagerduty(&self, key: &str, base: &Path) -> Result<Channel, String> {
+    fn pagerduty(&self, key: &str, base: &Path) -> Result<Channel, SectionError> {
         if key.trim().is_empty() || key.contains("://") {
-            return Err("`pagerduty` takes the integration key of Events API v2; an address goes into `url`"
-                .to_owned());
+            return Err(SectionError::NoIntegrationKey);
         }
         if !key.trim().starts_with("file:") && key.contains(['/', '.']) {
-            return Err("`pagerduty` is no key; for a file write pagerduty = \"file:PATH\"".to_owned());
+            return Err(SectionError::PathAsKey);
         }
         let endpoint = self.endpoint(self.url.as_deref().unwrap_or(PAGERDUTY_URL), base)?;
         Ok(Channel::PagerDuty { endpoint, key: Secret::new(key, base) })
     }
 
     /// Refuses keys that belong to another kind of channel.
-    fn check_keys_fit(&self, channel: &Channel) -> Result<(), String> {
+    fn check_keys_fit(&self, channel: &Channel) -> Result<(), SectionError> {
         let settings: &[&str] = match channel {
             Channel::Webhook(_) | Channel::Slack(_) => &["headers", "proxy"],
             Channel::PagerDuty { .. } => &["url", "headers", "proxy"],
@@ -506,32 +554,28 @@ impl ReceiverFile {
             ("password", self.password.is_some()),
         ];
         match given.iter().find(|(name, is_given)| *is_given && !settings.contains(name)) {
-            Some((name, _)) => {
-                Err(format!("`{name}` means nothing to a receiver of the kind {}: remove it", channel.kind()))
-            }
+            Some((key, _)) => Err(SectionError::ForeignKey { key, kind: channel.kind() }),
             None => Ok(()),
         }
     }
 
-    fn mail(&self, base: &Path) -> Result<Mail, String> {
-        let bad_address = |text: &str| format!("{text:?} is not a mail address such as ops@example.org");
+    fn mail(&self, base: &Path) -> Result<Mail, SectionError> {
+        let bad_address = |text: &str| SectionError::MailAddress(text.to_owned());
         let mut to = Vec::new();
         for text in Texts::all(self.email.as_ref()) {
             let list = text.trim_end_matches([',', ';']).replace(';', ",");
             to.extend(list.parse::<lettre::message::Mailboxes>().map_err(|_| bad_address(text))?);
         }
-        let from = self.from.as_deref().ok_or("a mail needs a sender, as in from = \"swell@example.org\"")?;
+        let from = self.from.as_deref().ok_or(SectionError::NoSender)?;
         let server = Secret::new(self.smtp.as_deref().unwrap_or("smtp+plain://localhost"), base);
         if let Secret::Text(url) = &server {
-            let url = parse_url(url, &SMTP_SCHEMES).map_err(|why| format!("smtp: {why}"))?;
+            let url = parse_url(url, &SMTP_SCHEMES).map_err(SectionError::Smtp)?;
             if self.password.is_some() && url.username().is_empty() {
-                return Err(
-                    "`password` needs a user, as in smtp = \"smtp://swell@mail.example.org\"".to_owned()
-                );
+                return Err(SectionError::PasswordWithoutUser);
             }
         }
         if to.is_empty() {
-            return Err("`email` has no address".to_owned());
+            return Err(SectionError::NoRecipient);
         }
         let password = self.password.as_deref().map(|password| Secret::new(password, base));
         Ok(Mail { server, password, from: from.trim().parse().map_err(|_| bad_address(from))?, to })
@@ -543,14 +587,14 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::Config;
+    use crate::{Config, Diagnostic};
 
-    fn read(lines: &str) -> Result<Receiver, String> {
+    fn read(lines: &str) -> Result<Receiver, Diagnostic> {
         let config =
             Config::parse(&format!("data = 'd'\nfleet = 'f'\n[[receiver]]\n{lines}"), Path::new("/etc/g"));
         config
             .map(|mut config| config.notifications.receivers.remove(0))
-            .map_err(|mistakes| mistakes[0].to_string())
+            .map_err(|mut mistakes| mistakes.remove(0))
     }
 
     #[test]
@@ -592,7 +636,7 @@ mod tests {
             ("run = 'x'\nevents = 'finished'\nafter = '5 min'", "keeps every `finished`"),
             ("run = 'x'\n[[receiver]]\nrun = 'y'", "two receivers are named command"),
         ] {
-            let mistake = read(lines).unwrap_err();
+            let mistake = read(lines).unwrap_err().to_string();
             assert!(mistake.contains(words) && !mistake.contains("sesame"), "{mistake}");
         }
     }

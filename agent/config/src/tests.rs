@@ -3,9 +3,14 @@
 use super::*;
 use groundswell_release::definition::SwitchMode;
 
-/// Returns errors formatted as the operator sees them.
-fn parse(text: &str) -> Result<Config, String> {
-    Config::parse(text, Path::new("/etc/swell")).map_err(|mistakes| format_errors(&mistakes))
+fn parse(text: &str) -> Result<Config, Vec<Diagnostic>> {
+    Config::parse(text, Path::new("/etc/swell"))
+}
+
+/// Returns the mistakes as the operator sees them.
+#[track_caller]
+fn mistakes(text: &str) -> String {
+    format_errors(&parse(text).expect_err(text))
 }
 
 #[test]
@@ -20,13 +25,13 @@ fn fleet_id_ignores_case_and_surrounding_whitespace() {
     let id = "AB".repeat(32);
     let config = parse(&format!("data = 'd'\nfleet = 'f'\nfleet_id = ' {id}'\n")).expect("valid");
     assert_eq!(config.fleet_id.map(|id| id.0.to_string()), Some(id.to_lowercase()));
-    let error = parse("data = 'd'\nfleet = 'f'\nfleet_id = 'shop'\n").expect_err("a name");
+    let error = mistakes("data = 'd'\nfleet = 'f'\nfleet_id = 'shop'\n");
     assert!(error.contains("line 3") && error.contains("swell fleet show"), "{error}");
 }
 
 #[test]
 fn an_unknown_field_is_refused_with_the_nearest_known_one() {
-    let error = parse("data = 'd'\nfleet = 'f'\nbotstrap = []\n").expect_err("unknown field");
+    let error = mistakes("data = 'd'\nfleet = 'f'\nbotstrap = []\n");
     assert!(error.contains("did you mean `bootstrap`?"), "{error}");
 }
 
@@ -35,7 +40,7 @@ fn a_budget_without_a_unit_and_a_folder_below_a_heading_are_explained() {
     for (line, todo) in
         [("monthly_budget = '50'", "like \"50 MB\""), ("import_from = ['/media']", "above the first")]
     {
-        let error = parse(&format!("data = 'd'\nfleet = 'f'\n[device]\n{line}\n")).expect_err("a mistake");
+        let error = mistakes(&format!("data = 'd'\nfleet = 'f'\n[device]\n{line}\n"));
         assert!(error.contains(todo), "{error}");
     }
 }
@@ -45,23 +50,23 @@ fn an_authority_has_one_binding_however_its_url_is_spelled() {
     let section = |url: &str| format!("[[acme_binding]]\nauthority='{url}'\nkey_id='a'\nhmac_key='sesame'\n");
     let text = format!("data='d'\nfleet='f'\n{}", section("https://CA.test:443/dir"));
     assert_eq!(parse(&text).expect("valid").acme_bindings[0].authority, "https://ca.test/dir");
-    let error = parse(&format!("{text}{}", section("https://ca.test/dir"))).expect_err("twice");
+    let error = mistakes(&format!("{text}{}", section("https://ca.test/dir")));
     assert!(error.contains("has a binding already") && !error.contains("sesame"), "{error}");
 }
 
 #[test]
 fn duplicate_component_is_rejected() {
     let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\n[[component]]\nname='web'\n";
-    assert!(parse(text).expect_err("twice").contains("configured twice"));
+    assert!(mistakes(text).contains("configured twice"));
 }
 
 #[test]
 fn string_in_run_is_a_program_without_arguments() {
-    let parse = |run: &str| parse(&format!("data='d'\nfleet='f'\n[[component]]\nname='web'\nrun={run}\n"));
-    assert_eq!(parse("'./server'").expect("valid").components[0].run, ["./server"]);
-    let error = parse("'./server --port 80'").expect_err("no shell reads it");
+    let with_run = |run: &str| format!("data='d'\nfleet='f'\n[[component]]\nname='web'\nrun={run}\n");
+    assert_eq!(parse(&with_run("'./server'")).expect("valid").components[0].run, ["./server"]);
+    let error = mistakes(&with_run("'./server --port 80'"));
     assert!(error.contains(r#"run = ["./server", "--port", "80"]"#), "{error}");
-    assert!(parse("7").expect_err("a number").contains("`run` must be a list of strings"));
+    assert!(mistakes(&with_run("7")).contains("`run` must be a list of strings"));
 }
 
 #[test]
@@ -74,7 +79,7 @@ fn field_from_another_tool_suggests_the_equivalent() {
         ("ExecStart='x'", "`run`"),
     ] {
         let text = format!("data='d'\nfleet='f'\n[[component]]\nname='web'\nrun=['./s']\n{field}\n");
-        let error = parse(&text).expect_err("unknown field");
+        let error = mistakes(&text);
         assert!(error.contains(todo) && !error.contains("did you mean"), "{error}");
     }
 }
@@ -99,16 +104,16 @@ fn reading_a_file_resolves_paths_against_its_directory() {
 #[test]
 fn a_zero_cap_is_refused() {
     let text = "data='d'\nfleet='f'\nupload_bytes_per_second=0\n";
-    assert!(parse(text).expect_err("zero").contains("must not be 0"));
+    assert!(mistakes(text).contains("must not be 0"));
 }
 
 #[test]
 fn caps_are_set_in_one_place_and_an_unknown_field_has_its_hint() {
     let text = "data='d'\nfleet='f'\nupload_bytes_per_second=5000\n[transfer]\ndownload='1 MB/s'\n";
-    assert!(parse(text).expect_err("twice").contains("set twice"));
+    assert!(mistakes(text).contains("set twice"));
     let caps = parse(text.replacen("upload_bytes_per_second=5000", "", 1).as_str()).expect("valid");
     assert_eq!(caps.transfer.caps_at(0).download_bytes_per_second, Some(1_000_000));
-    let error = parse("data='d'\nfleet='f'\n[transfer]\nuplaod='1 MB/s'\n").expect_err("unknown field");
+    let error = mistakes("data='d'\nfleet='f'\n[transfer]\nuplaod='1 MB/s'\n");
     assert!(error.contains("did you mean `upload`?"), "{error}");
 }
 
@@ -127,7 +132,7 @@ name = 'web'
 uplaod = '1 MB/s'
 download = 'fast'
 ";
-    let message = parse(text).expect_err("all wrong");
+    let message = mistakes(text);
     let lines: Vec<&str> = message.lines().skip(1).map(str::trim).collect();
     let expected = [
         "`fleet` is missing",
@@ -149,7 +154,7 @@ download = 'fast'
 fn a_mistake_in_one_component_hides_none_in_another() {
     let text =
         "data='d'\nfleet='f'\n[[component]]\nname='Web'\n[[component]]\nname='b'\nrun=7\n[[component]]\n";
-    let message = parse(text).expect_err("three mistakes");
+    let message = mistakes(text);
     for line in ["line 4: component names are", "line 7: ", "line 8: `name` is missing"] {
         assert!(message.contains(line), "no {line:?} in {message}");
     }
@@ -172,7 +177,7 @@ fn type_mismatches_are_described_in_toml_terms() {
         ("environment='A=1'", "expected a table, like { NAME = \"value\" }"),
         ("bootstrap=[]", "`bootstrap` is not known here: it belongs above the first heading"),
     ] {
-        let error = parse(&format!("{component}{line}\n")).expect_err(line);
+        let error = mistakes(&format!("{component}{line}\n"));
         assert!(error.starts_with(&format!(": line 6: {message}")), "{line}: {error}");
     }
     for (line, message) in [
@@ -183,18 +188,18 @@ fn type_mismatches_are_described_in_toml_terms() {
         ("run='./s'", "it belongs below a heading [[component]]"),
         ("store_bytes_max='much'", "is not a size"),
     ] {
-        let error = parse(&format!("data='d'\nfleet='f'\n{line}\n")).expect_err(line);
+        let error = mistakes(&format!("data='d'\nfleet='f'\n{line}\n"));
         assert!(error.starts_with(": line 3: ") && error.contains(message), "{line}: {error}");
     }
-    let error = parse("fleet='f'\n[[component]]\nname='web'\ndata='d'\n").expect_err("below a heading");
+    let error = mistakes("fleet='f'\n[[component]]\nname='web'\ndata='d'\n");
     assert!(error.contains("`data` is missing") && error.contains("belongs above"), "{error}");
 }
 
 #[test]
 fn typographic_quotes_are_pointed_out() {
-    let message = parse("data='d'\nfleet=“f”\n").expect_err("no TOML");
+    let message = mistakes("data='d'\nfleet=“f”\n");
     assert!(message.contains("line 2: this is not valid TOML") && message.contains("write \""), "{message}");
-    assert!(parse("data\u{a0}='d'\n").expect_err("no TOML").contains("a non-ASCII space"));
+    assert!(mistakes("data\u{a0}='d'\n").contains("a non-ASCII space"));
 }
 
 #[test]
@@ -211,7 +216,7 @@ fn a_file_reads_the_same_in_every_encoding() {
 
 #[test]
 fn invalid_log_level_is_rejected() {
-    let error = parse("data='d'\nfleet='f'\n[log]\nlevel='inof'\n").expect_err("no level");
+    let error = mistakes("data='d'\nfleet='f'\n[log]\nlevel='inof'\n");
     assert!(error.contains("line 4") && error.contains("did you mean \"info\""), "{error}");
     assert!(parse("data='d'\nfleet='f'\n[log]\nlevel=' '\n").is_err());
     assert_eq!(parse("data='d'\nfleet='f'\n[log]\nformat='json'\n").expect("valid").log.level, "info");
@@ -219,13 +224,13 @@ fn invalid_log_level_is_rejected() {
 
 #[test]
 fn a_bootstrap_address_needs_a_peer_id() {
-    let error = parse("data='d'\nfleet='f'\nbootstrap=['/ip4/127.0.0.1/tcp/1']\n").expect_err("no peer id");
+    let error = mistakes("data='d'\nfleet='f'\nbootstrap=['/ip4/127.0.0.1/tcp/1']\n");
     assert!(error.contains("line 3") && error.contains("has no peer id"), "{error}");
 }
 
 #[test]
 fn bad_addresses_are_named() {
-    let error = parse("data='d'\nfleet='f'\nlisten=['localhost:1']\n").expect_err("no multiaddr");
+    let error = mistakes("data='d'\nfleet='f'\nlisten=['localhost:1']\n");
     assert!(error.contains("localhost:1"), "{error}");
 }
 

@@ -9,7 +9,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 
-use crate::window::LocalWindow;
+use crate::values::ValueError;
+use crate::window::{LocalWindow, WindowError};
 
 const ENTRIES_MAX: usize = 64;
 const DAY: u32 = 86_400;
@@ -94,6 +95,33 @@ struct ScheduleEntry {
 #[serde(try_from = "String")]
 struct Rate(Option<u64>);
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TransferError {
+    #[error(
+        "transfer.interface = \"{0}\" says where to look for others' traffic, but nothing yields to it: set \
+         yield_to_others = true, or leave it out"
+    )]
+    NeedlessInterface(String),
+    #[error("transfer.schedule has {0} windows; the limit is {ENTRIES_MAX}")]
+    TooManyWindows(usize),
+    #[error(
+        "transfer.schedule: give each entry a window like \"Mon-Fri 08:00-18:00\", and no `from`, `to` or `days` beside it"
+    )]
+    NoWindow,
+    #[error("transfer.schedule: {0}")]
+    Window(#[from] WindowError),
+    #[error("transfer.schedule: the window {0} sets nothing: give it upload, download or link_upload")]
+    NoCaps(String),
+    #[error(
+        "transfer.schedule: the window {0} is in another time zone than those before it: name the same in all"
+    )]
+    OtherZone(Window),
+    #[error("transfer.schedule: the windows {0} and {1} overlap: let one end where the other begins")]
+    Overlap(Window, Window),
+    #[error("the machine's time zone is not known ({0}): set transfer.clock = \"utc\"")]
+    UnknownZone(jiff::Error),
+}
+
 impl TransferConfig {
     /// Caps without a schedule.
     pub fn always(caps: Caps) -> Self {
@@ -116,14 +144,11 @@ impl TransferConfig {
         Self { metered: self.metered.or(Some(is_metered)), ..self }
     }
 
-    pub(super) fn check(file: &TransferFile) -> Result<Self, String> {
+    pub(super) fn check(file: &TransferFile) -> Result<Self, TransferError> {
         if !file.yield_to_others
             && let Some(interface) = &file.interface
         {
-            return Err(format!(
-                "transfer.interface = \"{interface}\" says where to look for others' traffic, but nothing yields to \
-                 it: set yield_to_others = true, or leave it out"
-            ));
+            return Err(TransferError::NeedlessInterface(interface.clone()));
         }
 
         let mut config = Self::check_caps(file)?;
@@ -135,38 +160,30 @@ impl TransferConfig {
     }
 
     /// Reads the caps and their schedule. Its windows must share one time zone, and must not overlap.
-    fn check_caps(file: &TransferFile) -> Result<Self, String> {
+    fn check_caps(file: &TransferFile) -> Result<Self, TransferError> {
         let usual = Caps {
             upload_bytes_per_second: file.upload.and_then(|rate| rate.0),
             download_bytes_per_second: file.download.and_then(|rate| rate.0),
             link_upload_bytes_per_second: file.link_upload.and_then(|rate| rate.0),
         };
         if file.schedule.len() > ENTRIES_MAX {
-            let count = file.schedule.len();
-            return Err(format!("transfer.schedule has {count} windows; the limit is {ENTRIES_MAX}"));
+            return Err(TransferError::TooManyWindows(file.schedule.len()));
         }
 
         let mut config = Self::always(usual);
         let mut taken: Vec<(Range<u32>, Window)> = Vec::new();
         for entry in &file.schedule {
-            let windows = entry.windows().map_err(|why| format!("transfer.schedule: {why}"))?;
-            for LocalWindow { window, time_zone } in windows {
+            for LocalWindow { window, time_zone } in entry.windows()? {
                 let zone = time_zone.map_or_else(|| file.clock.time_zone(), Ok)?;
                 let first_zone = config.zone.get_or_insert_with(|| zone.clone());
                 if *first_zone != zone {
-                    return Err(format!(
-                        "transfer.schedule: the window {window} is in another time zone than those before it: name \
-                         the same in all"
-                    ));
+                    return Err(TransferError::OtherZone(window));
                 }
                 for seconds in seconds_of_week(&window) {
                     let overlaps =
                         |other: &Range<u32>| other.start < seconds.end && seconds.start < other.end;
                     if let Some((_, other)) = taken.iter().find(|(other, _)| overlaps(other)) {
-                        return Err(format!(
-                            "transfer.schedule: the windows {other} and {window} overlap: let one end where the other \
-                             begins"
-                        ));
+                        return Err(TransferError::Overlap(other.clone(), window.clone()));
                     }
                     taken.push((seconds.clone(), window.clone()));
                     config.schedule.push((seconds, entry.over(usual)));
@@ -193,37 +210,27 @@ impl TransferConfig {
 }
 
 impl ScheduleClock {
-    fn time_zone(self) -> Result<TimeZone, String> {
+    fn time_zone(self) -> Result<TimeZone, TransferError> {
         match self {
             Self::Utc => Ok(TimeZone::UTC),
-            Self::Local => TimeZone::try_system().map_err(|error| {
-                format!("the machine's time zone is not known ({error}): set transfer.clock = \"utc\"")
-            }),
+            Self::Local => TimeZone::try_system().map_err(TransferError::UnknownZone),
         }
     }
 }
 
 impl ScheduleEntry {
     /// Reads the entry's windows, from `window` or from the older keys.
-    fn windows(&self) -> Result<Vec<LocalWindow>, String> {
+    fn windows(&self) -> Result<Vec<LocalWindow>, TransferError> {
         let written = match (&self.window, &self.from, &self.to) {
             (Some(window), None, None) if self.days.is_empty() => window.clone(),
             (None, Some(from), Some(to)) => format!("{} {from}-{to}", self.days.join(",")),
-            _ => {
-                return Err(
-                    "give each entry a window like \"Mon-Fri 08:00-18:00\", and no `from`, `to` or `days` \
-                            beside it"
-                        .to_owned(),
-                );
-            }
+            _ => return Err(TransferError::NoWindow),
         };
         let written = written.trim();
         if self.upload.is_none() && self.download.is_none() && self.link_upload.is_none() {
-            return Err(format!(
-                "the window {written} sets nothing: give it upload, download or link_upload"
-            ));
+            return Err(TransferError::NoCaps(written.to_owned()));
         }
-        LocalWindow::read(written)
+        Ok(LocalWindow::read(written)?)
     }
 
     /// Returns the `usual` caps, with those replaced that this entry sets.
@@ -249,18 +256,14 @@ fn seconds_of_week(window: &Window) -> impl Iterator<Item = Range<u32>> {
 }
 
 impl TryFrom<String> for Rate {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         match parse::rate(&text) {
             Some(rate @ RATE_MIN..) => Ok(Self(Some(rate))),
-            Some(_) => {
-                Err(format!("`{text}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap"))
-            }
+            Some(_) => Err(ValueError::LowRate(text)),
             None if text.trim().eq_ignore_ascii_case("unlimited") => Ok(Self(None)),
-            None => Err(format!(
-                "`{text}` is not a rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`"
-            )),
+            None => Err(ValueError::Rate(text)),
         }
     }
 }
@@ -269,9 +272,9 @@ impl TryFrom<String> for Rate {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<TransferConfig, String> {
+    fn read(text: &str) -> Result<TransferConfig, Box<dyn std::error::Error>> {
         let file: TransferFile = toml::from_str(text).map_err(|error| error.message().to_owned())?;
-        TransferConfig::check(&file)
+        Ok(TransferConfig::check(&file)?)
     }
 
     /// A moment of the week that began on Monday, 1 January 2024, in UTC.
@@ -370,7 +373,7 @@ mod tests {
             ("clock = 'berlin'", "unknown variant `berlin`"),
             ("interface = 'eth0'", "nothing yields to it: set yield_to_others = true"),
         ] {
-            let error = read(text).expect_err(text);
+            let error = read(text).expect_err(text).to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

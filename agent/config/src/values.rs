@@ -1,13 +1,44 @@
 //! Forms of values that several sections of `agent.toml` share.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 
-use groundswell_http::post::Endpoint;
+use groundswell_http::post::{Endpoint, EndpointError};
 use groundswell_http::secret::Secret;
+use groundswell_release::definition::BadValue;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+
+const KEY_FORM: &str = "a public key is 64 hexadecimal digits, as `swell fleet key FILE` prints them";
+
+/// A value that is refused while serde reads it.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    #[error("{KEY_FORM}")]
+    Key,
+    #[error("an entry is \"operator\" or a public key, and {KEY_FORM}")]
+    KeyHolder,
+    #[error("{0} is not a port or a range: write it like 80 or \"8000-8999\"")]
+    PortRange(toml::Value),
+    #[error("{0} is neither a share nor a size: write it like \"10%\" or \"5 GB\"")]
+    FreeSpace(toml::Value),
+    #[error("`{0}` is not a time from 1 s to 7 days: write it like `30 min`")]
+    Interval(String),
+    #[error("{0} bytes would not last a day: write it like \"50 MB\"")]
+    LowBudget(u64),
+    #[error("`{0}` is not a rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`")]
+    Rate(String),
+    #[error("`{0}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap")]
+    LowRate(String),
+    #[error(transparent)]
+    Address(#[from] BadValue),
+    #[error("`http` and `https` in [front] each need a port or an address")]
+    NoFrontAddress,
+    #[error("[front] listens twice on {0}")]
+    RepeatedFrontAddress(SocketAddr),
+}
 
 /// A string, or a list of strings.
 #[derive(Deserialize)]
@@ -70,7 +101,7 @@ pub(super) fn endpoint(
     headers: Option<&BTreeMap<String, String>>,
     proxy: Option<&str>,
     base: &Path,
-) -> Result<Endpoint, String> {
+) -> Result<Endpoint, EndpointError> {
     let headers =
         headers.into_iter().flatten().map(|(name, value)| (name.trim().to_owned(), Secret::new(value, base)));
     let endpoint = Endpoint {

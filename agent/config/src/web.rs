@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use groundswell_http::post::Endpoint;
+use groundswell_http::post::{Endpoint, EndpointError};
 use serde::Deserialize;
 
 use crate::values::{Short, Texts, endpoint};
@@ -24,6 +24,23 @@ pub struct WebConfig {
     pub operator_token_file: Option<PathBuf>,
     pub operator_authority: Option<PathBuf>,
     pub admin_token_file: Option<PathBuf>,
+}
+
+/// Why a page cannot be served so. Settings are named as the user writes them, in the file or as options.
+#[derive(Debug, thiserror::Error)]
+pub enum WebError {
+    #[error("{0:?} is not an IP address with a port, such as 127.0.0.1:9747")]
+    Address(String),
+    #[error("{certificate} and {key} go together; they may name the same file")]
+    HalfOfTls { certificate: String, key: String },
+    #[error("client certificates need TLS: add {certificate} and {key}")]
+    AuthorityWithoutTls { certificate: String, key: String },
+    /// `names` are those of the certificate, its key, the tokens and the clients' authority.
+    #[error(
+        "other machines can reach {listen}, so it needs {} and {}, and {} or {}; or use 127.0.0.1",
+        .names[0], .names[1], .names[2], .names[3]
+    )]
+    Exposed { listen: SocketAddr, names: Box<[String; 4]> },
 }
 
 impl WebConfig {
@@ -56,7 +73,7 @@ impl WebConfig {
 
     /// Checks that the TLS settings are complete, and that a page which other machines can reach is protected. `name`
     /// turns a setting's name into the form that the user writes.
-    pub fn check(&self, name: impl Fn(&str) -> String) -> Result<(), String> {
+    pub fn check(&self, name: impl Fn(&str) -> String) -> Result<(), WebError> {
         let [certificate, key, tokens, authority] =
             ["certificate", "certificate_key", "token_file", "client_authority"].map(name);
         let has_tls = self.certificate.is_some();
@@ -64,14 +81,14 @@ impl WebConfig {
         let is_protected = has_tls && self.has_credentials();
 
         if has_tls != self.certificate_key.is_some() {
-            Err(format!("{certificate} and {key} go together; they may name the same file"))
+            Err(WebError::HalfOfTls { certificate, key })
         } else if !is_local && !is_protected {
-            Err(format!(
-                "other machines can reach {}, so it needs {certificate} and {key}, and {tokens} or {authority}; or use 127.0.0.1",
-                self.listen
-            ))
+            Err(WebError::Exposed {
+                listen: self.listen,
+                names: Box::new([certificate, key, tokens, authority]),
+            })
         } else if !has_tls && (self.client_authority.is_some() || self.operator_authority.is_some()) {
-            Err(format!("client certificates need TLS: add {certificate} and {key}"))
+            Err(WebError::AuthorityWithoutTls { certificate, key })
         } else {
             Ok(())
         }
@@ -79,12 +96,12 @@ impl WebConfig {
 }
 
 /// Parses the page's address. Besides `IP:PORT` it takes `localhost:PORT`, a port alone, and what a browser shows.
-pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
+pub fn parse_listen(text: &str) -> Result<SocketAddr, WebError> {
     let lower = text.trim().to_lowercase();
     let bare = lower.split_once("://").map_or(&*lower, |(_, rest)| rest).trim_end_matches('/');
     let port = bare.trim_prefix("localhost:").parse::<u16>();
     let address = port.map(|port| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| bare.parse());
-    address.map_err(|_| format!("{text:?} is not an IP address with a port, such as 127.0.0.1:9747"))
+    address.map_err(|_| WebError::Address(text.to_owned()))
 }
 
 /// `[web]` before validation.
@@ -108,7 +125,7 @@ pub(super) struct WebFile {
 }
 
 impl Short<WebFile> {
-    pub(super) fn check(self, base: &Path) -> Result<WebConfig, String> {
+    pub(super) fn check(self, base: &Path) -> Result<WebConfig, WebError> {
         let file = match self {
             Self::Text(listen) => WebFile { listen: Some(listen), ..WebFile::default() },
             Self::Section(file) => file,
@@ -138,14 +155,21 @@ pub(super) struct TracesFile {
     proxy: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TracesError {
+    #[error("it needs the collector's address, as in url = \"http://127.0.0.1:4318\"")]
+    NoUrl,
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+}
+
 impl Short<TracesFile> {
-    pub(super) fn check(self, base: &Path) -> Result<Endpoint, String> {
+    pub(super) fn check(self, base: &Path) -> Result<Endpoint, TracesError> {
         match self {
-            Self::Text(url) => endpoint(&url, None, None, base),
+            Self::Text(url) => Ok(endpoint(&url, None, None, base)?),
             Self::Section(TracesFile { url, headers, proxy }) => {
-                let url =
-                    url.ok_or("it needs the collector's address, as in url = \"http://127.0.0.1:4318\"")?;
-                endpoint(&url, headers.as_ref(), proxy.as_deref(), base)
+                let url = url.ok_or(TracesError::NoUrl)?;
+                Ok(endpoint(&url, headers.as_ref(), proxy.as_deref(), base)?)
             }
         }
     }
@@ -154,17 +178,17 @@ impl Short<TracesFile> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::{Config, Diagnostic};
 
-    fn read(lines: &str) -> Result<WebConfig, String> {
+    fn read(lines: &str) -> Result<WebConfig, Vec<Diagnostic>> {
         let config = Config::parse(&format!("data = 'd'\nfleet = 'f'\n{lines}"), Path::new("/etc/g"));
-        config.map(|config| config.web.unwrap()).map_err(|mistakes| format!("{mistakes:?}"))
+        config.map(|config| config.web.unwrap())
     }
 
     #[test]
     fn loopback_needs_nothing_and_other_addresses_need_tls_and_credentials() {
         for lines in ["web = '127.0.0.1:9747'", "web = 'http://Localhost:9747/'", "web = '9747'", "[web]"] {
-            assert_eq!(read(lines), Ok(WebConfig::at(([127, 0, 0, 1], 9747).into())));
+            assert_eq!(read(lines).unwrap(), WebConfig::at(([127, 0, 0, 1], 9747).into()));
         }
         let open = "[web]\nlisten = '[::]:9747'\ncertificate = 'c'\ncertificate_key = 'k'\n";
         assert_eq!(read(&format!("{open}token_file = 't'")).unwrap().token_file, Some("/etc/g/t".into()));
@@ -176,7 +200,7 @@ mod tests {
             ("[web]\ntokenfile = 't'", "token_file"),
             ("web = 'web-1:80'", "not an IP address"),
         ] {
-            let mistake = read(lines).unwrap_err();
+            let mistake = read(lines).unwrap_err()[0].to_string();
             assert!(mistake.contains(words), "{mistake}");
         }
     }

@@ -1,7 +1,7 @@
 //! Time windows in the configuration: of maintenance jobs, quiet hours and transfer caps. They are written as in plans.
 
-use groundswell_protocol::trust::schedule::Window;
-use groundswell_protocol::trust::schedule::written::{read_fixed_zone, read_windows};
+use groundswell_protocol::trust::schedule::written::{BadTime, read_fixed_zone, read_windows};
+use groundswell_protocol::trust::schedule::{BadTimeZone, Window};
 use groundswell_release::plan_file::time_zones;
 use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
@@ -19,9 +19,19 @@ pub struct LocalWindow {
     pub time_zone: Option<TimeZone>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WindowError {
+    #[error(transparent)]
+    Hours(#[from] BadTime),
+    #[error(transparent)]
+    UnknownZone(#[from] BadTimeZone),
+    #[error("the time zone {written:?} cannot be used: {error}")]
+    UnusableZone { written: String, error: jiff::Error },
+}
+
 impl LocalWindow {
     /// Parses one window for each range of hours in a text like `Mon-Fri 09:00-12:00, 14:00-16:00 Europe/Paris`.
-    pub(crate) fn read(written: &str) -> Result<Vec<Self>, String> {
+    pub(crate) fn read(written: &str) -> Result<Vec<Self>, WindowError> {
         let resolved = read_windows(written)?.into_iter().map(|window| {
             let time_zone = window.time_zone.as_deref().map(time_zone).transpose()?;
             Ok(Self { window, time_zone })
@@ -85,7 +95,7 @@ fn unix_seconds(zone: &TimeZone, day: Date, seconds: u64) -> Option<u64> {
 }
 
 /// Looks up a time zone. It takes the same names as plans do.
-fn time_zone(written: &str) -> Result<TimeZone, String> {
+fn time_zone(written: &str) -> Result<TimeZone, WindowError> {
     let zone = match read_fixed_zone(written) {
         Some(fixed) => Offset::from_seconds(fixed.offset_at(0)).map(TimeZone::fixed),
         None => {
@@ -93,5 +103,5 @@ fn time_zone(written: &str) -> Result<TimeZone, String> {
             TimeZone::get(&name).or_else(|_| TimeZoneDatabase::bundled().get(&name))
         }
     };
-    zone.map_err(|error| format!("the time zone {written:?} cannot be used: {error}"))
+    zone.map_err(|error| WindowError::UnusableZone { written: written.to_owned(), error })
 }

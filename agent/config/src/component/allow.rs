@@ -7,12 +7,14 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::values::{Capability, unit_name};
 use groundswell_release::definition::{Definition, FRONT_PORTS, Privilege};
 use groundswell_release::limits::runs_programs;
 use serde::Deserialize;
 
 use super::ComponentConfig;
+use crate::values::ValueError;
 
 /// One `allow` table. Ports and users are free unless they are listed. The rest amounts to being root, and must be
 /// allowed.
@@ -148,37 +150,55 @@ impl Allow {
 struct PortRange(RangeInclusive<u16>);
 
 impl TryFrom<toml::Value> for PortRange {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(value: toml::Value) -> Result<Self, String> {
+    fn try_from(value: toml::Value) -> Result<Self, ValueError> {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let (first, last) = text.split_once(['-', '–']).unwrap_or((&text, &text));
         match (first.trim().parse(), last.trim().parse()) {
             (Ok(first), Ok(last)) if first <= last => Ok(Self(first..=last)),
-            _ => Err(format!("{value} is not a port or a range: write it like 80 or \"8000-8999\"")),
+            _ => Err(ValueError::PortRange(value)),
         }
     }
 }
 
+/// Why this machine's settings do not admit a release.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AllowError {
+    #[error(
+        "it asks for {asked}, and `allow.root` in agent.toml is not true: write user = \"swell-{component}\" in its \
+         definition, with no `group`, or run `swell join --allow root` there"
+    )]
+    Root { asked: String, component: ComponentName },
+    /// `hint` says how `swell join` allows it, or is empty.
+    #[error("it asks for {asked}, which `allow.{key}` in agent.toml does not allow{hint}")]
+    Forbidden { asked: String, key: &'static str, hint: String },
+    #[error(
+        "it uses the secret {0}: name the settings that have it in `config`, or its file in `secrets` in agent.toml"
+    )]
+    NoSecret(String),
+    #[error(
+        "it has no port `{name}`, for which `ports` in agent.toml sets an address: set one for `{unset}`"
+    )]
+    UnknownPort { name: String, unset: String },
+    #[error("with the settings of agent.toml, {why}")]
+    Contradiction { why: String },
+}
+
 impl ComponentConfig {
     /// Checks that `allow` covers a release. `runs_more` says that commands run besides those of the definition.
-    pub fn check_permitted(&self, released: Option<&Definition>, runs_more: bool) -> Result<(), String> {
+    pub fn check_permitted(&self, released: Option<&Definition>, runs_more: bool) -> Result<(), AllowError> {
         let resolved = self.resolve(released);
         let violations = self.violations(&resolved, runs_more);
         let Some(first) = violations.first() else { return Ok(()) };
 
         if matches!(first, Violation::Root(_)) {
-            return Err(format!(
-                "it asks for {first}, and `allow.root` in agent.toml is not true: write user = \"swell-{}\" in its \
-                 definition, with no `group`, or run `swell join --allow root` there",
-                self.name
-            ));
+            return Err(AllowError::Root { asked: first.to_string(), component: self.name.clone() });
         }
 
         let is_container = released.and_then(Definition::image).is_some();
         let hint = if is_container { join_hint(&violations) } else { String::new() };
-        let key = first.allow_key();
-        Err(format!("it asks for {first}, which `allow.{key}` in agent.toml does not allow{hint}"))
+        Err(AllowError::Forbidden { asked: first.to_string(), key: first.allow_key(), hint })
     }
 
     /// Whether the definition's user gets to run or own anything.
@@ -187,29 +207,27 @@ impl ComponentConfig {
     }
 
     /// Makes all checks of a definition: `allow` covers it, its secrets have a source, and the overrides fit it.
-    pub fn check_allowed(&self, released: &Definition) -> Result<(), String> {
+    pub fn check_allowed(&self, released: &Definition) -> Result<(), AllowError> {
         self.check_permitted(Some(released), false)?;
         self.check_secrets(released)?;
         self.check_overrides(released)
     }
 
     /// Checks that each secret has a file on this machine, unless the release names settings that may hold it.
-    fn check_secrets(&self, released: &Definition) -> Result<(), String> {
+    fn check_secrets(&self, released: &Definition) -> Result<(), AllowError> {
         let resolved = self.resolve(Some(released));
         if !resolved.config.is_empty() {
             return Ok(());
         }
         if let Some(name) = resolved.all_secrets().into_iter().find(|name| !self.secrets.contains_key(*name))
         {
-            return Err(format!(
-                "it uses the secret {name}: name the settings that have it in `config`, or its file in `secrets` in agent.toml"
-            ));
+            return Err(AllowError::NoSecret(name.to_owned()));
         }
         Ok(())
     }
 
     /// Checks that the definition still makes sense with this machine's overrides.
-    pub fn check_overrides(&self, released: &Definition) -> Result<(), String> {
+    pub fn check_overrides(&self, released: &Definition) -> Result<(), AllowError> {
         let resolved = self.resolve(Some(released));
 
         // An address for an unknown port may be meant for another version, unless a port is then left without one.
@@ -217,14 +235,11 @@ impl ComponentConfig {
         if let Some(name) = unknown
             && let Some(left) = resolved.ports.iter().find(|port| !self.ports.contains_key(&port.name))
         {
-            return Err(format!(
-                "it has no port `{name}`, for which `ports` in agent.toml sets an address: set one for `{}`",
-                left.name
-            ));
+            return Err(AllowError::UnknownPort { name: name.clone(), unset: left.name.clone() });
         }
 
         match resolved.contradictions().first() {
-            Some((_, why)) => Err(format!("with the settings of agent.toml, {why}")),
+            Some((_, why)) => Err(AllowError::Contradiction { why: why.to_string() }),
             None => Ok(()),
         }
     }
@@ -473,7 +488,7 @@ mod tests {
             ("run = 's'\n[state]", "switch = 'overlap'", "backup", ""),
         ] {
             let released = Definition::parse(asks).unwrap();
-            let why = machine(forbids).check_allowed(&released).unwrap_err();
+            let why = machine(forbids).check_allowed(&released).unwrap_err().to_string();
             assert!(why.contains(named), "{why}");
             assert_eq!(machine(allows).check_allowed(&released), Ok(()));
         }
@@ -497,13 +512,21 @@ mod tests {
             "user = 'a'\nno_new_privileges = false",
         ] {
             for lines in ["[allow]", listed] {
-                assert!(check(lines, asks).unwrap_err().contains("allow.root"), "{lines}: {asks}");
+                assert!(
+                    check(lines, asks).unwrap_err().to_string().contains("allow.root"),
+                    "{lines}: {asks}"
+                );
                 assert_eq!(check(lines, "user = 'swell-web'"), Ok(()));
             }
             assert_eq!(check("allow.root = true", asks), Ok(()));
             assert_eq!(check(&format!("{listed}\nallow.root = true"), asks), Ok(()));
         }
-        assert!(check("allow.ports = [81]", "user = 'a'\nports.a = 80").unwrap_err().contains("port 80"));
+        assert!(
+            check("allow.ports = [81]", "user = 'a'\nports.a = 80")
+                .unwrap_err()
+                .to_string()
+                .contains("port 80")
+        );
     }
 
     #[test]

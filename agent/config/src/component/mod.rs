@@ -18,7 +18,7 @@ use groundswell_release::definition::{
 };
 use serde::{Deserialize, Deserializer};
 
-pub use self::allow::{Allow, own_user, runs_as_agent};
+pub use self::allow::{Allow, AllowError, own_user, runs_as_agent};
 
 /// One component on this machine. What is written here overrides a release's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -168,6 +168,15 @@ fn extend_policy(definition: &mut Definition, released_ports: &[Port]) {
     }
 }
 
+/// Why a `[[component]]` section is wrong in itself.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SectionError {
+    #[error("the component {0} is the agent, so it takes no `run`, `listen` or `user`")]
+    AgentWithProcess(ComponentName),
+    #[error("{} in the component {component} must begin with /", .path.display())]
+    RelativePath { path: PathBuf, component: ComponentName },
+}
+
 impl ComponentConfig {
     /// A section with nothing but the name.
     pub(super) fn named(name: &ComponentName) -> Self {
@@ -276,18 +285,17 @@ impl ComponentConfig {
     }
 
     /// Checks the section by itself, without a release.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SectionError> {
         if self.agent && (self.has_process() || !self.listen.is_empty() || self.user.is_some()) {
-            return Err(format!(
-                "the component {} is the agent, so it takes no `run`, `listen` or `user`",
-                self.name
-            ));
+            return Err(SectionError::AgentWithProcess(self.name.clone()));
         }
 
         let writable = self.writable.iter().flatten();
         let mut paths = writable.chain(&self.allow.paths).chain(&self.boot.partition).chain(&self.boot.root);
         match paths.find(|path| !path.is_absolute()) {
-            Some(path) => Err(format!("{} in the component {} must begin with /", path.display(), self.name)),
+            Some(path) => {
+                Err(SectionError::RelativePath { path: path.clone(), component: self.name.clone() })
+            }
             None => Ok(()),
         }
     }
