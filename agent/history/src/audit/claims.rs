@@ -17,6 +17,7 @@ use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::bundle::FleetBundle;
 
 use super::entry::ring_sentence;
+use super::flaw::{DocumentFlaw, Flaw, SignerFlaw};
 use super::{Entry, Kind};
 
 /// The releases that the log has shown so far, against which later entries are checked.
@@ -37,19 +38,19 @@ impl Releases {
         &mut self,
         entry: &'a Entry,
         fact: &Fact,
-    ) -> Result<Option<&'a str>, String> {
+    ) -> Result<Option<&'a str>, DocumentFlaw> {
         let membership = entry.node.and_then(|node| Entry::of_membership(fact, Vec::new(), node));
         let expected = membership.or_else(|| Entry::of_document(fact, Vec::new()));
-        let expected = expected.ok_or("it is not one that people sign")?;
+        let expected = expected.ok_or(DocumentFlaw::NotByPeople)?;
 
         // A command's release is named by other entries.
         let has_subject = expected.kind == Kind::Command
             || (entry.component == expected.component && entry.version == expected.version);
         if !has_subject || entry.rollout != expected.rollout {
-            return Err("it is about another release or component".to_owned());
+            return Err(DocumentFlaw::OtherSubject);
         }
 
-        let differs = || format!("it is a {} that says {:?}", expected.kind.as_str(), expected.what);
+        let differs = || DocumentFlaw::OtherWords { kind: expected.kind, what: expected.what.clone() };
         let rest = entry.what.strip_prefix(&expected.what).ok_or_else(differs)?;
         if entry.kind != expected.kind || entry.rolls_back != expected.rolls_back || entry.outcome.is_some() {
             return Err(differs());
@@ -76,7 +77,7 @@ impl Releases {
     }
 
     /// Checks that an entry about a release calls it by the component and version that were signed.
-    pub(super) fn check_subject(&self, entry: &Entry) -> Result<(), String> {
+    pub(super) fn check_subject(&self, entry: &Entry) -> Result<(), Flaw> {
         // A switch back names the version that it leads to.
         if entry.kind == Kind::Switch {
             return Ok(());
@@ -88,8 +89,11 @@ impl Releases {
         let is_misnamed = entry.component.as_ref().is_some_and(|named| named != component)
             || entry.version.as_ref().is_some_and(|named| named != version);
         if is_misnamed {
-            let subject = entry.subject();
-            return Err(format!("it names {subject}, and its release was signed as {component} {version}"));
+            return Err(Flaw::Misnamed {
+                named: entry.subject(),
+                component: component.clone(),
+                version: version.clone(),
+            });
         }
         Ok(())
     }
@@ -127,44 +131,44 @@ pub(super) fn check_signers(
     named: &Policy,
     required: RoleName,
     bundle: &FleetBundle,
-) -> Result<(), String> {
+) -> Result<(), SignerFlaw> {
     let valid_signatures = fact.signed.signatures.iter().filter(|signature| fact.is_signed(signature));
     let keys: Vec<PublicKey> = valid_signatures.map(|signature| signature.key).collect();
 
     for (index, claimed) in entry.signed_by.iter().enumerate() {
         let key = &claimed.key;
         if !keys.contains(key) {
-            return Err(format!("{} has not signed it", key.short()));
+            return Err(SignerFlaw::NoSignature(*key));
         }
         let has_role = match role_at_signing(fact, named, key, required) {
             Some(role) => role == claimed.role,
             None => has_role_since(bundle, named.version, claimed, required),
         };
         if !has_role {
-            return Err(format!("{} has not signed it in the role {:?}", key.short(), claimed.role));
+            return Err(SignerFlaw::OtherRole { key: *key, role: claimed.role.clone() });
         }
         check_name(claimed, bundle)?;
         if entry.signed_by[..index].iter().any(|earlier| earlier.key == *key) {
-            return Err(format!("{} is named twice among its signers", key.short()));
+            return Err(SignerFlaw::Repeated(*key));
         }
     }
 
     for key in &keys {
         let is_listed = entry.signed_by.iter().any(|signer| signer.key == *key);
         if !is_listed && role_at_signing(fact, named, key, required).is_some() {
-            return Err(format!("{} has signed it, and is not named", key.short()));
+            return Err(SignerFlaw::LeftOut(*key));
         }
     }
     Ok(())
 }
 
-fn check_name(signer: &SignedBy, bundle: &FleetBundle) -> Result<(), String> {
+fn check_name(signer: &SignedBy, bundle: &FleetBundle) -> Result<(), SignerFlaw> {
     let Some(name) = signer.name.as_deref() else { return Ok(()) };
     let mut policies = (1..=bundle.newest_policy().version).filter_map(|version| bundle.policy(version));
     if policies.any(|policy| policy.name_of(&signer.key) == Some(name)) {
         return Ok(());
     }
-    Err(format!("no policy gives {} the name {name:?}", signer.key.short()))
+    Err(SignerFlaw::OtherName { key: signer.key, name: name.to_owned() })
 }
 
 /// Returns the key's role in the policy that the document `named`, or else in the document itself if that is a policy.
@@ -178,39 +182,38 @@ fn role_at_signing(fact: &Fact, named: &Policy, key: &PublicKey, required: RoleN
 
 /// Checks an entry that has no document. Returns whether the entry tells of what people signed, on its machine's word
 /// alone.
-pub(super) fn check_without_document(entry: &Entry, bundle: &FleetBundle) -> Result<bool, String> {
+pub(super) fn check_without_document(entry: &Entry, bundle: &FleetBundle) -> Result<bool, Flaw> {
     match entry.kind {
         Kind::Census => check_census(entry, bundle).map(|()| false),
         // An inventory is too large for the log, and a later agent may keep its documents elsewhere.
         Kind::Inventory | Kind::Other => Ok(!entry.signed_by.is_empty()),
         _ if entry.kind == Kind::Policy || entry.rolls_back || !entry.signed_by.is_empty() => {
-            Err("it tells what people signed, and lacks their document".to_owned())
+            Err(Flaw::NoDocument)
         }
         kind => Ok(matches!(kind, Kind::Release | Kind::Command | Kind::Pin | Kind::Flag)),
     }
 }
 
 /// Checks the entry of a census. The log has only its id, so all of it is checked only if it is the bundle's.
-fn check_census(entry: &Entry, bundle: &FleetBundle) -> Result<(), String> {
+fn check_census(entry: &Entry, bundle: &FleetBundle) -> Result<(), Flaw> {
     let event = if let Some((census, fact)) = bundle.census().zip(bundle.census_fact())
         && entry.key == Some(fact.id)
         && let Some(named) = bundle.policy(census.policy)
     {
-        check_signers(entry, fact, named, RoleName::Enrol, bundle)
-            .map_err(|why| format!("its census: {why}"))?;
+        check_signers(entry, fact, named, RoleName::Enrol, bundle).map_err(Flaw::CensusSignatures)?;
         let members = u32::try_from(census.members.len()).unwrap_or(u32::MAX);
         Some(Event::Census { version: census.version, members })
     } else {
         decode_census_event(&entry.what)
     };
     if event.is_none_or(|event| entry.what != describe_event(&event)) {
-        return Err("its words are not those of its census".to_owned());
+        return Err(Flaw::CensusWords);
     }
 
     for signer in &entry.signed_by {
         check_name(signer, bundle)?;
         if !has_role_since(bundle, 1, signer, RoleName::Enrol) {
-            return Err(format!("no policy lets {} sign a census as {:?}", signer.key.short(), signer.role));
+            return Err(SignerFlaw::NoCensusRole { key: signer.key, role: signer.role.clone() }.into());
         }
     }
     Ok(())

@@ -161,6 +161,15 @@ pub fn ring_sentence(ring: &str) -> String {
     format!(" That is ring {ring}.")
 }
 
+/// Why an entry's document cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DocumentError {
+    #[error(transparent)]
+    Base64(#[from] data_encoding::DecodeError),
+    #[error(transparent)]
+    Malformed(#[from] codec::Malformed),
+}
+
 impl Entry {
     pub fn new(kind: Kind, what: String) -> Self {
         Self { kind, what, unix_ms: groundswell_units::clock::unix_ms(), ..Self::default() }
@@ -361,9 +370,9 @@ impl Entry {
     }
 
     /// Decodes the entry's document, if it has one.
-    pub(super) fn signed_document(&self) -> Option<Result<SignedFact, String>> {
-        let bytes = BASE64.decode(self.document.as_ref()?.as_bytes()).map_err(|error| error.to_string());
-        Some(bytes.and_then(|bytes| codec::decode(&bytes).map_err(|error| error.to_string())))
+    pub(super) fn signed_document(&self) -> Result<Option<SignedFact>, DocumentError> {
+        let Some(document) = &self.document else { return Ok(None) };
+        Ok(Some(codec::decode(&BASE64.decode(document.as_bytes())?)?))
     }
 
     /// Returns component and version as far as they are known, such as `web 1.2.0`.

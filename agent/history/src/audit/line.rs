@@ -62,16 +62,27 @@ fn hex_field<'a, const BYTES: usize>(text: &'a [u8], before: &[u8]) -> Option<([
     Some((HEXLOWER.decode(digits).ok()?.try_into().ok()?, rest))
 }
 
+/// Why a text is no line of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LineError {
+    #[error("it ends with a carriage return: the file was converted, so get it again as it is")]
+    CarriageReturn,
+    #[error("it has no line feed at its end: the file is cut off, or is no history")]
+    NoLineFeed,
+    #[error("it is not an entry as agents and `swell history export --json` write them")]
+    NoEntry,
+}
+
 impl<'a> Line<'a> {
     /// Parses a line with its line feed. Verifies nothing.
-    pub fn read(text: &'a [u8]) -> Result<Self, &'static str> {
+    pub fn read(text: &'a [u8]) -> Result<Self, LineError> {
         if text.ends_with(b"\r\n") {
-            return Err("it ends with a carriage return: the file was converted, so get it again as it is");
+            return Err(LineError::CarriageReturn);
         }
         if !text.ends_with(b"\n") {
-            return Err("it has no line feed at its end: the file is cut off, or is no history");
+            return Err(LineError::NoLineFeed);
         }
-        Self::parse(text).ok_or("it is not an entry as agents and `swell history export --json` write them")
+        Self::parse(text).ok_or(LineError::NoEntry)
     }
 
     fn parse(text: &'a [u8]) -> Option<Self> {

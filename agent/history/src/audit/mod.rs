@@ -7,11 +7,13 @@
 //! | [`writer`] | appends on its own thread, and waits out a full disk |
 //! | [`verify`] | checks a file against a fleet bundle |
 //! | `claims` | checks that an entry says what its document says |
+//! | `flaw` | why a line does not verify |
 //! | [`dora`] | delivery figures by component and month |
 
 mod claims;
 pub mod dora;
 pub mod entry;
+mod flaw;
 pub mod line;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ use groundswell_release::bundle::FleetBundle;
 use serde::Serialize;
 
 use super::claims::{self, Releases};
+use super::flaw::{DocumentFlaw, Flaw};
 use super::line::Line;
 use super::{Entry, Kind};
 
@@ -74,11 +75,11 @@ impl Verifier {
         if self.result.fault.is_none()
             && let Err(why) = self.check(text)
         {
-            self.result.fault = Some(Fault { line: self.result.entries + 1, why });
+            self.result.fault = Some(Fault { line: self.result.entries + 1, why: why.to_string() });
         }
     }
 
-    fn check(&mut self, text: &[u8]) -> Result<(), String> {
+    fn check(&mut self, text: &[u8]) -> Result<(), Flaw> {
         let line = Line::read(text)?;
         self.check_chain(&line)?;
         let entry = &line.entry;
@@ -87,9 +88,8 @@ impl Verifier {
             self.signers.entry(node).or_insert(number);
         }
 
-        if let Some(signed) = entry.signed_document() {
-            let checked = signed.and_then(|signed| self.check_document(entry, signed));
-            checked.map_err(|why| format!("its document: {why}"))?;
+        if let Some(signed) = entry.signed_document().map_err(DocumentFlaw::from)? {
+            self.check_document(entry, signed)?;
             self.result.documents += 1;
         } else if claims::check_without_document(entry, &self.bundle)? {
             self.note(format!("entry {number} has no document, so it is only the machine's word"));
@@ -106,24 +106,20 @@ impl Verifier {
     }
 
     /// Checks that the line is intact, is signed, and follows the one before.
-    fn check_chain(&self, line: &Line<'_>) -> Result<(), String> {
+    fn check_chain(&self, line: &Line<'_>) -> Result<(), Flaw> {
         let number = self.result.entries + 1;
         let entry = &line.entry;
         if !line.has_its_hash(self.bundle.fleet()) {
-            let or = if number == 1 { ", or the bundle is another fleet's" } else { "" };
-            return Err(format!("its content does not match its hash: it was changed{or}"));
+            return Err(Flaw::Hash { is_first: number == 1 });
         }
         if !line.is_signed() {
-            return Err("its signature is wrong: it was changed".to_owned());
+            return Err(Flaw::Signature);
         }
         if entry.number != number {
-            return Err(format!(
-                "it is entry {}, where {number} belongs: entries were removed or moved, or filtered out of an export",
-                entry.number
-            ));
+            return Err(Flaw::Number { found: entry.number, expected: number });
         }
         if entry.previous != self.result.head {
-            return Err("it does not follow the entry before: one of the two was replaced".to_owned());
+            return Err(Flaw::Predecessor);
         }
         Ok(())
     }
@@ -154,8 +150,8 @@ impl Verifier {
     }
 
     /// Checks that enough keys have signed the document, and that the entry is true to it.
-    fn check_document(&mut self, entry: &Entry, signed: SignedFact) -> Result<(), String> {
-        let fact = Fact::read(self.bundle.fleet(), signed).map_err(|why| why.to_string())?;
+    fn check_document(&mut self, entry: &Entry, signed: SignedFact) -> Result<(), DocumentFlaw> {
+        let fact = Fact::read(self.bundle.fleet(), signed)?;
         let (policy, role) = match &fact.statement {
             // So a bundle that is older than the log still serves.
             Statement::Policy(policy) if policy.version > self.bundle.newest_policy().version => {
@@ -184,13 +180,10 @@ impl Verifier {
             Statement::Pin(pin) => (pin.policy, RoleName::Operator),
             Statement::Directive(directive) => (directive.policy, RoleName::Operator),
             Statement::Kill(kill) => (kill.policy, RoleName::Operator),
-            _ => return Err("it is not one that people sign".to_owned()),
+            _ => return Err(DocumentFlaw::NotByPeople),
         };
 
-        let named = self
-            .bundle
-            .policy(policy)
-            .ok_or_else(|| format!("it names policy {policy}, which is not known"))?;
+        let named = self.bundle.policy(policy).ok_or(DocumentFlaw::UnknownPolicy(policy))?;
         let keys = match &fact.statement {
             Statement::Manifest(manifest) => named.role_for(role, Subject::release(manifest)),
             Statement::Pin(pin) => named.role_for(role, Subject::pin(pin)),
@@ -199,7 +192,7 @@ impl Verifier {
             _ => named.role_for(role, Subject::default()),
         };
         if !fact.role_signed(&keys) {
-            return Err(format!("too few {} keys of policy {policy} have signed it", role.as_str()));
+            return Err(DocumentFlaw::TooFewKeys { role, policy });
         }
         claims::check_signers(entry, &fact, named, role, &self.bundle)?;
         if let Some(rest) = self.releases.check_words(entry, &fact)? {
