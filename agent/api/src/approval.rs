@@ -163,28 +163,29 @@ mod tests {
 
     use super::*;
 
-    fn choose(rollout: &RolloutStatus, named: Option<&str>) -> Result<usize, String> {
+    fn choose(rollout: &RolloutStatus, named: Option<&str>) -> Result<usize, Problem> {
         choose_ring(rollout, &[rollout], named)
-            .map_err(|problem| format!("{}; {}", problem.why, problem.todo))
     }
 
     #[test]
     fn rings_are_approved_in_order_and_a_repeated_command_goes_no_further() {
         let mut web = sample::rollout("web", 1);
-        assert!(choose(&web, None).unwrap_err().contains("asks for no approval"));
+        assert!(choose(&web, None).unwrap_err().why.contains("asks for no approval"));
         web.gates.rings =
             vec![ring("dev", 0, 1), ring("empty", 1, 1), ring("staging", 1, 3), ring("production", 3, 12)];
         assert_eq!((choose(&web, None), choose(&web, Some(" Staging"))), (Ok(2), Ok(2)));
-        assert!(choose(&web, Some("production")).unwrap_err().contains("staging comes before production"));
-        assert!(choose(&web, Some("dev")).unwrap_err().contains("waits for no approval"));
-        assert!(choose(&web, Some("stagin")).unwrap_err().contains("did you mean `staging`"));
+        assert!(
+            choose(&web, Some("production")).unwrap_err().why.contains("staging comes before production")
+        );
+        assert!(choose(&web, Some("dev")).unwrap_err().why.contains("waits for no approval"));
+        assert!(choose(&web, Some("stagin")).unwrap_err().todo.contains("did you mean `staging`"));
         web.gates.rings[2].approved = true;
-        assert!(choose(&web, None).unwrap_err().contains("in advance with --ring production"));
+        assert!(choose(&web, None).unwrap_err().todo.contains("in advance with --ring production"));
         assert_eq!((choose(&web, Some("staging")), choose(&web, Some("production"))), (Ok(2), Ok(3)));
         web.gates.rings[2].state = RingState::Complete;
         assert_eq!(choose(&web, None), Ok(3));
         web.gates.rings[3].state = RingState::Open;
-        assert!(choose(&web, None).unwrap_err().contains("open already"));
+        assert!(choose(&web, None).unwrap_err().why.contains("open already"));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Builds and signs operator commands on the client side: no agent ever holds an operator's key.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
@@ -16,6 +17,8 @@ use groundswell_release::verified::VerifiedRelease;
 
 use crate::Client;
 use crate::client::{ClientError, ClientErrorKind};
+
+const DISTRUST: &str = "do not trust this agent: name another one's socket, and look at its machine";
 
 /// The rollout that a command targets, and the documents needed to sign it.
 #[derive(Clone, Debug)]
@@ -58,13 +61,10 @@ impl CommandTarget {
             }
         };
 
-        let unproven = |why| {
-            let todo = "do not trust this agent: name another one's socket, and look at its machine";
-            bad_input(what, why, todo)
-        };
         let manifest = documents.first().cloned();
-        let vouched = VerifiedRelease::check(claimed, documents, &bundle).map_err(unproven)?;
-        check_gates(claimed, manifest, &bundle).map_err(unproven)?;
+        let vouched = VerifiedRelease::check(claimed, documents, &bundle)
+            .map_err(|why| bad_input(what, why, DISTRUST))?;
+        check_gates(claimed, manifest, &bundle).map_err(|why| bad_input(what, why, DISTRUST))?;
 
         let members = vouched.members;
         let targets = vouched.targets.clone();
@@ -124,16 +124,24 @@ pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Resu
     })
 }
 
+#[derive(Debug, thiserror::Error)]
+enum GatesError {
+    #[error("the document is not a manifest")]
+    NoManifest,
+    #[error("the agent reports other environments or parts than were signed")]
+    NotAsSigned,
+}
+
 /// Checks that the rings and parts which the agent reports are the signed ones. An approval names its ring by position,
 /// so an agent that renamed rings could get the wrong one approved.
 fn check_gates(
     claimed: &RolloutStatus,
     manifest: Option<SignedFact>,
     bundle: &FleetBundle,
-) -> Result<(), String> {
+) -> Result<(), GatesError> {
     let fact = manifest.and_then(|signed| Fact::read(bundle.fleet(), signed).ok());
     let Some(Statement::Manifest(manifest)) = fact.as_ref().map(|fact| &fact.statement) else {
-        return Err("the document is not a manifest".to_owned());
+        return Err(GatesError::NoManifest);
     };
 
     let claimed_rings = claimed.gates.rings.iter().map(|ring| &ring.plan);
@@ -141,13 +149,18 @@ fn check_gates(
     let signed_parts =
         manifest.bundle.iter().flat_map(|bundle| &bundle.parts).map(|part| (&part.component, part.order));
     if claimed_rings.ne(&manifest.plan.rings) || claimed_parts.ne(signed_parts) {
-        return Err("the agent reports other environments or parts than were signed".to_owned());
+        return Err(GatesError::NotAsSigned);
     }
     Ok(())
 }
 
-fn bad_input(what: &str, why: String, todo: &str) -> ClientError {
-    ClientError { kind: ClientErrorKind::BadInput, what: what.to_owned(), why, todo: todo.to_owned() }
+fn bad_input(what: &str, why: impl Display, todo: &str) -> ClientError {
+    ClientError {
+        kind: ClientErrorKind::BadInput,
+        what: what.to_owned(),
+        why: why.to_string(),
+        todo: todo.to_owned(),
+    }
 }
 
 /// Builds the command statement, truncating `note` to fit.

@@ -37,20 +37,28 @@ impl LogRequest {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum PatternError {
+    #[error("a pattern has at most {PATTERN_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("it is not a regular expression ({}); to match it literally, write {escaped}", reason(.error))]
+    Malformed { error: regex::Error, escaped: String },
+}
+
+/// The library draws the pattern over several lines, and gives its reason in the last.
+fn reason(error: &regex::Error) -> String {
+    error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
+}
+
 /// Compiles a regular expression. As with `journalctl --grep`, case matters only if it has a capital letter.
-pub fn pattern(text: &str) -> Result<Regex, String> {
+pub fn pattern(text: &str) -> Result<Regex, PatternError> {
     if text.len() > PATTERN_BYTES_MAX {
-        return Err(format!("a pattern has at most {PATTERN_BYTES_MAX} bytes"));
+        return Err(PatternError::TooLong);
     }
-    RegexBuilder::new(text).case_insensitive(!text.contains(char::is_uppercase)).build().map_err(|error| {
-        // The library draws the pattern over several lines, and gives its reason in the last.
-        let why = error.to_string();
-        let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!(
-            "it is not a regular expression ({why}); to match it literally, write {}",
-            regex::escape(text)
-        )
-    })
+    RegexBuilder::new(text)
+        .case_insensitive(!text.contains(char::is_uppercase))
+        .build()
+        .map_err(|error| PatternError::Malformed { error, escaped: regex::escape(text) })
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

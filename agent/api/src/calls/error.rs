@@ -5,7 +5,7 @@ use std::io;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::problem::{Problem, ProblemKind};
 
-use super::permit::STALE_PERMIT;
+use super::message::StalePermit;
 
 /// A failed call. Decide by its [`kind`](Self::kind), and show people its text.
 #[derive(Debug, thiserror::Error)]
@@ -63,8 +63,7 @@ impl CallError {
     pub fn is_interruption(&self) -> bool {
         match self.kind {
             CallErrorKind::ConnectionLost => true,
-            // A refusal travels as a sentence.
-            CallErrorKind::Refused => self.cause.to_string() == STALE_PERMIT,
+            CallErrorKind::Refused => self.cause.get_ref().is_some_and(|cause| cause.is::<StalePermit>()),
             _ => false,
         }
     }

@@ -37,6 +37,17 @@ enum Answer<T> {
     Failed(String),
 }
 
+/// The refusal of a permit whose challenge is not open, as after a restart of the agent.
+#[derive(Debug, thiserror::Error)]
+#[error("the permit is used or too old")]
+pub(super) struct StalePermit;
+
+impl From<StalePermit> for io::Error {
+    fn from(stale: StalePermit) -> Self {
+        Self::new(io::ErrorKind::PermissionDenied, stale)
+    }
+}
+
 pub fn encode(json: &impl Serialize, bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut message = Vec::new();
     push_part(&mut message, &serde_json::to_vec(json)?)?;
@@ -102,6 +113,8 @@ pub async fn read_answer<T: DeserializeOwned>(
 ) -> io::Result<(T, Vec<u8>)> {
     match read(from, &mut ANSWERS.share()).await? {
         (Answer::Ok(value), bytes) => Ok((value, bytes)),
+        // A refusal travels as a sentence, so its cause is decoded here.
+        (Answer::Refused(why), _) if why == StalePermit.to_string() => Err(StalePermit.into()),
         (Answer::Refused(why), _) => Err(refusal(why)),
         (Answer::NotFound(why), _) => Err(io::Error::new(io::ErrorKind::NotFound, why)),
         (Answer::Failed(why), _) => Err(io::Error::other(why)),

@@ -12,7 +12,7 @@ use groundswell_release::signed::{Message, Signed, Signers};
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::message::refusal;
+use super::message::{StalePermit, refusal};
 use crate::components::{Action, Replay};
 use crate::logs::LogRequest;
 use crate::takeover::{Decision, Project};
@@ -28,8 +28,6 @@ const OPEN_MAX: usize = 1_024;
 const VALID_FOR: Duration = Duration::from_secs(600);
 /// The refusal of a permit that cannot be decoded, or names another machine.
 const UNREADABLE_PERMIT: &str = "the permit is not valid for this machine";
-/// The refusal of a permit whose challenge is not open, as after a restart of the agent.
-pub(super) const STALE_PERMIT: &str = "the permit is used or too old";
 
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub struct Permit {
@@ -219,7 +217,7 @@ impl Challenges {
                 && open.issued_at.elapsed() < VALID_FOR
         };
         let Some(index) = open.iter().position(is_answered) else {
-            return Err(refusal(STALE_PERMIT));
+            return Err(StalePermit.into());
         };
         open.remove(index);
         Ok((explained, signers))

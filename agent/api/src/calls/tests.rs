@@ -248,10 +248,13 @@ async fn a_command_repeats_a_question_whose_answer_is_lost_but_no_order() {
     assert_eq!(attempts.load(Ordering::Relaxed), 1);
 }
 
-#[test]
-fn the_refusal_of_a_permit_from_before_a_restart_is_an_interruption() {
+#[tokio::test]
+async fn the_refusal_of_a_permit_from_before_a_restart_is_an_interruption() {
     let after_restart = permit::Challenges::default();
     let stale = after_restart.redeem(&signed(), node(1), node(0)).err().unwrap();
-    assert!(CallError::from(stale).is_interruption());
-    assert!(!CallError::from(message::refusal("not this key")).is_interruption());
+    for (refusal, is_interruption) in [(stale, true), (message::refusal("not this key"), false)] {
+        let sent = message::failure(&refusal);
+        let arrived = message::read_answer::<()>(&mut &sent[..]).await.unwrap_err();
+        assert_eq!(CallError::from(arrived).is_interruption(), is_interruption);
+    }
 }
