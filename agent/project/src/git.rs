@@ -84,18 +84,26 @@ pub(super) fn repository(folder: &Path) -> Option<&Path> {
     Some(top)
 }
 
-/// Runs git with the words of `arguments`, and splits its output at NUL characters. An error says why it failed.
-pub(super) fn records(folder: &Path, arguments: &str) -> Result<Vec<Vec<u8>>, String> {
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GitError {
+    #[error("git cannot run ({0})")]
+    CannotRun(std::io::Error),
+    #[error("git says {said:?}")]
+    Failed { said: String },
+}
+
+/// Runs git with the words of `arguments`, and splits its output at NUL characters.
+pub(super) fn records(folder: &Path, arguments: &str) -> Result<Vec<Vec<u8>>, GitError> {
     let mut command = Tools::command("git", folder);
     // In a hook of git these are set, and would be wrong for a subfolder or a submodule.
     for name in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
         command.env_remove(name);
     }
     command.arg("--no-optional-locks").args(arguments.split(' '));
-    let output = command.output().map_err(|error| format!("git cannot run ({error})"))?;
+    let output = command.output().map_err(GitError::CannotRun)?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("git says {:?}", said.lines().next().unwrap_or_default()));
+        return Err(GitError::Failed { said: said.lines().next().unwrap_or_default().to_owned() });
     }
     let records = output.stdout.split(|byte| *byte == 0).filter(|record| !record.is_empty());
     Ok(records.map(<[u8]>::to_vec).collect())

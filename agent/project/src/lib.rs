@@ -142,8 +142,7 @@ impl Project {
             return Err(Problem::not_found(UNBUILT, format!("there is no {}", file.display()), todo));
         }
         let text = read_text(&file)?;
-        let definition = parse_definition(&text, folder)
-            .map_err(|why| Problem::bad_input(format!("cannot use {}", file.display()), why, "correct it"))?;
+        let definition = parse_definition(&text, &file, folder)?;
         let folder = folder.canonicalize().map_err(|error| Problem::reading(folder, &error))?;
         Ok(Self { folder, definition, text })
     }
@@ -303,7 +302,7 @@ impl Project {
 }
 
 /// Parses a project's definition, or says what is wrong with it.
-fn parse_definition(text: &str, folder: &Path) -> Result<Definition, String> {
+fn parse_definition(text: &str, file: &Path, folder: &Path) -> Result<Definition, Problem> {
     let mistakes = match Definition::parse_in(text, folder) {
         Ok(definition) => return Ok(definition),
         Err(mistakes) => mistakes,
@@ -314,7 +313,8 @@ fn parse_definition(text: &str, folder: &Path) -> Result<Definition, String> {
     {
         return Ok(Definition { ports: Vec::new(), ..with_port });
     }
-    Err(mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+    let why = mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    Err(Problem::bad_input(format!("cannot use {}", file.display()), why, "correct it"))
 }
 
 /// Returns a platform's processor as `uname -m` says it.

@@ -26,6 +26,17 @@ use tokio::sync::watch;
 const ASKED_AT_ONCE: usize = 12;
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Why this machine has no key. The text goes on a sentence that begins with what is sealed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    #[error("is only for other members")]
+    ForOthers,
+    #[error(
+        "was sealed before this machine joined its audience, and no member that can open it answers: release it again"
+    )]
+    NoAnswer,
+}
+
 /// Opens envelopes with this machine's identity, and passes their keys on to members that may have them.
 pub struct Keyring {
     identity: KeyPair,
@@ -115,9 +126,7 @@ impl Keyring {
     }
 
     /// Returns an envelope's key, and asks other members for it if need be.
-    ///
-    /// The error goes on a sentence that begins with what is sealed.
-    pub async fn key(&self, envelope: &Envelope<'_>) -> Result<DataKey, String> {
+    pub async fn key(&self, envelope: &Envelope<'_>) -> Result<DataKey, KeyError> {
         let binding = &envelope.binding;
         if let Some(key) = self.open(binding, envelope.sealed_for(&self.node())) {
             // If the mark stays, the next use removes it.
@@ -125,10 +134,8 @@ impl Keyring {
             return Ok(key);
         }
 
-        let members = self.members_to_ask(envelope).ok_or("is only for other members")?;
-        let (key, sealed) = self.first_answer(envelope, members).await.ok_or(
-            "was sealed before this machine joined its audience, and no member that can open it answers: release it again",
-        )?;
+        let members = self.members_to_ask(envelope).ok_or(KeyError::ForOthers)?;
+        let (key, sealed) = self.first_answer(envelope, members).await.ok_or(KeyError::NoAnswer)?;
 
         let path = self.path_of(binding);
         if create_private(&self.folder).is_err() || write_atomic(&path, &sealed, 0o600).is_err() {

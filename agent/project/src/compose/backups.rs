@@ -211,11 +211,14 @@ mod tests {
     }
 
     /// Returns the state folders of each service, or why the project is refused.
-    fn folders_on(machines: usize, services: &str) -> Result<Vec<Option<Vec<PathBuf>>>, String> {
+    fn folders_on(
+        machines: usize,
+        services: &str,
+    ) -> Result<Vec<Option<Vec<PathBuf>>>, groundswell_release::problem::Problem> {
         let folder = tempfile::tempdir().unwrap();
         let project = project(folder.path(), &format!("services: {{ {services} }}"), &[]);
         let all = translate_on(machines, &project, &json!({}));
-        project.check().map_err(|error| error.why)?;
+        project.check()?;
         Ok(all.into_iter().map(|(definition, _)| Some(definition.state?.folders)).collect())
     }
 
@@ -262,7 +265,7 @@ mod tests {
             [(1, "/etc", "the system"), (1, "/srv/acme.json", "a file"), (2, "/srv/data", "each of 2")]
         {
             let volumes = format!("volumes: [{}]", bind(path));
-            let refusal = folders_on(machines, &format!("a: {{ {volumes} }}")).unwrap_err();
+            let refusal = folders_on(machines, &format!("a: {{ {volumes} }}")).unwrap_err().why;
             assert!(refusal.contains(why) && refusal.contains(&format!("exclude: [{path}]")), "{refusal}");
             let excluded = format!("a: {{ {volumes}, x-swell: {{ state: {{ exclude: [{path}] }} }} }}");
             assert_eq!(folders_on(machines, &excluded), Ok(vec![None]));

@@ -1,6 +1,6 @@
 //! Runs Compose itself, which resolves variables, overrides and profiles, and builds.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -20,6 +20,20 @@ pub(super) struct Tool {
     program: &'static [&'static str],
     folder: PathBuf,
     options: Vec<String>,
+}
+
+/// Why Compose has given no project.
+#[derive(Debug, thiserror::Error)]
+enum ComposeError {
+    #[error(transparent)]
+    CannotRun(#[from] io::Error),
+    #[error("{}", .messages.join("; "))]
+    Failed { messages: Vec<String> },
+    #[error("its output is no JSON: {0}")]
+    NoJson(#[from] serde_json::Error),
+    /// The parser's message would quote lines, which may have passwords by now.
+    #[error("its output is no YAML")]
+    NoYaml,
 }
 
 impl Tool {
@@ -72,17 +86,14 @@ impl Tool {
         })
     }
 
-    fn read_project(&self) -> Result<(Value, Vec<String>), String> {
+    fn read_project(&self) -> Result<(Value, Vec<String>), ComposeError> {
         let (json, warnings) = run_config(self.command(), "--format=json", "")?;
-        let mut model: Value =
-            serde_json::from_str(&json).map_err(|error| format!("its output is no JSON: {error}"))?;
+        let mut model: Value = serde_json::from_str(&json)?;
 
         // Compose prints the extensions of a service only as YAML.
         let (yaml, _) = run_config(self.command(), "--format=yaml", "")?;
         if yaml.contains(EXTENSION) {
-            // The parser's message would quote lines, which may have passwords by now.
-            let extended: Value =
-                serde_saphyr::from_str(&yaml).map_err(|_| "its output is no YAML".to_owned())?;
+            let extended: Value = serde_saphyr::from_str(&yaml).map_err(|_| ComposeError::NoYaml)?;
             copy_extensions(&extended, &mut model);
         }
         Ok((model, warnings))
@@ -122,14 +133,18 @@ fn copy_extensions(extended: &Value, model: &mut Value) {
 }
 
 /// Runs `compose config`. Returns the project and the warnings, or why it failed.
-fn run_config(mut command: Command, format: &str, input: &str) -> Result<(String, Vec<String>), String> {
+fn run_config(
+    mut command: Command,
+    format: &str,
+    input: &str,
+) -> Result<(String, Vec<String>), ComposeError> {
     command.args(["config", format]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| error.to_string())?;
+    let mut child = command.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         // A Compose that does not read its input says why itself.
         let _ = stdin.write_all(input.as_bytes());
     }
-    let output = child.wait_with_output().map_err(|error| error.to_string())?;
+    let output = child.wait_with_output()?;
 
     let mut messages: Vec<String> = String::from_utf8_lossy(&output.stderr)
         .lines()
@@ -138,7 +153,7 @@ fn run_config(mut command: Command, format: &str, input: &str) -> Result<(String
         .collect();
     messages.dedup();
     if !output.status.success() {
-        return Err(messages.join("; "));
+        return Err(ComposeError::Failed { messages });
     }
 
     // Its output can be read as a Compose file again, so each dollar sign is doubled.

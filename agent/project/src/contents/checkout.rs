@@ -12,6 +12,7 @@ use groundswell_release::problem::Problem;
 use ignore::gitignore::GitignoreBuilder;
 
 use crate::files::{is_virtual_environment, read_or_empty, readable_entries};
+use crate::git::GitError;
 use crate::{UNBUILT, git};
 
 const SUBMODULE_MODE: &[u8] = b"160000";
@@ -85,7 +86,7 @@ impl Checkout {
     }
 
     /// Adds `folder` of the repository at `top`, and the repositories inside it.
-    fn ask_git(&mut self, top: &Path, folder: &Path) -> Result<(), String> {
+    fn ask_git(&mut self, top: &Path, folder: &Path) -> Result<(), GitError> {
         let status = "status --porcelain -z --no-renames --ignored=matching --untracked-files=all --ignore-submodules=all .";
         for record in git::records(folder, status)? {
             let Some((state, name)) = record.split_at_checked(3) else { continue };
@@ -115,7 +116,7 @@ impl Checkout {
         Ok(())
     }
 
-    fn add_submodule(&mut self, path: PathBuf) -> Result<(), String> {
+    fn add_submodule(&mut self, path: PathBuf) -> Result<(), GitError> {
         if readable_entries(&path).iter().all(|entry| entry.file_name() == ".git") {
             // A repository that was added by accident has no address, so it is empty in every clone.
             if path.ancestors().any(|above| above.join(".gitmodules").exists()) {

@@ -2,7 +2,9 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use groundswell_http::post::{EndpointError, RequestError, UrlError};
 use groundswell_release::problem::Problem;
 
 use crate::copies::CopyError;
@@ -35,18 +37,33 @@ pub enum FolderFault {
     Damaged(String),
 }
 
+/// Why one try at a request has got no reply from the storage.
+#[derive(Debug, thiserror::Error)]
+pub enum AttemptError {
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Body(#[from] io::Error),
+    #[error("it took more than {} s", .0.as_secs())]
+    Late(Duration),
+    #[error("what it sends has no end")]
+    Endless,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum BucketFault {
     #[error("there is no key for it")]
     NoKey,
-    #[error("{0}")]
-    BadName(String),
-    #[error("{0}")]
-    BadProxy(String),
+    #[error(transparent)]
+    BadName(rusty_s3::BucketError),
+    #[error(transparent)]
+    BadProxy(UrlError),
     #[error(transparent)]
     NoRuntime(io::Error),
     #[error("{host} does not answer: {why}")]
-    Silent { host: String, why: String },
+    Silent { host: String, why: Box<AttemptError> },
     #[error("the storage does not let this key {verb} ({said})")]
     Denied { verb: &'static str, said: String },
     #[error("there is no such bucket ({said})")]

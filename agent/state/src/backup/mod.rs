@@ -13,5 +13,5 @@ pub mod s3;
 #[cfg(test)]
 mod tests;
 
-pub use error::{BackupError, BucketFault, FolderFault};
+pub use error::{AttemptError, BackupError, BucketFault, FolderFault};
 pub use folder::{BackupFolder, Contents, SavedOrders, SavedRelease};

@@ -29,6 +29,10 @@ pub(super) struct Attributes {
     pub(super) extended: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("its extended attributes exceed {EXTENDED_BYTES_MAX} bytes; remove some")]
+pub(super) struct TooManyAttributes;
+
 impl Attributes {
     pub(super) fn read(path: &Path, found: &Metadata) -> io::Result<Self> {
         let mut extended = Vec::new();
@@ -44,13 +48,13 @@ impl Attributes {
     }
 
     /// Drops users' extended attributes if there are too many, and says so.
-    pub(super) fn limit(&mut self) -> Result<(), String> {
+    pub(super) fn limit(&mut self) -> Result<(), TooManyAttributes> {
         let bytes: usize = self.extended.iter().map(|(name, value)| name.len() + value.len()).sum();
         if bytes <= EXTENDED_BYTES_MAX {
             return Ok(());
         }
         self.extended.retain(|(name, _)| !name.starts_with(b"user."));
-        Err(format!("its extended attributes exceed {EXTENDED_BYTES_MAX} bytes; remove some"))
+        Err(TooManyAttributes)
     }
 
     /// Gives an entry these attributes. Nobody else may be able to replace what is at `path`.

@@ -2,6 +2,7 @@
 //!
 //! The last walk happens while the service is frozen. So an entry that an earlier walk has found at rest costs one system call.
 
+use std::error::Error;
 use std::ffi::OsString;
 use std::fs::{File, Metadata};
 use std::io;
@@ -72,11 +73,15 @@ struct Root {
 
 /// Notes that `path` cannot be saved, if the snapshot is made for a switch or a restore. What a service has put into
 /// its state must not keep the next version away. Other snapshots are whole, or fail.
-fn leave_out(snapshot: &mut Snapshot, path: &Path, why: String) -> Result<(), SnapshotError> {
+fn leave_out(
+    snapshot: &mut Snapshot,
+    path: &Path,
+    why: impl Error + Send + Sync + 'static,
+) -> Result<(), SnapshotError> {
     if !matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore) {
         return Err(io::Error::other(why)).at(path);
     }
-    snapshot.left_out.get_or_insert_with(|| describe_lack(path, &why));
+    snapshot.left_out.get_or_insert_with(|| describe_lack(path, &why.to_string()));
     Ok(())
 }
 
@@ -91,7 +96,7 @@ fn distinct_roots(
         let named = std::path::absolute(folder).at(folder)?;
         let handle = match bounds.folder(&named) {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-                leave_out(snapshot, folder, error.to_string())?;
+                leave_out(snapshot, folder, error)?;
                 continue;
             }
             handle => handle.at(folder)?,

@@ -142,10 +142,14 @@ impl Drop for Unlocked<'_> {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("a path may have {DEPTH_MAX} levels and {PATH_MAX} bytes; move it higher up")]
+pub(super) struct PathTooLong;
+
 /// Whether a snapshot can hold this path below a state folder.
-pub(super) fn check_length(path: &Path) -> Result<(), String> {
+pub(super) fn check_length(path: &Path) -> Result<(), PathTooLong> {
     if path.as_os_str().len() > PATH_MAX || path.iter().count() > DEPTH_MAX {
-        return Err(format!("a path may have {DEPTH_MAX} levels and {PATH_MAX} bytes; move it higher up"));
+        return Err(PathTooLong);
     }
     Ok(())
 }

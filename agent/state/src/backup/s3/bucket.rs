@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use groundswell_config::backup::S3Address;
-use groundswell_http::post::Endpoint;
+use groundswell_http::post::{Endpoint, UrlError};
 use groundswell_http::proxy::{self, Proxy};
 use groundswell_http::secret::Secret;
 use hyper::header::ACCEPT;
@@ -16,7 +16,7 @@ use rusty_s3::{Credentials, S3Action as _, UrlStyle};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::backup::{BackupError, BucketFault};
+use crate::backup::{AttemptError, BackupError, BucketFault};
 
 /// How long the storage may say nothing.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -69,7 +69,7 @@ impl Bucket {
         let S3Address { endpoint, bucket, region, is_virtual_host, .. } = address.clone();
         let style = if is_virtual_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
         let signer = rusty_s3::Bucket::new(endpoint, style, bucket, region)
-            .map_err(|error| unusable(BucketFault::BadName(error.to_string())))?;
+            .map_err(|error| unusable(BucketFault::BadName(error)))?;
         let proxy = proxy_for(address).map_err(|why| unusable(BucketFault::BadProxy(why)))?;
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| unusable(BucketFault::NoRuntime(error)))?;
@@ -177,7 +177,7 @@ impl Bucket {
             outcome = self.runtime.block_on(self.attempt(method, url, upload));
         }
         let host = self.address.endpoint.authority().to_owned();
-        outcome.map_err(|why| self.error(BucketFault::Silent { host, why }))
+        outcome.map_err(|why| self.error(BucketFault::Silent { host, why: Box::new(why) }))
     }
 
     async fn attempt(
@@ -185,8 +185,7 @@ impl Bucket {
         method: &Method,
         url: &str,
         upload: Option<&Upload<'_>>,
-    ) -> Result<Reply, String> {
-        let late = |limit: Duration| format!("it took more than {} s", limit.as_secs());
+    ) -> Result<Reply, AttemptError> {
         let mut headers = BTreeMap::new();
         let mut body = Vec::new();
         if let Some(upload) = upload {
@@ -197,15 +196,15 @@ impl Bucket {
         let target = endpoint.read()?;
         let limit = PATIENCE + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
         let asking = target.ask(method.clone(), (ACCEPT, "*/*"), body);
-        let mut answer = timeout(limit, asking).await.map_err(|_| late(limit))??;
+        let mut answer = timeout(limit, asking).await.map_err(|_| AttemptError::Late(limit))??;
 
         let mut reply = Reply { status: answer.status(), body: Vec::new() };
         while reply.body.len() <= ANSWER_BYTES_MAX {
-            let next = timeout(PATIENCE, answer.next()).await.map_err(|_| late(PATIENCE))?;
-            let Some(bytes) = next.map_err(|error| error.to_string())? else { return Ok(reply) };
+            let next = timeout(PATIENCE, answer.next()).await.map_err(|_| AttemptError::Late(PATIENCE))?;
+            let Some(bytes) = next? else { return Ok(reply) };
             reply.body.extend_from_slice(&bytes);
         }
-        Err("what it sends has no end".to_owned())
+        Err(AttemptError::Endless)
     }
 }
 
@@ -219,7 +218,7 @@ fn credentials() -> Option<Credentials> {
     })
 }
 
-fn proxy_for(address: &S3Address) -> Result<Option<Secret>, String> {
+fn proxy_for(address: &S3Address) -> Result<Option<Secret>, UrlError> {
     let Some((url, exceptions)) = proxy::of_environment() else { return Ok(None) };
     let host = address.endpoint.host_str().unwrap_or_default();
     if address.endpoint.scheme() != "https" || !Proxy::new(&url, &exceptions)?.is_for(host) {

@@ -1,5 +1,6 @@
 //! Injects a crash or a full disk at every step of each slot operation.
 
+use std::fmt::Debug;
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -41,7 +42,7 @@ impl CrashScenario {
     }
 
     /// Runs `act` with a failure at each step in turn, then reopens and checks the slots.
-    fn fail_at_each_step(&self, failure: Failure, act: impl Fn(&Component) -> Result<(), String>) {
+    fn fail_at_each_step<E: Debug>(&self, failure: Failure, act: impl Fn(&Component) -> Result<(), E>) {
         for at in 0.. {
             let component = open(&self.dir);
             let (done, _) = with_failure(Some((at, failure)), || act(&component));
@@ -63,7 +64,7 @@ impl CrashScenario {
     }
 
     /// Whether `act`, run from the initial state, has a step number `at`.
-    fn reaches_step(&self, at: usize, act: &impl Fn(&Component) -> Result<(), String>) -> bool {
+    fn reaches_step<E>(&self, at: usize, act: &impl Fn(&Component) -> Result<(), E>) -> bool {
         self.set_up();
         let component = open(&self.dir);
         let (_, trace) = with_failure(None, || act(&component));
@@ -82,22 +83,17 @@ impl CrashScenario {
         }
     }
 
-    fn inject_crash_and_full_disk(&self, act: impl Fn(&Component) -> Result<(), String>) {
+    fn inject_crash_and_full_disk<E: Debug>(&self, act: impl Fn(&Component) -> Result<(), E>) {
         self.fail_at_each_step(Failure::Crash, &act);
         self.fail_at_each_step(Failure::Full, &act);
     }
 }
 
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
 #[test]
 fn staging_by_chunks_survives_failure_at_any_step() {
     let scenario = CrashScenario::new();
-    scenario.inject_crash_and_full_disk(|component| {
-        scenario.versions[2].stage_by_chunks(component).map(drop).map_err(text)
-    });
+    scenario
+        .inject_crash_and_full_disk(|component| scenario.versions[2].stage_by_chunks(component).map(drop));
 }
 
 #[test]
@@ -105,7 +101,7 @@ fn staging_by_delta_survives_failure_at_any_step() {
     let scenario = CrashScenario::new();
     let [one, _, three] = &scenario.versions;
     scenario.inject_crash_and_full_disk(|component| {
-        three.stage_by_delta(component, &one.digest, &scenario.delta).map(drop).map_err(text)
+        three.stage_by_delta(component, &one.digest, &scenario.delta).map(drop)
     });
 }
 
@@ -114,25 +110,23 @@ fn switching_survives_failure_at_any_step() {
     let scenario = CrashScenario::new();
     let [one, two, _] = &scenario.versions;
     scenario.inject_crash_and_full_disk(|component| {
-        component.activate(&two.digest).map_err(text)?;
+        component.activate(&two.digest)?;
         let links = [component.active(), component.previous()].map(|slot| slot.unwrap().tree);
         assert_eq!(links, [two.digest, one.digest]);
-        Ok(())
+        Ok::<_, SlotError>(())
     });
     scenario.inject_crash_and_full_disk(|component| {
-        component.activate(&two.digest).map_err(text)?;
-        let back = component.revert().map_err(text)?;
+        component.activate(&two.digest)?;
+        let back = component.revert()?;
         assert_eq!(back.tree, one.digest);
-        Ok(())
+        Ok::<_, SlotError>(())
     });
 }
 
 #[test]
 fn removing_slots_survives_failure_at_any_step() {
     let scenario = CrashScenario::new();
-    scenario.inject_crash_and_full_disk(|component| {
-        component.remove_unused(&[], Instant::now()).map(drop).map_err(text)
-    });
+    scenario.inject_crash_and_full_disk(|component| component.remove_unused(&[], Instant::now()).map(drop));
 }
 
 #[test]
@@ -143,7 +137,7 @@ fn replacing_a_damaged_slot_survives_failure_at_any_step() {
         let path = component.active().unwrap().path;
         fs::write(path.join("stranger"), "").unwrap();
         assert!(component.verify(&one.digest).is_err());
-        let done = one.stage_by_chunks(component).map(drop).map_err(text);
+        let done = one.stage_by_chunks(component).map(drop);
         let _ = fs::remove_file(path.join("stranger"));
         done
     });
@@ -158,7 +152,7 @@ fn opening_survives_failure_at_any_step() {
         fs::create_dir_all(slots.join("0123456789abcdef")).unwrap();
         let opened =
             Slots::open(&scenario.dir.path().join("components")).and_then(|slots| slots.component("web"));
-        opened.map(|component| scenario.check(&component)).map_err(text)
+        opened.map(|component| scenario.check(&component))
     });
 }
 
