@@ -103,6 +103,7 @@
 //! | rolling back; resuming after a restart | `node/install/revert.rs`, `node/install/resume.rs` |
 //! | recovering the node's own facts before signing | `node/signing.rs` |
 //! | signatures, live and in a replay | `node/signing_source.rs` |
+//! | pauses between retries, here and in the drivers | `backoff.rs` |
 //! | sync | `sync/summary.rs`, `node/syncing.rs` |
 //! | what differs while a fleet is being upgraded | `node/versions.rs` |
 //! | which release supersedes which; retention | `node/succession.rs`, `node/retention.rs` |

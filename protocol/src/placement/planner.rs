@@ -9,6 +9,7 @@ use super::book::Book;
 use super::context::{Context, Group};
 use super::fit::{Choice, Obstacle, Obstacles, Offer, check_labels};
 use super::message::{Message, Outgoing, ReplicaState};
+use crate::backoff::Backoff;
 use crate::bounds::{
     CLAIM_WITHIN, FAILING_MOVES_MAX, FAILING_MOVES_WITHIN, FAILING_TOLERATED, JURY_MAX, OFFERS_WITHIN,
     PLAN_RETRY, PLAN_RETRY_MAX, PLANNER_PATIENCE, SPARES_MIN,
@@ -251,7 +252,7 @@ impl Planner {
                 pass.out.push((*node, Message::Vacate { group: group.id }));
             }
             let has_failed = chosen.len() < gap.len();
-            let pause = PLAN_RETRY.times(1 << search.failures.min(8)).min(PLAN_RETRY_MAX);
+            let pause = Backoff::new(PLAN_RETRY, PLAN_RETRY_MAX).after(search.failures);
             search.retry_at = now + pause.times(1 + 2 * pass.rank);
             search.failures = search.failures.saturating_add(1);
             let mut all = BTreeMap::<Obstacle, u32>::new();

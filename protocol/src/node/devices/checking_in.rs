@@ -8,6 +8,7 @@ use super::super::outbox::Outbox;
 use super::super::rollout::Rollout;
 use super::super::status::devices::CheckInStatus;
 use super::send;
+use crate::backoff::Backoff;
 use crate::bounds::{
     BEACON_BEHIND_MAX, CHECK_IN_PAUSE_MIN, CHECK_IN_RETRY, CHECK_IN_TIMEOUT, FOLLOW_UPS_MAX, HELD_MAX,
     HOLDERS_MAX, ORDERS_LISTED_MAX,
@@ -118,7 +119,7 @@ impl Node {
 
     pub(in crate::node) fn handle_check_in_failed(&mut self, now: Time) {
         let Some(all) = self.check_ins.as_mut().filter(|all| all.sent.is_some()) else { return };
-        let pause = CHECK_IN_RETRY.times(1 << all.failures.min(16)).min(all.line.every());
+        let pause = Backoff::new(CHECK_IN_RETRY, all.line.every()).after(all.failures.min(16));
         all.failures = all.failures.saturating_add(1);
         // The spread keeps devices that return together from failing together again.
         all.sent = None;

@@ -2,6 +2,7 @@
 //! after the device was off.
 
 use super::{Install, Installer, Node};
+use crate::backoff::Backoff;
 use crate::bounds::{
     ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, BAKE_RECHECK, CHECK_IN_AFTER_TRIAL, NEWS_FRESH_FOR, REFUSED_PAUSE,
 };
@@ -125,7 +126,7 @@ impl<O: Outbox> Installer<'_, O> {
         let Some(every) = self.node.check_ins.as_ref().map(|all| all.line.every()) else { return };
         let now = self.now;
         let device = self.state_mut().on_device();
-        let pause = REFUSED_PAUSE.times(1 << device.refusals.min(16)).min(every.max(REFUSED_PAUSE));
+        let pause = Backoff::new(REFUSED_PAUSE, every.max(REFUSED_PAUSE)).after(device.refusals.min(16));
         device.refusals = device.refusals.saturating_add(1);
         self.state_mut().deadline = Some(now + pause);
         self.state_mut().lacks_news = true;

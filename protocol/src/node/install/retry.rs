@@ -5,6 +5,7 @@
 //! unless an outage has clearly been the cause, or it is [supervised](super::supervising).
 
 use super::{Install, Installer, Node};
+use crate::backoff::Backoff;
 use crate::bounds::{
     ATTEMPTS_MAX, DOUBT_BACKOFF, JUDGE_AGAIN, LAST_TRIAL_BACKOFF, RETRY_PAUSE_DOWN_MAX, RETRY_PAUSE_MAX,
     RETRY_PAUSES_OF_RESTARTS,
@@ -92,7 +93,7 @@ impl<O: Outbox> Installer<'_, O> {
             _ if rollout.manifest.rolls_back => (JUDGE_AGAIN, DOUBT_BACKOFF),
             Failure::Doubt | Failure::Unknown => (DOUBT_BACKOFF, RETRY_PAUSE_DOWN_MAX),
         };
-        Some(first.times(1 << attempt.saturating_sub(1).min(16)).min(longest))
+        Some(Backoff::new(first, longest).after(attempt.saturating_sub(1).min(16).into()))
     }
 
     pub(super) fn has_trials_left(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use super::recipes::recipes;
 use super::{Installer, Node, Participation};
+use crate::backoff::Backoff;
 use crate::bounds::{
     COMPONENTS_MAX, HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX,
 };
@@ -264,7 +265,7 @@ impl<O: Outbox> Installer<'_, O> {
         message.clone_into(&mut state.note);
         state.last_error = Some(message.into());
         let pause_max = if is_refused { REFUSED_RETRY_MAX } else { STAGE_RETRY_MAX };
-        let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(pause_max);
+        let retry_at = now + Backoff::new(STAGE_RETRY, pause_max).after(state.retries);
         state.retries = state.retries.saturating_add(1);
         // The earlier part may bring what is missing, and a vote to skip cannot be taken back before the trial.
         if is_refused && state.awaited_part {

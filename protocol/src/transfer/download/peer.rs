@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{BUSY_PAUSE, REQUESTS_PER_PEER};
+use crate::backoff::Backoff;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::transfer::groups::GroupSet;
@@ -16,9 +17,8 @@ const INITIAL_TIMEOUT: Span = Span::seconds(10);
 const TIMEOUT_MIN: Span = Span::seconds(2);
 /// Half the time for which a silent stream is kept open.
 const TIMEOUT_MAX: Span = Span::seconds(60);
-/// Initial backoff after a failure. It doubles with each one.
-const RETRY_FLOOR: Span = Span::milliseconds(250);
-const RETRY_CEILING: Span = Span::seconds(15);
+/// The pauses after failures.
+const RETRY: Backoff<Span> = Backoff::new(Span::milliseconds(250), Span::seconds(15));
 /// Longest wait on a referral, even if the referred peers respond.
 const REFERRAL_CEILING: Span = Span::seconds(60);
 /// Minimum silence before a peer's requests are moved to others.
@@ -29,8 +29,8 @@ const FIRST_LAG_BACKOFF: Span = Span::seconds(1);
 const LAG_BACKOFF_BASE: Span = Span::seconds(2);
 /// Requests in flight before the first answer. Kept small because other peers may deliver sooner.
 const FIRST_WINDOW: usize = 2;
-/// Initial backoff from a busy peer. It doubles up to [`BUSY_PAUSE`].
-const FIRST_BUSY_PAUSE: Span = Span::milliseconds(10);
+/// The pauses after busy answers.
+const BUSY: Backoff<Span> = Backoff::new(Span::milliseconds(10), BUSY_PAUSE);
 /// Shorter gaps between pieces cannot be measured in milliseconds, so such peers get the full window.
 const MEASURABLE_GAP_MIN: Span = Span::milliseconds(4);
 /// Silence threshold until timings are known.
@@ -132,7 +132,7 @@ impl Peer {
     /// Silence after which the peer counts as failed.
     pub(super) fn timeout(&self) -> Span {
         let timeout = self.round_trip.estimate().unwrap_or(INITIAL_TIMEOUT).max(TIMEOUT_MIN);
-        timeout.times(1 << self.failures.min(5)).min(TIMEOUT_MAX)
+        Backoff::new(timeout, TIMEOUT_MAX).after(self.failures.min(5))
     }
 
     /// In the endgame, how long a request may take before a second peer is asked.
@@ -142,14 +142,14 @@ impl Peer {
 
     /// Counts a busy answer and returns the backoff.
     pub(super) fn busy_pause(&mut self) -> Span {
-        let pause = FIRST_BUSY_PAUSE.times(1 << self.busy_count.min(10)).min(BUSY_PAUSE);
+        let pause = BUSY.after(self.busy_count);
         self.busy_count += 1;
         pause
     }
 
     /// Backoff before the next attempt, with up to 25 % jitter so that peers do not retry together.
     pub(super) fn retry_pause(&self, random: u64) -> Span {
-        let pause = RETRY_FLOOR.times(1 << self.failures.min(10)).min(RETRY_CEILING);
+        let pause = RETRY.after(self.failures);
         Span(pause.0 + random % (pause.0 / 4 + 1))
     }
 
