@@ -36,4 +36,4 @@ pub use metric::{Metric, ONE, Unit, Value};
 pub use reading::{Reading, Readings, RuleState};
 pub use rule::{Action, Rule, Test};
 pub use sample::{Histogram, Measurement, Missing, Sample, Wanted};
-pub use written::{read_amount, read_scaled, read_seconds, unit_factor};
+pub use written::{BadRule, read_amount, read_scaled, read_seconds, unit_factor};

@@ -9,6 +9,56 @@ use super::rule::{Action, DEFAULT_FOR_S, DEFAULT_TOLERANCE, FOR_MAX_S, Rule, Tes
 use super::words::decimal;
 use crate::bounds::{METRIC_TEXT_MAX, NAME_MAX};
 
+/// Why a written rule or objective means nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadRule {
+    #[error("{metric} never passes {limit}: its limit must be below 100%")]
+    UnreachableLimit { metric: Metric, limit: String },
+    #[error("{limit:?} is no limit for {metric}: write {example}")]
+    Limit { limit: String, metric: Metric, example: &'static str },
+    #[error("{0:?} is no quantile: write it like p95 or p99.9")]
+    Quantile(String),
+    #[error("a rule's `metric` is empty")]
+    NoMetric,
+    #[error("a rule has `command` and `query`: keep one")]
+    CommandAndQuery,
+    #[error("which latency? Write latency_p95, latency_p99 or latency_mean")]
+    WhichLatency,
+    #[error(
+        "{0:?} is not the name of a metric: for PromQL write a name of your own here, and `query = \"…\"`"
+    )]
+    UnknownMetric(String),
+    #[error("`quantile` is for a histogram of the component, which {0} is not")]
+    NoHistogram(String),
+    #[error(
+        "a rule's command or query is empty, or too long: a name may have {NAME_MAX} bytes, a selector or query \
+         {METRIC_TEXT_MAX}, a command 64 words"
+    )]
+    MetricLength,
+    #[error("the rule for {0} needs `above`, `below` or `compare = true`")]
+    NoTest(Metric),
+    #[error("the rule for {0} has `tolerance`, which needs `compare = true`")]
+    ToleranceAlone(Metric),
+    #[error("the comparison of {0} takes no `for` or `optional`: it decides as soon as the numbers allow")]
+    ComparisonWithTime(Metric),
+    #[error("`compare` is true, or \"lower\" if lower values are worse")]
+    Direction,
+    #[error("`tolerance` is the share by which it may be worse, like \"10%\"")]
+    Tolerance,
+    #[error(
+        "the rule for {0} has more than one of `above`, `below` and `compare`: write a [[rules]] block for each"
+    )]
+    SeveralTests(Metric),
+    #[error("`for` is {0:?}: write a time of at most a day with its unit, like \"30s\" or \"2m\"")]
+    For(String),
+    #[error("`then` is {0:?}: write \"stop\", \"hold\" or \"warn\"")]
+    Then(String),
+    #[error("an objective's `target` is a share below 100%, like \"99.9%\"")]
+    ObjectiveTarget,
+    #[error("an objective's `over` is from \"1m\" to \"90d\"")]
+    ObjectiveOver,
+}
+
 /// A string, number or boolean, as text.
 #[derive(Clone, Debug, Serialize)]
 struct Word(String);
@@ -194,7 +244,7 @@ fn read_share(Word(text): &Word) -> Option<Value> {
     }
 }
 
-fn read_limit(metric: &Metric, word: &Word) -> Result<Value, String> {
+fn read_limit(metric: &Metric, word: &Word) -> Result<Value, BadRule> {
     let amount = read_amount(&word.0);
     let of_unit =
         |unit| amount.filter(|(value, of)| *of == Some(unit) && *value >= 0).map(|(value, _)| value);
@@ -217,10 +267,10 @@ fn read_limit(metric: &Metric, word: &Word) -> Result<Value, String> {
     };
     match limit {
         Some(ONE..) if matches!(metric, Metric::ErrorRatio | Metric::Disk) => {
-            Err(format!("{metric} never passes {}: its limit must be below 100%", word.0))
+            Err(BadRule::UnreachableLimit { metric: metric.clone(), limit: word.0.clone() })
         }
         Some(limit) => Ok(limit),
-        None => Err(format!("{:?} is no limit for {metric}: write {example}", word.0)),
+        None => Err(BadRule::Limit { limit: word.0.clone(), metric: metric.clone(), example }),
     }
 }
 
@@ -233,17 +283,15 @@ fn is_selector(text: &str) -> bool {
 }
 
 impl WrittenRule {
-    fn metric(&self) -> Result<Metric, String> {
+    fn metric(&self) -> Result<Metric, BadRule> {
         let name = self.metric.trim().to_owned();
         let plain = name.to_lowercase().replace(['-', ' '], "_");
-        let quantile = |text: &str| {
-            read_quantile(text).ok_or_else(|| format!("{text:?} is no quantile: write it like p95 or p99.9"))
-        };
+        let quantile = |text: &str| read_quantile(text).ok_or_else(|| BadRule::Quantile(text.to_owned()));
         let named = Metric::NAMED.into_iter().find(|(known, _)| *known == plain).map(|(_, metric)| metric);
         let limit = self.above.as_ref().or(self.below.as_ref());
         let metric = match (&self.command, &self.query, named, &self.quantile) {
-            _ if name.is_empty() => return Err("a rule's `metric` is empty".to_owned()),
-            (Some(_), Some(_), ..) => return Err("a rule has `command` and `query`: keep one".to_owned()),
+            _ if name.is_empty() => return Err(BadRule::NoMetric),
+            (Some(_), Some(_), ..) => return Err(BadRule::CommandAndQuery),
             (Some(command), None, _, None) => Metric::Command { name, command: command.clone() },
             (None, Some(query), _, None) => Metric::Query { name, query: query.trim().to_owned() },
             (None, None, Some(Metric::Memory), None)
@@ -255,7 +303,7 @@ impl WrittenRule {
             (None, None, Some(metric), None) => metric,
             (None, None, None, Some(word)) if plain == "latency" => Metric::Latency(quantile(&word.0)?),
             (None, None, None, None) if plain == "latency" => {
-                return Err("which latency? Write latency_p95, latency_p99 or latency_mean".to_owned());
+                return Err(BadRule::WhichLatency);
             }
             (None, None, None, given) => match plain.strip_prefix("latency_p") {
                 Some(rest) if rest.starts_with(|letter: char| letter.is_ascii_digit()) => {
@@ -266,72 +314,59 @@ impl WrittenRule {
                     Metric::Exposed { selector: name, quantile }
                 }
                 _ => {
-                    return Err(format!(
-                        "{name:?} is not the name of a metric: for PromQL write a name of your own here, and `query = \"…\"`"
-                    ));
+                    return Err(BadRule::UnknownMetric(name));
                 }
             },
-            _ => return Err(format!("`quantile` is for a histogram of the component, which {name} is not")),
+            _ => return Err(BadRule::NoHistogram(name)),
         };
-        metric.is_valid().then_some(metric).ok_or_else(|| {
-            format!(
-                "a rule's command or query is empty, or too long: a name may have {NAME_MAX} bytes, a selector or query {METRIC_TEXT_MAX}, a command 64 words"
-            )
-        })
+        metric.is_valid().then_some(metric).ok_or(BadRule::MetricLength)
     }
 
-    fn test(&self, metric: &Metric) -> Result<Test, String> {
+    fn test(&self, metric: &Metric) -> Result<Test, BadRule> {
         let compare = self.compare.as_ref().map(|word| word.0.to_lowercase()).filter(|word| word != "false");
         match (&self.above, &self.below, compare) {
-            (None, None, None) => {
-                Err(format!("the rule for {metric} needs `above`, `below` or `compare = true`"))
-            }
-            (_, _, None) if self.tolerance.is_some() => {
-                Err(format!("the rule for {metric} has `tolerance`, which needs `compare = true`"))
-            }
+            (None, None, None) => Err(BadRule::NoTest(metric.clone())),
+            (_, _, None) if self.tolerance.is_some() => Err(BadRule::ToleranceAlone(metric.clone())),
             (Some(limit), None, None) => read_limit(metric, limit).map(Test::Above),
             (None, Some(limit), None) => read_limit(metric, limit).map(Test::Below),
-            (None, None, Some(_)) if self.lasts.is_some() || self.optional => Err(format!(
-                "the comparison of {metric} takes no `for` or `optional`: it decides as soon as the numbers allow"
-            )),
+            (None, None, Some(_)) if self.lasts.is_some() || self.optional => {
+                Err(BadRule::ComparisonWithTime(metric.clone()))
+            }
             (None, None, Some(direction)) => {
                 let lower_is_worse = match direction.as_str() {
                     "true" | "higher" => false,
                     "lower" => true,
-                    _ => return Err("`compare` is true, or \"lower\" if lower values are worse".to_owned()),
+                    _ => return Err(BadRule::Direction),
                 };
                 let tolerance = self.tolerance.as_ref().map_or(Some(DEFAULT_TOLERANCE), read_share);
                 let tolerance =
                     tolerance.filter(|share| *share <= if lower_is_worse { ONE - 1 } else { 100 * ONE });
-                let tolerance =
-                    tolerance.ok_or("`tolerance` is the share by which it may be worse, like \"10%\"")?;
+                let tolerance = tolerance.ok_or(BadRule::Tolerance)?;
                 Ok(Test::Compare { lower_is_worse, tolerance })
             }
-            _ => Err(format!(
-                "the rule for {metric} has more than one of `above`, `below` and `compare`: write a [[rules]] block for each"
-            )),
+            _ => Err(BadRule::SeveralTests(metric.clone())),
         }
     }
 }
 
 impl TryFrom<WrittenRule> for Rule {
-    type Error = String;
+    type Error = BadRule;
 
-    fn try_from(written: WrittenRule) -> Result<Self, String> {
+    fn try_from(written: WrittenRule) -> Result<Self, BadRule> {
         let metric = written.metric()?;
         let test = written.test(&metric)?;
         let for_s = match (&written.lasts, test) {
             (_, Test::Compare { .. }) => 0,
             (None, _) => DEFAULT_FOR_S,
-            (Some(Word(text)), _) => read_seconds(text).filter(|seconds| *seconds <= FOR_MAX_S).ok_or_else(|| {
-                format!("`for` is {text:?}: write a time of at most a day with its unit, like \"30s\" or \"2m\"")
-            })?,
+            (Some(Word(text)), _) => read_seconds(text)
+                .filter(|seconds| *seconds <= FOR_MAX_S)
+                .ok_or_else(|| BadRule::For(text.clone()))?,
         };
         let then = match written.then.map(|then| then.trim().to_lowercase()).as_deref() {
             None | Some("stop") => Action::Stop,
             Some("hold") => Action::Hold,
             Some("warn") => Action::Warn,
-            Some(other) => return Err(format!("`then` is {other:?}: write \"stop\", \"hold\" or \"warn\"")),
+            Some(other) => return Err(BadRule::Then(other.to_owned())),
         };
         Ok(Self { metric, test, for_s, then, optional: written.optional })
     }
@@ -375,14 +410,14 @@ impl From<Rule> for WrittenRule {
 }
 
 impl TryFrom<WrittenObjective> for Objective {
-    type Error = &'static str;
+    type Error = BadRule;
 
     fn try_from(written: WrittenObjective) -> Result<Self, Self::Error> {
         let target = read_share(&written.target).filter(|target| (1..ONE).contains(target));
-        let target = target.ok_or("an objective's `target` is a share below 100%, like \"99.9%\"")?;
+        let target = target.ok_or(BadRule::ObjectiveTarget)?;
         let over_s = written.over.map_or(Some(30 * 86_400), |word| read_seconds(&word.0)).unwrap_or(0);
         let objective = Self { target, over_s, wait: written.wait.unwrap_or(true) };
-        objective.is_valid().then_some(objective).ok_or("an objective's `over` is from \"1m\" to \"90d\"")
+        objective.is_valid().then_some(objective).ok_or(BadRule::ObjectiveOver)
     }
 }
 

@@ -15,6 +15,30 @@ pub const DAY: u32 = 24 * 3600;
 /// How far ahead a change is looked for.
 const HORIZON: u64 = 400 * DAY as u64;
 
+/// Why a time zone's name was not found. The core has no database of them, so its callers look names up.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadTimeZone {
+    #[error(
+        "{written:?} does not say where, or whether clocks change in summer: write a place like \"{place}\", or an \
+         offset from UTC"
+    )]
+    Abbreviation { written: String, place: &'static str },
+    #[error("{written:?} is no time zone: did you mean \"{near}\"?")]
+    Misspelt { written: String, near: String },
+    #[error(
+        "{0:?} is no time zone: write a place like \"Europe/Paris\", \"UTC\", or an offset like \"UTC+02:00\""
+    )]
+    Unknown(String),
+    #[error(
+        "{0:?} is no time zone that this machine knows: write one like \"Europe/Paris\", or \"UTC+02:00\""
+    )]
+    NotOnMachine(String),
+    #[error("the time zone {0:?} is not known here: write UTC, or an offset like UTC+01:00")]
+    NoDatabase(String),
+    #[error("this machine's clock shows a year at the edge of the calendar")]
+    ClockOutOfRange,
+}
+
 /// The default is always open.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Schedule {

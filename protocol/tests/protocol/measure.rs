@@ -12,9 +12,10 @@ use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::plan::Plan;
 use proptest::prelude::*;
 
-fn plan(text: &str) -> Result<Plan, String> {
-    let plan: Plan = toml::from_str(text).map_err(|error| error.to_string())?;
-    plan.check().map_err(|error| error.to_string()).map(|()| plan)
+fn plan(text: &str) -> Result<Plan, Box<dyn std::error::Error>> {
+    let plan: Plan = toml::from_str(text)?;
+    plan.check()?;
+    Ok(plan)
 }
 
 pub(crate) fn rule(fields: &str) -> Rule {
@@ -78,11 +79,11 @@ fn what_is_ambiguous_or_can_never_fire_is_refused_with_the_way_out() {
         (r#"metric = "x", above = 0.00000001"#, "no limit"),
         (r#"metric = "x", command = [], above = 1"#, "empty"),
     ] {
-        let why = plan(&format!("rules = [{{ {fields} }}]")).unwrap_err();
+        let why = plan(&format!("rules = [{{ {fields} }}]")).unwrap_err().to_string();
         assert!(why.contains(expected), "{fields}: {why}");
     }
-    assert!(plan(r#"without = ["errors"]"#).unwrap_err().contains("error_ratio"));
-    assert!(plan(r#"objective = { target = 99.9 }"#).unwrap_err().contains("\"99.9%\""));
+    assert!(plan(r#"without = ["errors"]"#).unwrap_err().to_string().contains("error_ratio"));
+    assert!(plan(r#"objective = { target = 99.9 }"#).unwrap_err().to_string().contains("\"99.9%\""));
 }
 
 #[test]
@@ -126,13 +127,14 @@ fn a_plan_reads_back_as_it_is_written() {
             { metric = "lag", query = "max(\n lag)", above = "2s", then = "hold" },
         ]"#,
     );
-    assert_eq!(plan(&toml::to_string(first.as_ref().unwrap()).unwrap()), first);
+    let first = first.unwrap();
+    assert_eq!(plan(&toml::to_string(&first).unwrap()).unwrap(), first);
 }
 
 #[test]
 fn a_capital_m_is_no_unit_for_a_metric_of_ones_own() {
     let limited = |limit: &str| plan(&format!("rules = [{{ metric = 'heap_bytes', above = '{limit}' }}]"));
-    assert!(limited("512M").unwrap_err().contains("512 MiB"));
+    assert!(limited("512M").unwrap_err().to_string().contains("512 MiB"));
     assert!(limited("512 MiB").is_ok() && limited("5m").is_ok());
 }
 

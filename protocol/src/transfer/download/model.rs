@@ -110,6 +110,15 @@ pub(super) fn id(number: usize) -> NodeId {
     PublicKey([u8::try_from(number).unwrap() + 1; 32])
 }
 
+/// Why a run ended before every receiver was complete.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Stall {
+    #[error("no events left; {0:?} are incomplete")]
+    NoEvents(Vec<NodeId>),
+    #[error("{unfinished:?} are not complete after {limit:?}")]
+    TooSlow { unfinished: Vec<NodeId>, limit: Span },
+}
+
 impl Swarm {
     /// Member 0 is the publisher, and the others download.
     pub(super) fn new(bytes: usize, behaviours: &[Behaviour], seed: u64, rate: Option<u64>) -> Self {
@@ -470,7 +479,7 @@ impl Swarm {
     }
 
     /// Runs until every live receiver is complete, and returns the elapsed time.
-    pub(super) fn run(&mut self, limit: Span) -> Result<Span, String> {
+    pub(super) fn run(&mut self, limit: Span) -> Result<Span, Stall> {
         let start = self.now;
         loop {
             if self.unfinished().next().is_none() {
@@ -479,12 +488,12 @@ impl Swarm {
             let mail = self.queue.keys().next().map(|(at, _)| *at);
             let Some(next) = mail.into_iter().chain(self.next_wake()).min() else {
                 let unfinished: Vec<NodeId> = self.unfinished().collect();
-                return Err(format!("no events left; {unfinished:?} are incomplete"));
+                return Err(Stall::NoEvents(unfinished));
             };
             self.now = self.now.max(next);
             if self.now.since(start) > limit {
                 let unfinished: Vec<NodeId> = self.unfinished().collect();
-                return Err(format!("{unfinished:?} are not complete after {limit:?}"));
+                return Err(Stall::TooSlow { unfinished, limit });
             }
             if let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= self.now) {
                 let (from, to, delivery) = entry.remove();

@@ -5,6 +5,8 @@ use std::fmt;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
+use super::written::BadField;
+
 /// `toml` hands over a date as a table with this key.
 const TOML_DATE: &str = "$__toml_private_datetime";
 
@@ -20,10 +22,10 @@ pub(super) enum Item {
 
 impl Item {
     /// Trimmed. `example` shows what is expected instead of a list or table.
-    pub(super) fn text(&self, example: &str) -> Result<&str, String> {
+    pub(super) fn text(&self, example: &'static str) -> Result<&str, BadField> {
         match self {
             Self::Text(text) => Ok(text.trim()),
-            _ => Err(format!("write one value, like {example}")),
+            _ => Err(BadField::NotOneValue(example)),
         }
     }
 
@@ -39,10 +41,10 @@ impl Item {
         entries
     }
 
-    pub(super) fn fields(&self, example: &str) -> Result<&[(String, Self)], String> {
+    pub(super) fn fields(&self, example: &'static str) -> Result<&[(String, Self)], BadField> {
         match self {
             Self::Table(fields) => Ok(fields),
-            _ => Err(format!("write a table, like {example}")),
+            _ => Err(BadField::NotATable(example)),
         }
     }
 }

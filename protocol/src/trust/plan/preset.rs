@@ -62,13 +62,18 @@ impl Preset {
     }
 }
 
-impl FromStr for Preset {
-    type Err = String;
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text:?} is no preset: write one of {}", Preset::ALL.map(Preset::as_str).join(", "))]
+pub struct UnknownPreset {
+    pub text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Preset {
+    type Err = UnknownPreset;
+
+    fn from_str(text: &str) -> Result<Self, UnknownPreset> {
         let plain = |name: &str| name.replace(['-', '_', ' ', '/'], "").to_lowercase();
-        Self::ALL.into_iter().find(|preset| plain(preset.as_str()) == plain(text)).ok_or_else(|| {
-            format!("{text:?} is no preset: write one of {}", Self::ALL.map(Self::as_str).join(", "))
-        })
+        let preset = Self::ALL.into_iter().find(|preset| plain(preset.as_str()) == plain(text));
+        preset.ok_or_else(|| UnknownPreset { text: text.to_owned() })
     }
 }

@@ -3,6 +3,7 @@
 //! A plan is serialised with the fields of [`Plan`], which are read here too.
 
 mod gates;
+mod mistake;
 #[cfg(test)]
 mod tests;
 
@@ -10,6 +11,8 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer};
 
+pub use self::mistake::{BadField, Mistake};
+use self::mistake::{SIZE_EXAMPLE, at};
 use super::item::Item;
 use super::preset::Preset;
 use super::{Enough, JUDGE_BY_OLD, Plan, Rung};
@@ -18,39 +21,23 @@ use crate::measure::{Objective, Rule, Unit, read_amount, read_seconds};
 use crate::trust::lane::Lane;
 use crate::trust::probe::Probe;
 use crate::trust::rings::Ring;
-use crate::trust::schedule::{Schedule, TimeZone};
+use crate::trust::schedule::{BadTimeZone, Schedule, TimeZone};
 use crate::trust::traffic::{TrafficBy, read_shares};
 
 /// Finds a time zone by its name, or says what to write instead. The core has no database of them.
-pub type FindTimeZone<'a> = &'a dyn Fn(&str) -> Result<TimeZone, String>;
-
-/// What is wrong in a plan, and where.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{}`: {why}", path.join("."))]
-pub struct Mistake {
-    /// A field, then the keys below it.
-    pub path: Vec<String>,
-    /// Which of the field's entries, if it is a list.
-    pub entry: Option<usize>,
-    pub why: String,
-}
-
-/// Places an error at a field.
-fn at<'a>(path: &'a [&'a str]) -> impl Fn(String) -> Mistake + 'a {
-    |why| Mistake { path: path.iter().map(|key| (*key).to_owned()).collect(), entry: None, why }
-}
+pub type FindTimeZone<'a> = &'a dyn Fn(&str) -> Result<TimeZone, BadTimeZone>;
 
 /// Reads each entry of a field that may be a list.
 fn each<T>(
     field: &str,
     entries: &[Item],
     most: usize,
-    read: impl FnMut(&Item) -> Result<T, String>,
+    read: impl FnMut(&Item) -> Result<T, BadField>,
 ) -> Result<Vec<T>, Mistake> {
     if entries.len() > most {
-        return Err(at(&[field])(format!("it has {} entries, and {most} is the maximum", entries.len())));
+        return Err(at(&[field])(BadField::TooManyEntries { count: entries.len(), most }));
     }
-    let locate = |(index, read): (usize, Result<T, String>)| {
+    let locate = |(index, read): (usize, Result<T, BadField>)| {
         read.map_err(|why| Mistake { entry: Some(index), ..at(&[field])(why) })
     };
     entries.iter().map(read).enumerate().map(locate).collect()
@@ -171,9 +158,7 @@ enum Rings {
 
 impl<'de> Deserialize<'de> for Plan {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let unknown = |name: &str| {
-            Err(format!("the time zone {name:?} is not known here: write UTC, or an offset like UTC+01:00"))
-        };
+        let unknown = |name: &str| Err(BadTimeZone::NoDatabase(name.to_owned()));
         WrittenPlan::deserialize(from)?.into_plan(&unknown).map_err(serde::de::Error::custom)
     }
 }
@@ -181,8 +166,7 @@ impl<'de> Deserialize<'de> for Plan {
 impl WrittenPlan {
     /// The preset, or else the default plan, with the written fields over it. [`Plan::check`] is left to the caller.
     pub fn into_plan(self, find: FindTimeZone<'_>) -> Result<Plan, Mistake> {
-        let preset = self.preset.as_ref().map(|name| name.text("\"canary\"")?.parse::<Preset>());
-        let preset = preset.transpose().map_err(at(&["preset"]))?;
+        let preset = self.preset.as_ref().map(read_preset).transpose().map_err(at(&["preset"]))?;
         let mut plan = preset.map_or_else(Plan::default, Preset::plan);
         plan.schedule = self.read_schedule(find)?;
         plan.rings = self.read_rings()?;
@@ -249,16 +233,13 @@ impl WrittenPlan {
             return Ok(());
         }
         let wave_s = plan.trial_s.saturating_add(plan.bake_s);
-        let wave = write_time(wave_s);
+
         if wave_s > PLAN_SECONDS_MAX {
-            let why = format!("trial and bake take {wave} together, and 30 days is the maximum");
+            let why = BadField::WaveTooLong { wave_s };
             return Err(at(&[if self.bake_s.is_some() { "bake_s" } else { "bake" }])(why));
         }
         if plan.hold_s < wave_s {
-            let why = format!(
-                "it is shorter than trial and bake together ({wave}), so every wave would expire: leave it out, and it \
-                 grows to fit"
-            );
+            let why = BadField::HoldTooShort { wave_s };
             return Err(at(&[if self.hold.is_some() { "hold" } else { "hold_s" }])(why));
         }
         Ok(())
@@ -274,18 +255,20 @@ impl Plan {
 }
 
 fn written_twice(one: &str, other: &str) -> Mistake {
-    at(&[other])(format!("it sets the same as `{one}`: keep one of the two"))
+    at(&[other])(BadField::WrittenTwice(one.to_owned()))
 }
 
-fn read_time(item: &Item, least: u32) -> Result<u32, String> {
+fn read_preset(item: &Item) -> Result<Preset, BadField> {
+    Ok(item.text("\"canary\"")?.parse()?)
+}
+
+fn read_time(item: &Item, least: u32) -> Result<u32, BadField> {
     let text = item.text("\"5 min\"")?;
     match read_seconds(text) {
         Some(seconds) if (least..=PLAN_SECONDS_MAX).contains(&seconds) => Ok(seconds),
-        Some(_) => Err(format!("{text:?} is out of range: write from {least} s to 30 days")),
-        None if text.parse::<u32>().is_ok() => {
-            Err(format!("{text} needs a unit: write \"{text} s\" or \"{text} min\""))
-        }
-        None => Err(format!("{text:?} is no time: write it like \"30 s\", \"5 min\" or \"1h30m\"")),
+        Some(_) => Err(BadField::TimeOutOfRange { text: text.to_owned(), least }),
+        None if text.parse::<u32>().is_ok() => Err(BadField::TimeWithoutUnit(text.to_owned())),
+        None => Err(BadField::Time(text.to_owned())),
     }
 }
 
@@ -305,8 +288,7 @@ pub fn write_time(seconds: u32) -> String {
 }
 
 /// `4`, `4 machines`, `25%`, `all`, or as it is serialised.
-fn read_size(item: &Item) -> Result<Rung, String> {
-    let example = "a number of machines like \"4\", or a share like \"25%\"";
+fn read_size(item: &Item) -> Result<Rung, BadField> {
     if let Item::Table(fields) = item
         && let [(kind, Item::Text(number))] = fields.as_slice()
     {
@@ -315,21 +297,21 @@ fn read_size(item: &Item) -> Result<Rung, String> {
             "permille" => number.parse().ok().map(Rung::Permille),
             _ => None,
         };
-        return size.ok_or_else(|| format!("write {example}"));
+        return size.ok_or(BadField::SerialisedSize);
     }
-    let written = item.text(example)?;
+    let written = item.text(SIZE_EXAMPLE)?;
     let text = written.to_lowercase();
     let number = ["machines", "machine", "nodes", "node"].iter().find_map(|unit| text.strip_suffix(unit));
     match (number.unwrap_or(&text).trim().parse(), read_amount(&text)) {
         _ if text == "all" => Ok(Rung::Permille(1000)),
-        (Ok(0), _) | (_, Some((0, _))) => Err(format!("{written:?} is no machine at all: write 1 or more")),
+        (Ok(0), _) | (_, Some((0, _))) => Err(BadField::NoMachine(written.to_owned())),
         (Ok(nodes), _) => Ok(Rung::Nodes(nodes)),
         (_, Some((millionths, Some(Unit::Share)))) => u16::try_from(millionths / 1000)
             .ok()
             .filter(|permille| (1..=1000).contains(permille) && millionths % 1000 == 0)
             .map(Rung::Permille)
-            .ok_or_else(|| format!("{written:?} is no share from 0.1% to 100% in steps of 0.1%")),
-        _ => Err(format!("{written:?} is no size: write {example}")),
+            .ok_or_else(|| BadField::Share(written.to_owned())),
+        _ => Err(BadField::Size(written.to_owned())),
     }
 }
 
@@ -353,15 +335,10 @@ fn read_waves(item: &Item) -> Result<Vec<Rung>, Mistake> {
                 Rung::Nodes(new) => std::mem::replace(&mut nodes, new) < new,
                 Rung::Permille(new) => std::mem::replace(&mut permille, new) < new,
             };
-        is_larger.then_some(size).ok_or_else(|| {
-            format!(
-                "{size} is not larger than a wave before it: each includes the earlier ones, like [\"25%\", \"50%\", \
-                 \"100%\"]"
-            )
-        })
+        is_larger.then_some(size).ok_or(BadField::WaveNotLarger(size))
     })?;
     if waves.is_empty() {
-        return Err(at(&["waves"])("it is empty: for all machines at once write [\"100%\"]".to_owned()));
+        return Err(at(&["waves"])(BadField::NoWaves));
     }
     Ok(waves)
 }
@@ -369,22 +346,20 @@ fn read_waves(item: &Item) -> Result<Vec<Rung>, Mistake> {
 fn read_enough(item: &Item) -> Result<Enough, Mistake> {
     let mut enough = Enough::default();
     for (key, value) in item.fields("{ requests = 300, after = \"10 s\" }").map_err(at(&["enough"]))? {
-        let number = || value.text("300")?.parse().map_err(|_| "write a whole number".to_owned());
+        let number = || value.text("300")?.parse().map_err(|_| BadField::WholeNumber);
         let read = match key.as_str() {
             "requests" => number().map(|requests| enough.requests = requests),
             "after_s" => number().map(|seconds| enough.after_s = seconds),
             "after" => read_time(value, 1).map(|seconds| enough.after_s = seconds),
-            _ => Err("it has only `requests` and `after`".to_owned()),
+            _ => Err(BadField::EnoughKey),
         };
         read.map_err(at(&["enough", key]))?;
     }
     Ok(enough)
 }
 
-fn read_lane(item: &Item) -> Result<Lane, String> {
+fn read_lane(item: &Item) -> Result<Lane, BadField> {
     let text = item.text("\"high\"")?;
     let lane = Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text));
-    lane.ok_or_else(|| {
-        format!("{text:?} is no lane: write one of {}", Lane::ALL.map(Lane::as_str).join(", "))
-    })
+    lane.ok_or_else(|| BadField::Lane { text: text.to_owned() })
 }

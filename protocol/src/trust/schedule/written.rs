@@ -16,6 +16,48 @@ const LAST_YEAR: u32 = 9999;
 const UNIX_SECONDS_MIN: u64 = 1_000_000_000;
 const DASHES: [char; 5] = ['-', '‐', '–', '—', '−'];
 
+/// Why a text is no window, day or moment.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadTime {
+    #[error("a window has at most {WINDOW_TEXT_MAX} bytes: write a list of windows")]
+    WindowTooLong,
+    #[error("{text:?} is no window: {why}")]
+    Window { text: String, why: BadWindow },
+    #[error("{0:?} has several ranges of hours: write one")]
+    SeveralRanges(String),
+    #[error("{0:?} ends before it begins: write the earlier day first")]
+    DaysReversed(String),
+    #[error(
+        "{0:?} is no day or range of days: write year, month and day, like \"2027-05-01\" or \"2027-12-20..2028-01-03\""
+    )]
+    Days(String),
+    #[error("{0:?} is no date and time: write it like \"2027-01-04 09:00 Europe/Paris\"")]
+    Moment(String),
+    #[error("the clocks of {0} skip that time: write a later one")]
+    Skipped(String),
+}
+
+/// Why the days and hours of a window cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadWindow {
+    #[error("its hours must be a range from 00:00 to 24:00, like 09:00-16:00")]
+    NoRange,
+    #[error("its hours can be read in two ways: write them from 00:00 to 24:00, like 09:00-17:00")]
+    AmbiguousHours,
+    #[error("it cannot begin at 24:00: write 00:00 of the next day")]
+    BeginsAtEndOfDay,
+    #[error("it ends when it begins, so it never opens: for whole days write 00:00-24:00")]
+    NeverOpens,
+    #[error("{0:?} is no day: write days like Mon-Fri, Sat,Sun or daily, and a time zone only at the end")]
+    UnknownDay(String),
+    #[error("{0:?} is neither days nor hours")]
+    Unreadable(String),
+    #[error("it has days, hours, and days again: write a list of windows")]
+    DaysTwice,
+    #[error("it has neither days nor hours")]
+    Empty,
+}
+
 /// Splits off the longest beginning whose letters all pass.
 fn split_while(text: &str, passes: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|letter| !passes(letter)).unwrap_or(text.len()))
@@ -74,42 +116,35 @@ fn split_clock(text: &str) -> Option<(Clock, &str)> {
 }
 
 /// Splits off `09:00-16:00`, as seconds after midnight.
-fn split_hours(text: &str) -> Result<((u32, u32), &str), String> {
-    let no_range = || "its hours must be a range from 00:00 to 24:00, like 09:00-16:00".to_owned();
-    let (from, rest) = split_clock(text).ok_or_else(no_range)?;
-    let (to, rest) = after_range_sign(rest).and_then(split_clock).ok_or_else(no_range)?;
+fn split_hours(text: &str) -> Result<((u32, u32), &str), BadWindow> {
+    let (from, rest) = split_clock(text).ok_or(BadWindow::NoRange)?;
+    let (to, rest) = after_range_sign(rest).and_then(split_clock).ok_or(BadWindow::NoRange)?;
     let may_end_in_afternoon =
         to.is_short && (3600..from.second).contains(&to.second) && from.second < 13 * 3600;
     if from.has_am_or_pm != to.has_am_or_pm || may_end_in_afternoon {
-        return Err(
-            "its hours can be read in two ways: write them from 00:00 to 24:00, like 09:00-17:00".to_owned()
-        );
+        return Err(BadWindow::AmbiguousHours);
     }
     if from.second == DAY {
-        return Err("it cannot begin at 24:00: write 00:00 of the next day".to_owned());
+        return Err(BadWindow::BeginsAtEndOfDay);
     }
     if from.second == to.second {
-        return Err("it ends when it begins, so it never opens: for whole days write 00:00-24:00".to_owned());
+        return Err(BadWindow::NeverOpens);
     }
     Ok(((from.second, to.second), rest))
 }
 
 /// From `Mo` to `Mondays`; Monday is 0.
-fn read_weekday(word: &str) -> Result<usize, String> {
+fn read_weekday(word: &str) -> Result<usize, BadWindow> {
     let lower = word.to_lowercase();
     let is_it = |day: &&str| lower.len() >= 2 && format!("{}s", day.to_lowercase()).starts_with(&lower);
-    WEEK.iter().position(is_it).ok_or_else(|| {
-        format!(
-            "{word:?} is no day: write days like Mon-Fri, Sat,Sun or daily, and a time zone only at the end"
-        )
-    })
+    WEEK.iter().position(is_it).ok_or_else(|| BadWindow::UnknownDay(word.to_owned()))
 }
 
 /// Splits off `Mon`, `Fri-Mon` or `daily`, as bits. Words that only fill a sentence stand for no day.
-fn split_weekdays(text: &str) -> Result<(u8, &str), String> {
+fn split_weekdays(text: &str) -> Result<(u8, &str), BadWindow> {
     let (word, rest) = split_while(text, char::is_alphabetic);
     let days = match word.to_lowercase().as_str() {
-        "" => return Err(format!("{text:?} is neither days nor hours")),
+        "" => return Err(BadWindow::Unreadable(text.to_owned())),
         "and" | "every" | "from" | "on" => 0,
         "daily" | "day" | "everyday" => Window::EVERY_DAY,
         "weekday" | "weekdays" => MONDAY_TO_FRIDAY,
@@ -125,7 +160,7 @@ fn split_weekdays(text: &str) -> Result<(u8, &str), String> {
     Ok((days, rest))
 }
 
-fn read_days_and_hours(mut text: &str) -> Result<Vec<Window>, String> {
+fn read_days_and_hours(mut text: &str) -> Result<Vec<Window>, BadWindow> {
     let mut days = 0;
     let mut hours = Vec::new();
     let mut has_days_first = false;
@@ -142,14 +177,14 @@ fn read_days_and_hours(mut text: &str) -> Result<Vec<Window>, String> {
         } else {
             let (more, rest) = split_weekdays(text)?;
             if has_days_first && more != 0 {
-                return Err("it has days, hours, and days again: write a list of windows".to_owned());
+                return Err(BadWindow::DaysTwice);
             }
             days |= more;
             text = rest;
         }
     }
     if days == 0 && hours.is_empty() {
-        return Err("it has neither days nor hours".to_owned());
+        return Err(BadWindow::Empty);
     }
     if hours.is_empty() {
         hours.push((0, DAY));
@@ -172,9 +207,9 @@ fn time_zone_name(text: &str) -> Option<&str> {
 
 /// Reads `Mon-Fri 09:00-12:00, 14:00-16:00 Europe/Paris`: a window for each range of hours. Days, hours and the time
 /// zone may each be left out. The time zone's name is not looked up.
-pub fn read_windows(text: &str) -> Result<Vec<Window>, String> {
+pub fn read_windows(text: &str) -> Result<Vec<Window>, BadTime> {
     if text.len() > WINDOW_TEXT_MAX {
-        return Err(format!("a window has at most {WINDOW_TEXT_MAX} bytes: write a list of windows"));
+        return Err(BadTime::WindowTooLong);
     }
     let with_time_zone = |(space, _): (usize, &str)| {
         let time_zone = Some(time_zone_name(&text[space..])?.to_owned());
@@ -183,17 +218,17 @@ pub fn read_windows(text: &str) -> Result<Vec<Window>, String> {
     };
     read_days_and_hours(text).or_else(|why| {
         let windows = text.rmatch_indices(char::is_whitespace).find_map(with_time_zone);
-        windows.ok_or_else(|| format!("{text:?} is no window: {why}"))
+        windows.ok_or_else(|| BadTime::Window { text: text.to_owned(), why })
     })
 }
 
 impl FromStr for Window {
-    type Err = String;
+    type Err = BadTime;
 
     /// Like [`read_windows`], for one range of hours.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, BadTime> {
         let one = <[Self; 1]>::try_from(read_windows(text.trim())?).map(|[window]| window);
-        one.map_err(|_| format!("{text:?} has several ranges of hours: write one"))
+        one.map_err(|_| BadTime::SeveralRanges(text.to_owned()))
     }
 }
 
@@ -244,18 +279,15 @@ fn split_date(text: &str) -> Option<(u32, &str)> {
 }
 
 /// Reads `2027-05-01`, or `2027-12-20..2028-01-03` with both ends included.
-pub fn read_days(text: &str) -> Result<Days, String> {
+pub fn read_days(text: &str) -> Result<Days, BadTime> {
     let range = split_date(text.trim()).and_then(|(first, rest)| match rest {
         "" => Some((first, (first, ""))),
         rest => Some((first, split_date(after_range_sign(rest).or_else(|| rest.strip_prefix('/'))?)?)),
     });
     match range {
         Some((first, (last, ""))) if first <= last => Ok(Days { first, last }),
-        Some((_, (_, ""))) => Err(format!("{text:?} ends before it begins: write the earlier day first")),
-        _ => Err(format!(
-            "{text:?} is no day or range of days: write year, month and day, like \"2027-05-01\" or \
-             \"2027-12-20..2028-01-03\""
-        )),
+        Some((_, (_, ""))) => Err(BadTime::DaysReversed(text.to_owned())),
+        _ => Err(BadTime::Days(text.to_owned())),
     }
 }
 
@@ -270,13 +302,11 @@ pub struct Start {
 
 impl Start {
     /// Reads `2027-01-04`, `2027-01-04 09:00 Europe/Paris`, `2027-01-04T09:00:00Z`, or seconds since 1970.
-    pub fn read(text: &str) -> Result<Self, String> {
+    pub fn read(text: &str) -> Result<Self, BadTime> {
         if let Ok(local @ UNIX_SECONDS_MIN..=0xffff_ffff) = text.parse() {
             return Ok(Self { local, time_zone: Some("UTC".to_owned()) });
         }
-        Self::read_date_and_time(text).ok_or_else(|| {
-            format!("{text:?} is no date and time: write it like \"2027-01-04 09:00 Europe/Paris\"")
-        })
+        Self::read_date_and_time(text).ok_or_else(|| BadTime::Moment(text.to_owned()))
     }
 
     fn read_date_and_time(text: &str) -> Option<Self> {
@@ -290,11 +320,11 @@ impl Start {
     }
 
     /// The first moment at which the clocks of `zone` show it.
-    pub fn in_zone(&self, zone: &TimeZone) -> Result<UnixSeconds, String> {
+    pub fn in_zone(&self, zone: &TimeZone) -> Result<UnixSeconds, BadTime> {
         let moments = zone.offsets.iter().filter_map(|(_, offset)| {
             self.local.checked_add_signed(-i64::from(*offset)).filter(|at| zone.offset_at(*at) == *offset)
         });
-        moments.min().ok_or_else(|| format!("the clocks of {} skip that time: write a later one", zone.name))
+        moments.min().ok_or_else(|| BadTime::Skipped(zone.name.clone()))
     }
 }
 
@@ -381,7 +411,7 @@ mod tests {
             ("Mon 09:00-12:00 Sat", "a list of windows"),
             ("every", "neither"),
         ] {
-            let why = read_windows(text).expect_err(text);
+            let why = read_windows(text).expect_err(text).to_string();
             assert!(why.contains(expected), "{text:?} gave {why:?}");
         }
     }
@@ -417,7 +447,7 @@ mod tests {
         assert_eq!(utc("2027-01-04").as_deref(), Ok("2027-01-03 23:00 UTC"));
         assert_eq!(utc("2027-07-01T09:00:05.25").as_deref(), Ok("2027-07-01 07:00:05 UTC"));
         assert_eq!(utc("2027-10-31 02:30").as_deref(), Ok("2027-10-31 00:30 UTC"), "the first of two");
-        assert!(utc("2027-03-28 02:30").unwrap_err().contains("skip"));
+        assert_eq!(utc("2027-03-28 02:30"), Err(BadTime::Skipped(paris.name.clone())));
         assert!(utc("20270104").is_err() && utc("2027-01-04 25:00").is_err());
     }
 

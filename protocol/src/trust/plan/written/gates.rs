@@ -1,15 +1,17 @@
 //! The written fields that say when, where first and how many at a time: schedule, rings and budgets.
 
-use super::{FindTimeZone, Item, Mistake, Rings, WrittenPlan, at, each, read_size, read_time, written_twice};
+use super::mistake::ZONE_EXAMPLE;
+use super::{
+    BadField, FindTimeZone, Item, Mistake, Rings, WrittenPlan, at, each, read_size, read_time, written_twice,
+};
 use crate::bounds::{BLACKOUTS_MAX, CHECK_BYTES_MAX, RINGS_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX};
 use crate::trust::names::is_label;
 use crate::trust::rings::{Check, Ring};
 use crate::trust::schedule::written::{Start, read_days, read_fixed_zone, read_windows};
-use crate::trust::schedule::{Days, Schedule, TimeZone};
+use crate::trust::schedule::{BadTimeZone, Days, Schedule, TimeZone};
 use crate::trust::unavailable::Unavailable;
 
 const CHECK_TIMEOUT_S: u32 = 600;
-const ZONE_EXAMPLE: &str = "\"Europe/Paris\" or \"UTC\"";
 
 /// The tables of the time zones that were named so far.
 struct Tables<'a> {
@@ -18,26 +20,22 @@ struct Tables<'a> {
 }
 
 impl Tables<'_> {
-    fn look_up(&self, written: &str) -> Result<TimeZone, String> {
+    fn look_up(&self, written: &str) -> Result<TimeZone, BadTimeZone> {
         read_fixed_zone(written).map_or_else(|| (self.find)(written), Ok)
     }
 
     /// Returns the name as the database spells it.
-    fn add(&mut self, written: &str) -> Result<String, String> {
+    fn add(&mut self, written: &str) -> Result<String, BadField> {
         let zone = self.look_up(written)?;
         let name = zone.name.clone();
         if !self.known.contains(&zone) {
             self.known.push(zone);
         }
         if self.known.len() > TIME_ZONES_MAX {
-            return Err(format!("a plan may name {TIME_ZONES_MAX} time zones, and {name} is one more"));
+            return Err(BadField::TooManyTimeZones(name));
         }
         Ok(name)
     }
-}
-
-fn no_time_zone(what: &str, other_way: &str) -> String {
-    format!("{what} has no time zone: {other_way}write time_zone = {ZONE_EXAMPLE} at the top of the plan")
 }
 
 fn entries(field: Option<&Item>, separators: &[char]) -> Vec<Item> {
@@ -47,9 +45,7 @@ fn entries(field: Option<&Item>, separators: &[char]) -> Vec<Item> {
 /// An unset variable in a script must not remove a safeguard.
 fn refuse_blank(field: &str, item: Option<&Item>) -> Result<(), Mistake> {
     match item {
-        Some(Item::Text(text)) if text.trim().is_empty() => {
-            Err(at(&[field])("it is empty: for none, take the line out or write []".to_owned()))
-        }
+        Some(Item::Text(text)) if text.trim().is_empty() => Err(at(&[field])(BadField::Blank)),
         _ => Ok(()),
     }
 }
@@ -85,14 +81,14 @@ impl WrittenPlan {
             for window in &mut windows {
                 window.time_zone = window.time_zone.as_deref().map(|name| tables.add(name)).transpose()?;
                 if window.time_zone.is_none() && !has_local_time {
-                    return Err(no_time_zone(&format!("{text:?}"), "add one after its hours, or "));
+                    return Err(BadField::WindowWithoutZone(text.to_owned()));
                 }
             }
             Ok(windows)
         })?;
         schedule.windows = windows.concat();
         if schedule.windows.len() > WINDOWS_MAX {
-            return Err(at(&["window"])(format!("it has more than {WINDOWS_MAX} ranges of hours")));
+            return Err(at(&["window"])(BadField::TooManyWindows));
         }
         // Dates are in the plan's time zone, or else in the one that all windows name.
         let of_windows = schedule
@@ -104,7 +100,7 @@ impl WrittenPlan {
         let blackout = entries(self.blackout.as_ref(), &[',', ';', '\n']);
         schedule.blackout = each("blackout", &blackout, BLACKOUTS_MAX, read_blackout)?;
         if !schedule.blackout.is_empty() && !has_local_time {
-            let name = usual.clone().ok_or_else(|| at(&["blackout"])(no_time_zone("it", "")))?;
+            let name = usual.clone().ok_or_else(|| at(&["blackout"])(BadField::DaysWithoutZone))?;
             schedule.time_zone = Some(name);
         }
         let start = self.start.as_ref().map(|start| read_start(start, usual.as_deref(), &tables));
@@ -138,9 +134,7 @@ impl WrittenPlan {
         if let Some(soak) = &self.soak {
             let soak_s = read_time(soak, 0).map_err(at(&["soak"]))?;
             if rings.len() < 2 && soak_s > 0 {
-                let why =
-                    "it is the time between two rings: list at least two in `rings`, or write `bake` instead";
-                return Err(at(&["soak"])(why.to_owned()));
+                return Err(at(&["soak"])(BadField::SoakWithoutRings));
             }
             rings.iter_mut().rev().skip(1).for_each(|ring| ring.soak_s = soak_s);
         }
@@ -157,7 +151,7 @@ impl WrittenPlan {
 fn read_zone_times(item: &Item, tables: &mut Tables<'_>) -> Result<Vec<(String, String)>, Mistake> {
     let fields = item.fields("{ tokyo = \"Asia/Tokyo\" }").map_err(at(&["zone_times"]))?;
     if fields.len() > ZONE_TIMES_MAX {
-        let why = format!("it has {} zones, and {ZONE_TIMES_MAX} is the maximum", fields.len());
+        let why = BadField::TooManyZones(fields.len());
         return Err(at(&["zone_times"])(why));
     }
     let read = |(zone, name): &(String, Item)| {
@@ -167,30 +161,30 @@ fn read_zone_times(item: &Item, tables: &mut Tables<'_>) -> Result<Vec<(String, 
     fields.iter().map(read).collect()
 }
 
-fn read_blackout(entry: &Item) -> Result<Days, String> {
+fn read_blackout(entry: &Item) -> Result<Days, BadField> {
     if let Item::Table(fields) = entry
         && let [(from, Item::Text(first)), (to, Item::Text(last))] = fields.as_slice()
     {
         match (from.as_str(), to.as_str()) {
-            ("from", "to") => return read_days(&format!("{first}..{last}")),
-            ("to", "from") => return read_days(&format!("{last}..{first}")),
+            ("from", "to") => return Ok(read_days(&format!("{first}..{last}"))?),
+            ("to", "from") => return Ok(read_days(&format!("{last}..{first}"))?),
             _ => {}
         }
     }
-    read_days(entry.text("\"2027-05-01\" or \"2027-12-20..2028-01-03\"")?)
+    Ok(read_days(entry.text("\"2027-05-01\" or \"2027-12-20..2028-01-03\"")?)?)
 }
 
-fn read_start(item: &Item, usual: Option<&str>, tables: &Tables<'_>) -> Result<(u64, TimeZone), String> {
+fn read_start(item: &Item, usual: Option<&str>, tables: &Tables<'_>) -> Result<(u64, TimeZone), BadField> {
     let text = item.text("\"2027-01-04 09:00 Europe/Paris\"")?;
     let start = Start::read(text)?;
     let zone = start.time_zone.as_deref().or(usual);
-    let zone = zone.ok_or_else(|| no_time_zone(&format!("{text:?}"), "add one at its end, or "))?;
+    let zone = zone.ok_or_else(|| BadField::StartWithoutZone(text.to_owned()))?;
     let zone = tables.look_up(zone)?;
     Ok((start.in_zone(&zone)?, zone))
 }
 
-fn label(name: &str) -> Result<&str, String> {
-    let why = || format!("{name:?} is no name of a ring or zone: those are 1 to 64 bytes without spaces");
+fn label(name: &str) -> Result<&str, BadField> {
+    let why = || BadField::Label(name.to_owned());
     is_label(name).then_some(name).ok_or_else(why)
 }
 
@@ -198,26 +192,23 @@ fn read_ring_names(names: &Item) -> Result<Vec<Ring>, Mistake> {
     let mut seen = Vec::new();
     each("rings", &names.entries(&[',', ' ']), RINGS_MAX, |entry| {
         let Item::Text(name) = entry else {
-            let why =
-                "write names, like [\"staging\", \"production\"], and a ring's settings under [ring.staging]";
-            return Err(why.to_owned());
+            return Err(BadField::RingNames);
         };
         let name = label(name.trim())?.to_owned();
         if seen.contains(&name) {
-            return Err(format!("it lists {name:?} twice: a release passes each ring once"));
+            return Err(BadField::RingTwice(name));
         }
         seen.push(name.clone());
         Ok(Ring { name, ..Ring::default() })
     })
 }
 
-fn position(rings: &[Ring], name: &str) -> Result<usize, String> {
+fn position(rings: &[Ring], name: &str) -> Result<usize, BadField> {
     rings.iter().position(|ring| ring.name == name).ok_or_else(|| {
-        let names: Vec<&str> = rings.iter().map(|ring| ring.name.as_str()).collect();
-        match names.as_slice() {
-            [] => "the plan has no rings: list them in order, like rings = [\"staging\", \"production\"]"
-                .to_owned(),
-            _ => format!("{name:?} is not in `rings`: add it there, or write one of {}", names.join(", ")),
+        let names = rings.iter().map(|ring| ring.name.clone()).collect();
+        match rings {
+            [] => BadField::NoRings,
+            _ => BadField::UnknownRing { name: name.to_owned(), names },
         }
     })
 }
@@ -232,59 +223,50 @@ fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake
             "soak" => read_time(value, 0).map(|soak_s| ring.soak_s = soak_s),
             "check" => read_check(value).map(|check| ring.check = Some(check)),
             "check_timeout" => read_time(value, 1).map(|seconds| timeout_s = Some(seconds)),
-            _ => Err("a ring has only `soak`, `check`, `check_timeout`, `approve` and `window`".to_owned()),
+            _ => Err(BadField::RingKey),
         };
         read.map_err(at(&["ring", &name, key]))?;
         if is_last && (ring.soak_s > 0 || ring.check.is_some()) {
-            let why = format!(
-                "a {key} decides when the next ring opens, and {name} is the last: move it to the ring before, or take \
-                 it out"
-            );
+            let why = BadField::GateOfLastRing { key: key.clone(), name: name.clone() };
             return Err(at(&["ring", &name, key])(why));
         }
     }
     match (&mut ring.check, timeout_s) {
         (Some(check), Some(seconds)) => check.timeout_s = seconds,
         (None, Some(_)) => {
-            let why = "the ring has no check: add one, like check = [\"./bin/smoke\"]";
-            return Err(at(&["ring", &name, "check_timeout"])(why.to_owned()));
+            return Err(at(&["ring", &name, "check_timeout"])(BadField::TimeoutWithoutCheck));
         }
         (_, None) => {}
     }
     Ok(())
 }
 
-fn read_always(item: &Item) -> Result<(), String> {
+fn read_always(item: &Item) -> Result<(), BadField> {
     let is_always = item.text("").is_ok_and(|text| text.eq_ignore_ascii_case("always"));
-    is_always.then_some(()).ok_or_else(|| {
-        "a ring's window can only be \"always\": days and hours stand above the first heading in brackets"
-            .to_owned()
-    })
+    is_always.then_some(()).ok_or(BadField::RingWindow)
 }
 
-fn read_flag(item: &Item) -> Result<bool, String> {
+fn read_flag(item: &Item) -> Result<bool, BadField> {
     let flag = item.text("true").ok().and_then(|text| text.to_lowercase().parse().ok());
-    flag.ok_or_else(|| {
-        "write true or false; a list of rings stands above the first heading in brackets".to_owned()
-    })
+    flag.ok_or(BadField::Flag)
 }
 
-fn read_check(item: &Item) -> Result<Check, String> {
-    let usage = || "write a program and its arguments, like [\"./bin/smoke\", \"--quick\"]".to_owned();
-    let word = |word: &Item| if let Item::Text(word) = word { Ok(word.clone()) } else { Err(usage()) };
+fn read_check(item: &Item) -> Result<Check, BadField> {
+    let word =
+        |word: &Item| if let Item::Text(word) = word { Ok(word.clone()) } else { Err(BadField::Check) };
     let command: Vec<String> = match item {
         Item::List(words) => words.iter().map(word).collect::<Result<_, _>>()?,
         Item::Text(line) if line.trim().contains(char::is_whitespace) => {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            return Err(format!("no shell runs it, so write its words as a list: {words:?}"));
+            let words = line.split_whitespace().map(str::to_owned).collect();
+            return Err(BadField::CheckAsLine(words));
         }
         other => vec![word(other)?.trim().to_owned()],
     };
     if command.iter().map(|word| word.len() + 1).sum::<usize>() > CHECK_BYTES_MAX {
-        return Err(format!("it is longer than {CHECK_BYTES_MAX} bytes: put it in a script of the release"));
+        return Err(BadField::CheckTooLong);
     }
     if command.first().is_none_or(String::is_empty) {
-        return Err(usage());
+        return Err(BadField::Check);
     }
     Ok(Check { command, timeout_s: CHECK_TIMEOUT_S })
 }
@@ -296,7 +278,7 @@ pub(super) fn read_unavailable(item: &Item) -> Result<Unavailable, Mistake> {
         let budget = match key.as_str() {
             "zone" => &mut budgets.zone,
             "fleet" => &mut budgets.fleet,
-            _ => return Err(at(&path)("the budgets are `zone` (for each zone) and `fleet`".to_owned())),
+            _ => return Err(at(&path)(BadField::BudgetKey)),
         };
         if !matches!(size, Item::Nothing) {
             *budget = Some(read_size(size).map_err(at(&path))?);

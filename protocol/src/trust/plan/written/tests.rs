@@ -5,7 +5,7 @@ use crate::trust::schedule::written::format_time;
 fn read(text: &str) -> Result<Plan, Mistake> {
     let find = |name: &str| match name {
         "Europe/Paris" => Ok(TimeZone { name: name.to_owned(), offsets: vec![(0, 3600)] }),
-        _ => Err("unknown".to_owned()),
+        _ => Err(BadTimeZone::Unknown(name.to_owned())),
     };
     toml::from_str::<WrittenPlan>(text).expect(text).into_plan(&find)
 }
@@ -118,7 +118,7 @@ fn mistakes_name_their_field_and_the_way_out() {
         ("waves = ['0.05%']", "steps of 0.1%"),
         ("waves = []", "empty"),
         ("window = 'Mon 09:00-16:00'", "has no time zone: add one"),
-        ("window = 'Mon Mars/Olympus'", "`window`: unknown"),
+        ("window = 'Mon Mars/Olympus'", "`window`: \"Mars/Olympus\" is no time zone"),
         ("blackout = 2027-01-01", "no time zone"),
         ("window = ['Mon UTC', 'Tue Europe/Paris']\nblackout = 2027-01-01", "no time zone"),
         ("start = '2027-01-01 09:00'", "no time zone"),
