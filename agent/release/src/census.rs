@@ -3,7 +3,7 @@
 //! The census lists the fleet's members with their zones, rings and classes. The inventory adds their names and own
 //! labels.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use groundswell_protocol::bounds::{CENSUS_MAX, LABELS_MAX, MEMBERS_MAX};
@@ -69,17 +69,32 @@ enum BundleSource {
     Backup,
 }
 
-/// Enrols `nodes`, updating the labels of those already enrolled. `needs` is the new census's minimum agent version.
-/// Signs nothing if nothing changes.
-///
-/// Fails, leaving the bundle unchanged, if a label is invalid or `signers` has too few enrol keys.
+/// Adds `nodes` to the present members, as [`set_members`] does. Those that are enrolled already get the new labels.
 pub fn enrol<S: Signer>(
     bundle: &mut FleetBundle,
     nodes: &[Enrolment],
     needs: AgentVersion,
     signers: &[S],
 ) -> Result<CensusChange, Problem> {
-    for label in nodes.iter().flat_map(|node| [&node.zone, &node.ring, &node.class]) {
+    let mut members = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+    members.extend_from_slice(nodes);
+    set_members(bundle, &members, needs, false, signers)
+}
+
+/// Makes `members` the whole fleet, after which links to others are refused. Signs nothing if nothing changes.
+///
+/// `needs` is the new census's minimum agent version. `may_be_behind` says that the bundle comes from a backup, and no
+/// member is left to ask for a newer one.
+///
+/// Fails, leaving the bundle unchanged, if a label is invalid or `signers` has too few enrol keys.
+pub fn set_members<S: Signer>(
+    bundle: &mut FleetBundle,
+    members: &[Enrolment],
+    needs: AgentVersion,
+    may_be_behind: bool,
+    signers: &[S],
+) -> Result<CensusChange, Problem> {
+    for label in members.iter().flat_map(|node| [&node.zone, &node.ring, &node.class]) {
         if !is_label(label) {
             return Err(Problem::usage(
                 format!("cannot use the label {label:?}"),
@@ -88,65 +103,13 @@ pub fn enrol<S: Signer>(
             ));
         }
     }
-    let mut enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
-    enrolments.extend_from_slice(nodes);
-    replace_members(bundle, &enrolments, needs, BundleSource::Current, signers)
-}
-
-/// Removes `nodes` from the census, after which links to them are refused.
-///
-/// Fails, leaving the bundle unchanged, if a node is not enrolled, the fleet would be empty, or `signers` has too few
-/// enrol keys.
-pub fn retire<S: Signer>(
-    bundle: &mut FleetBundle,
-    nodes: &[NodeId],
-    needs: AgentVersion,
-    signers: &[S],
-) -> Result<CensusChange, Problem> {
-    let what = "cannot retire";
-    let Some(census) = bundle.census() else {
-        return Err(Problem::not_found(
-            what,
-            "no node is enrolled yet",
-            "enrol nodes with `swell fleet enrol`",
-        ));
-    };
-    let leaving: BTreeSet<NodeId> = nodes.iter().copied().collect();
-    if let Some(unknown) = leaving.iter().find(|node| census.member(node).is_none()) {
-        return Err(Problem::not_found(
-            format!("{what} {}", unknown.short()),
-            format!("it is not among the {} nodes of member list {}", census.members.len(), census.version),
-            "see who is enrolled with `swell fleet show`",
-        ));
-    }
-    let staying: Vec<Enrolment> =
-        census.enrolments().into_iter().filter(|node| !leaving.contains(&node.node)).collect();
-    if staying.is_empty() {
-        return Err(Problem::refused(what, "nobody would be left in the fleet", "enrol another node first"));
-    }
-    replace_members(bundle, &staying, needs, BundleSource::Current, signers)
+    let source = if may_be_behind { BundleSource::Backup } else { BundleSource::Current };
+    replace_members(bundle, members, needs, source, signers)
 }
 
 /// Returns the minimum agent version that the next census keeps. A new fleet's environments have their own voters.
 pub fn present_min_agent(bundle: &FleetBundle) -> AgentVersion {
     bundle.census().map_or(OWN_VOTERS_SINCE, |census| census.needs_agent)
-}
-
-/// Enrols and retires in one census, for the same minimum agent version. `may_be_behind` says that the bundle comes from
-/// a backup, and no member is left to ask for a newer one.
-pub fn exchange<S: Signer>(
-    bundle: &mut FleetBundle,
-    coming: &[Enrolment],
-    leaving: &BTreeSet<NodeId>,
-    may_be_behind: bool,
-    signers: &[S],
-) -> Result<CensusChange, Problem> {
-    let mut nodes = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
-    let needs = present_min_agent(bundle);
-    nodes.retain(|node| !leaving.contains(&node.node));
-    nodes.extend_from_slice(coming);
-    let source = if may_be_behind { BundleSource::Backup } else { BundleSource::Current };
-    replace_members(bundle, &nodes, needs, source, signers)
 }
 
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
@@ -302,20 +265,16 @@ mod tests {
     }
 
     #[test]
-    fn retiring_rejects_unknown_nodes_and_emptying_the_fleet() {
+    fn members_that_are_left_out_are_retired_but_never_all() {
         let (keys, mut bundle) = small_fleet();
         let signers = [keys.enrol];
-        let stranger = retire(&mut bundle, &[enrolment(9).node], AgentVersion::FIRST, &signers)
-            .expect_err("not enrolled");
-        assert_eq!(stranger.kind, ProblemKind::NotFound);
-        let all: Vec<_> = (1..=3).map(|number| enrolment(number).node).collect();
-        assert_eq!(
-            retire(&mut bundle, &all, AgentVersion::FIRST, &signers).expect_err("all").kind,
-            ProblemKind::Refused
-        );
-        let change = retire(&mut bundle, &all[..1], AgentVersion::FIRST, &signers).expect("retired");
+        let nobody = set_members(&mut bundle, &[], AgentVersion::FIRST, false, &signers).expect_err("all");
+        assert_eq!(nobody.kind, ProblemKind::Refused);
+        let staying = [enrolment(2), enrolment(3)];
+        let change =
+            set_members(&mut bundle, &staying, AgentVersion::FIRST, false, &signers).expect("retired");
         assert_eq!(change, CensusChange { removed: 1, ..CensusChange::default() });
-        assert!(bundle.census().expect("census").member(&all[0]).is_none());
+        assert!(bundle.census().expect("census").member(&enrolment(1).node).is_none());
     }
 
     #[test]
@@ -344,7 +303,7 @@ mod tests {
         let new = Keys { enrol: KeyPair::from_seed(&[78; 32]), ..keys.clone() };
         bundle.add(next_policy(&bundle, &new, &[&keys.root])).expect("policy 2");
         enrol(&mut bundle, &nodes, AgentVersion::FIRST, std::slice::from_ref(&new.enrol)).expect("enrolled");
-        retire(&mut bundle, &[thief], AgentVersion::FIRST, &[new.enrol]).expect("retired");
+        set_members(&mut bundle, &nodes, AgentVersion::FIRST, false, &[new.enrol]).expect("retired");
         let census = bundle.census().expect("census");
         assert_eq!((census.policy, census.version, census.members.len()), (2, 2, 3));
         // It outranks any that the thief signs.
