@@ -34,18 +34,67 @@ pub const BUNDLE_MAGIC: &[u8] = b"GSWBUNDLE1\n";
 pub const BUNDLE_MAX: usize = 12 << 20;
 const MODE: u32 = 0o644;
 
+/// Why documents make no bundle, or do not fit into one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadBundle {
+    #[error("it is larger than {BUNDLE_MAX} bytes")]
+    TooLarge,
+    #[error("it does not begin like a fleet bundle")]
+    NoBundle,
+    #[error("it is truncated or damaged")]
+    Damaged,
+    #[error("it is empty")]
+    Empty,
+    #[error(transparent)]
+    Fact(#[from] BadFact),
+    #[error("it does not begin with a policy")]
+    FirstIsNoPolicy,
+    #[error("its first document is not the fleet's first policy")]
+    WrongFirstPolicy,
+    #[error("it has no policy")]
+    NoPolicy,
+    #[error("it holds a document that is neither a policy nor a member list")]
+    ForeignDocument,
+    #[error("inventory {version} is not signed by the enrol keys of policy {policy}")]
+    InventoryUnsigned { version: u32, policy: u32 },
+    #[error("too few of its own root keys have signed policy {0}")]
+    TooFewOwnRoots(u32),
+    #[error("there are {POLICIES_MAX} policies already: create a new fleet")]
+    TooManyPolicies,
+    #[error("policy {version} does not follow policy {before}")]
+    PolicyGap { version: u32, before: u32 },
+    #[error("policy {0} lowers the epoch")]
+    EpochLowered(u32),
+    #[error("too few root keys of policy {before} have signed policy {version}")]
+    TooFewEarlierRoots { version: u32, before: u32 },
+    #[error("there are two policies of version {0}")]
+    PolicyFork(u32),
+    #[error("there are two member lists of version {0}")]
+    CensusFork(u32),
+    #[error("member list {version} is older than member list {before}")]
+    CensusOlder { version: u32, before: u32 },
+    #[error("member list {version} does not follow member list {before}")]
+    CensusGap { version: u32, before: u32 },
+    #[error("member list {version} names policy {policy}, which is not here")]
+    CensusPolicyUnknown { version: u32, policy: u32 },
+    #[error("too few enrol keys of policy {policy} have signed member list {version}")]
+    CensusUnsigned { version: u32, policy: u32 },
+    #[error("one belongs to fleet {one:?}, the other to fleet {other:?}")]
+    TwoFleets { one: FleetId, other: FleetId },
+}
+
 /// Encodes facts as a bundle without verifying them.
 pub fn encode_facts(facts: &[SignedFact]) -> Vec<u8> {
     [BUNDLE_MAGIC, &codec::encode(&facts.to_vec())].concat()
 }
 
 /// Decodes a bundle's facts. Checks size limits but not signatures.
-pub fn decode_facts(bytes: &[u8]) -> Result<Vec<SignedFact>, String> {
+pub fn decode_facts(bytes: &[u8]) -> Result<Vec<SignedFact>, BadBundle> {
     if bytes.len() > BUNDLE_MAX {
-        return Err(format!("it is larger than {BUNDLE_MAX} bytes"));
+        return Err(BadBundle::TooLarge);
     }
-    let facts = bytes.strip_prefix(BUNDLE_MAGIC).ok_or("it does not begin like a fleet bundle")?;
-    codec::decode(facts).map_err(|_| "it is truncated or damaged".to_owned())
+    let facts = bytes.strip_prefix(BUNDLE_MAGIC).ok_or(BadBundle::NoBundle)?;
+    codec::decode(facts).map_err(|_| BadBundle::Damaged)
 }
 
 /// The fleet's verified documents.
@@ -60,37 +109,37 @@ pub struct FleetBundle {
 
 impl FleetBundle {
     /// Creates a bundle from a fleet's first policy.
-    pub fn from_first_policy(first: Fact) -> Result<Self, String> {
+    pub fn from_first_policy(first: Fact) -> Result<Self, BadBundle> {
         let Statement::Policy(policy) = &first.statement else {
-            return Err("it does not begin with a policy".to_owned());
+            return Err(BadBundle::FirstIsNoPolicy);
         };
         let fleet = policy.founds();
         Self::verify(vec![first.signed], fleet)
     }
 
     /// Verifies untrusted documents: policies in order from version 1, then at most one census, and an inventory.
-    pub fn from_facts(facts: Vec<SignedFact>) -> Result<Self, String> {
-        let first = facts.first().ok_or("it is empty")?;
-        let (named, statement) = Fact::read_body(&first.body, None).map_err(|why| why.to_string())?;
+    pub fn from_facts(facts: Vec<SignedFact>) -> Result<Self, BadBundle> {
+        let first = facts.first().ok_or(BadBundle::Empty)?;
+        let (named, statement) = Fact::read_body(&first.body, None)?;
         match statement {
             Statement::Policy(policy) if policy.version == 1 && policy.founds() == named => {
                 Self::verify(facts, named)
             }
-            _ => Err("its first document is not the fleet's first policy".to_owned()),
+            _ => Err(BadBundle::WrongFirstPolicy),
         }
     }
 
-    fn verify(facts: Vec<SignedFact>, fleet: FleetId) -> Result<Self, String> {
+    fn verify(facts: Vec<SignedFact>, fleet: FleetId) -> Result<Self, BadBundle> {
         let mut bundle = Self { fleet, policies: Vec::new(), census: None, inventory: None };
         for signed in facts {
-            let fact = Fact::read(fleet, signed).map_err(|why| why.to_string())?;
+            let fact = Fact::read(fleet, signed)?;
             bundle.add(fact)?;
         }
-        if bundle.policies.is_empty() { Err("it has no policy".to_owned()) } else { Ok(bundle) }
+        if bundle.policies.is_empty() { Err(BadBundle::NoPolicy) } else { Ok(bundle) }
     }
 
     /// Adds the next policy, a newer census, or an inventory, which counts if it is newer. On error the bundle is unchanged.
-    pub fn add(&mut self, fact: Fact) -> Result<(), String> {
+    pub fn add(&mut self, fact: Fact) -> Result<(), BadBundle> {
         match &fact.statement {
             Statement::Policy(policy) => {
                 let policy = policy.clone();
@@ -106,15 +155,15 @@ impl FleetBundle {
                 let inventory = Arc::clone(inventory);
                 self.add_inventory(inventory, fact)?;
             }
-            _ => return Err("it holds a document that is neither a policy nor a member list".to_owned()),
+            _ => return Err(BadBundle::ForeignDocument),
         }
         Ok(())
     }
 
-    fn add_inventory(&mut self, inventory: Arc<Inventory>, fact: Fact) -> Result<(), String> {
+    fn add_inventory(&mut self, inventory: Arc<Inventory>, fact: Fact) -> Result<(), BadBundle> {
         let Inventory { policy, version, .. } = *inventory;
         if !self.policy(policy).is_some_and(|named| fact.role_signed(named.role(RoleName::Enrol))) {
-            return Err(format!("inventory {version} is not signed by the enrol keys of policy {policy}"));
+            return Err(BadBundle::InventoryUnsigned { version, policy });
         }
 
         // Agents choose between two inventories by the same order.
@@ -139,77 +188,70 @@ impl FleetBundle {
     }
 
     /// Verifies untrusted bytes from [`Self::encode_inventory`], and adds their inventory.
-    pub fn with_inventory(mut self, bytes: &[u8]) -> Result<Self, String> {
+    pub fn with_inventory(mut self, bytes: &[u8]) -> Result<Self, BadBundle> {
         for signed in decode_facts(bytes)? {
-            self.add(Fact::read(self.fleet, signed).map_err(|why| why.to_string())?)?;
+            self.add(Fact::read(self.fleet, signed)?)?;
         }
         Ok(self)
     }
 
     /// Checks that `policy` is the next link of the chain, and that the root keys have signed it.
-    fn check_policy(&self, policy: &Policy, fact: &Fact) -> Result<(), String> {
+    fn check_policy(&self, policy: &Policy, fact: &Fact) -> Result<(), BadBundle> {
         let version = policy.version;
         let Some((before, before_fact)) = self.policies.last() else {
             return if version != 1 || policy.founds() != self.fleet {
-                Err("its first document is not the fleet's first policy".to_owned())
+                Err(BadBundle::WrongFirstPolicy)
             } else if fact.role_signed(policy.role(RoleName::Root)) {
                 Ok(())
             } else {
-                Err("too few of its own root keys have signed policy 1".to_owned())
+                Err(BadBundle::TooFewOwnRoots(1))
             };
         };
         if self.policies.len() >= POLICIES_MAX {
-            return Err(format!("there are {POLICIES_MAX} policies already: create a new fleet"));
+            return Err(BadBundle::TooManyPolicies);
         }
         if before.version.checked_add(1) != Some(version) || policy.previous != before_fact.id {
-            return Err(format!("policy {version} does not follow policy {}", before.version));
+            return Err(BadBundle::PolicyGap { version, before: before.version });
         }
         if policy.epoch < before.epoch {
-            return Err(format!("policy {version} lowers the epoch"));
+            return Err(BadBundle::EpochLowered(version));
         }
         if !fact.role_signed(before.role(RoleName::Root)) {
-            return Err(format!(
-                "too few root keys of policy {} have signed policy {version}",
-                before.version
-            ));
+            return Err(BadBundle::TooFewEarlierRoots { version, before: before.version });
         }
         if !fact.role_signed(policy.role(RoleName::Root)) {
-            return Err(format!("too few of its own root keys have signed policy {version}"));
+            return Err(BadBundle::TooFewOwnRoots(version));
         }
         Ok(())
     }
 
     /// Checks that `census` is signed, and may replace the bundle's.
-    fn check_census(&self, census: &Census, fact: &Fact) -> Result<(), String> {
+    fn check_census(&self, census: &Census, fact: &Fact) -> Result<(), BadBundle> {
         self.check_signed_census(census, fact)?;
         let Some((before, before_fact)) = &self.census else { return Ok(()) };
         match census_order(census).cmp(&census_order(before)) {
-            Ordering::Equal if fact.id != before_fact.id => {
-                Err(format!("there are two member lists of version {}", census.version))
-            }
-            Ordering::Less => {
-                Err(format!("member list {} is older than member list {}", census.version, before.version))
-            }
+            Ordering::Equal if fact.id != before_fact.id => Err(BadBundle::CensusFork(census.version)),
+            Ordering::Less => Err(BadBundle::CensusOlder { version: census.version, before: before.version }),
             Ordering::Greater
                 if before.version.checked_add(1) == Some(census.version)
                     && census.previous != before_fact.id =>
             {
-                Err(format!("member list {} does not follow member list {}", census.version, before.version))
+                Err(BadBundle::CensusGap { version: census.version, before: before.version })
             }
             _ => Ok(()),
         }
     }
 
     /// Checks that `census` is signed by the enrol role of the policy that it names. It need not be the newest.
-    pub fn check_signed_census(&self, census: &Census, fact: &Fact) -> Result<(), String> {
+    pub fn check_signed_census(&self, census: &Census, fact: &Fact) -> Result<(), BadBundle> {
         let version = census.version;
-        let policy = self.policy(census.policy).ok_or_else(|| {
-            format!("member list {version} names policy {}, which is not here", census.policy)
-        })?;
+        let policy = self
+            .policy(census.policy)
+            .ok_or(BadBundle::CensusPolicyUnknown { version, policy: census.policy })?;
         if fact.role_signed(policy.role(RoleName::Enrol)) {
             Ok(())
         } else {
-            Err(format!("too few enrol keys of policy {} have signed member list {version}", census.policy))
+            Err(BadBundle::CensusUnsigned { version, policy: census.policy })
         }
     }
 
@@ -265,7 +307,7 @@ impl FleetBundle {
     }
 
     /// Decodes and verifies untrusted bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, BadBundle> {
         Self::from_facts(decode_facts(bytes)?)
     }
 
@@ -328,18 +370,15 @@ impl FleetBundle {
     }
 
     /// Merges two bundles of one fleet. Fails if they have different documents for the same version.
-    pub fn newer_of(self, other: &Self) -> Result<Self, String> {
+    pub fn newer_of(self, other: &Self) -> Result<Self, BadBundle> {
         if self.fleet != other.fleet {
-            return Err(format!(
-                "one belongs to fleet {:?}, the other to fleet {:?}",
-                self.fleet, other.fleet
-            ));
+            return Err(BadBundle::TwoFleets { one: self.fleet, other: other.fleet });
         }
         let mut newer = self;
         for (index, (policy, fact)) in other.policies.iter().enumerate() {
             match newer.policies.get(index) {
                 Some((_, own)) if own.id != fact.id => {
-                    return Err(format!("there are two policies of version {}", policy.version));
+                    return Err(BadBundle::PolicyFork(policy.version));
                 }
                 Some(_) => {}
                 None => newer.add(fact.clone())?,
@@ -410,7 +449,8 @@ mod tests {
         for (signers, word) in
             [(vec![&new.root], "policy 1 have signed policy 2"), (vec![&keys.root], "its own root keys")]
         {
-            let why = bundle.clone().add(next_policy(&bundle, &new, &signers)).expect_err("too few");
+            let why =
+                bundle.clone().add(next_policy(&bundle, &new, &signers)).expect_err("too few").to_string();
             assert!(why.contains(word), "{why}");
         }
         let mut rotated = bundle.clone();
@@ -428,12 +468,12 @@ mod tests {
         let (keys, bundle) = bundle();
         let stranger = Keys { enrol: KeyPair::from_seed(&[9; 32]), ..keys.clone() };
         let why = bundle.clone().add(census_of(&bundle, &stranger, &[1])).expect_err("wrong key");
-        assert!(why.contains("enrol"), "{why}");
+        assert_eq!(why, BadBundle::CensusUnsigned { version: 2, policy: 1 });
 
         let founded = FleetBundle::from_first_policy(first_policy(&keys)).expect("founds");
         let duplicate = census_of(&founded, &keys, &[4]);
         let why = bundle.clone().add(duplicate).expect_err("duplicate version");
-        assert!(why.contains("two member lists"), "{why}");
+        assert_eq!(why, BadBundle::CensusFork(1));
 
         let next = census_of(&bundle, &keys, &[1, 2]);
         bundle.clone().add(next).expect("follows");
@@ -473,9 +513,9 @@ mod tests {
         }
         let mut fork = old.clone();
         fork.add(next_policy(&old, &Keys::new(1).renamed("fork"), &[&keys.root])).expect("policy 2");
-        assert!(new.clone().newer_of(&fork).expect_err("fork").contains("two policies of version 2"));
+        assert_eq!(new.clone().newer_of(&fork).expect_err("fork"), BadBundle::PolicyFork(2));
         let other = FleetBundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
-        assert!(new.newer_of(&other).expect_err("other fleet").contains("fleet"));
+        assert!(new.newer_of(&other).expect_err("other fleet").to_string().contains("fleet"));
     }
 
     proptest! {

@@ -30,6 +30,16 @@ pub struct Diagnostic {
     pub what: String,
 }
 
+impl Diagnostic {
+    /// Places `what` on the line that has the byte at `offset` of `text`.
+    pub(crate) fn at(text: &str, offset: Option<usize>, what: String) -> Self {
+        let before = offset.and_then(|offset| text.get(..offset));
+        Self { line: before.map(|before| before.matches('\n').count() + 1), what }
+    }
+}
+
+impl std::error::Error for Diagnostic {}
+
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
@@ -76,14 +86,12 @@ impl<'t> Diagnostics<'t> {
 
     /// Records an error.
     pub fn add_error(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
-        let line = self.line(span);
-        self.errors.push(Diagnostic { line, what: what.into() });
+        self.errors.push(Diagnostic::at(self.text, span.map(|span| span.start), what.into()));
     }
 
     /// Records a warning; the file remains usable.
     pub fn add_warning(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
-        let line = self.line(span);
-        self.warnings.push(Diagnostic { line, what: what.into() });
+        self.warnings.push(Diagnostic::at(self.text, span.map(|span| span.start), what.into()));
     }
 
     /// Returns the warnings, sorted by line.
@@ -91,11 +99,6 @@ impl<'t> Diagnostics<'t> {
         let mut warnings = std::mem::take(&mut self.warnings);
         warnings.sort();
         warnings
-    }
-
-    fn line(&self, span: Option<Range<usize>>) -> Option<usize> {
-        let before = span.and_then(|span| self.text.get(..span.start));
-        before.map(|before| before.matches('\n').count() + 1)
     }
 
     /// Points out typographic quotes and spaces, as pasted from word processors and web pages.

@@ -7,6 +7,22 @@ use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::inventory::is_label_key;
 use groundswell_protocol::trust::names::is_label;
 
+/// Why labels cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadLabel {
+    #[error("{0:?} cannot name a label: write 1 to 64 of a-z, 0-9, '-', '_', '.', '/'")]
+    Key(String),
+    #[error("it must be 1 to 64 bytes without spaces")]
+    Value,
+    #[error("write labels like zone=rack-7,ring=production")]
+    NoPair,
+    #[error(
+        "a machine can ask only for zone, ring and class; give it others with `swell fleet admit MACHINE --labels \
+         {key}={value}`"
+    )]
+    OwnKey { key: String, value: String },
+}
+
 /// The key of a label. Every machine has a zone, a ring and a class.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LabelKey {
@@ -18,28 +34,26 @@ pub enum LabelKey {
 }
 
 impl FromStr for LabelKey {
-    type Err = String;
+    type Err = BadLabel;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, BadLabel> {
         Ok(match text.trim().to_lowercase().as_str() {
             "zone" | "zones" => Self::Zone,
             "ring" | "rings" | "environment" | "env" => Self::Ring,
             "class" | "classes" => Self::Class,
             own if is_label_key(own) => Self::Own(own.to_owned()),
             _ => {
-                return Err(format!(
-                    "{text:?} cannot name a label: write 1 to 64 of a-z, 0-9, '-', '_', '.', '/'"
-                ));
+                return Err(BadLabel::Key(text.to_owned()));
             }
         })
     }
 }
 
 /// Checks the value of a label, and trims it.
-pub fn parse_label(text: &str) -> Result<String, String> {
+pub fn parse_label(text: &str) -> Result<String, BadLabel> {
     let label = text.trim();
     if !is_label(label) {
-        return Err("it must be 1 to 64 bytes without spaces".to_owned());
+        return Err(BadLabel::Value);
     }
     Ok(label.to_owned())
 }
@@ -58,13 +72,13 @@ pub fn own_labels(machine: &Enrolment) -> String {
 pub struct LabelChanges(BTreeMap<LabelKey, Option<String>>);
 
 impl FromStr for LabelChanges {
-    type Err = String;
+    type Err = BadLabel;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, BadLabel> {
         let text = text.replace(" = ", "=");
         let mut changes = BTreeMap::new();
         for pair in text.split([',', ';']).flat_map(str::split_whitespace) {
-            let (key, value) = pair.split_once('=').ok_or("write labels like zone=rack-7,ring=production")?;
+            let (key, value) = pair.split_once('=').ok_or(BadLabel::NoPair)?;
             let key = key.parse()?;
             let value = if value.is_empty() { None } else { Some(parse_label(value)?) };
             changes.insert(key, value);
@@ -75,13 +89,13 @@ impl FromStr for LabelChanges {
 
 impl LabelChanges {
     /// Parses the labels that a machine asks for itself, which can only be zone, ring and class.
-    pub fn parse_without_own(text: &str) -> Result<Self, String> {
+    pub fn parse_without_own(text: &str) -> Result<Self, BadLabel> {
         let changes: Self = text.parse()?;
         // Own keys sort last.
         match changes.0.last_key_value() {
-            Some((LabelKey::Own(key), Some(value))) => Err(format!(
-                "a machine can ask only for zone, ring and class; give it others with `swell fleet admit MACHINE --labels {key}={value}`"
-            )),
+            Some((LabelKey::Own(key), Some(value))) => {
+                Err(BadLabel::OwnKey { key: key.clone(), value: value.clone() })
+            }
             _ => Ok(changes),
         }
     }

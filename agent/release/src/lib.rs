@@ -49,7 +49,7 @@ pub mod disk;
 pub mod encryption;
 pub mod export;
 pub mod exposure;
-mod fields;
+pub mod fields;
 pub mod files;
 pub mod fleet;
 pub mod forecast;

@@ -23,7 +23,7 @@ use toml::Table;
 use crate::audiences::members_of_release;
 use crate::definition::{Definition, Ready};
 use crate::disk::read_bounded;
-use crate::fields::check_fields;
+use crate::fields::{UnknownField, check_fields};
 use crate::plan_file::{check_ladder_fields, one_line};
 use crate::problem::Problem;
 
@@ -33,9 +33,49 @@ const APPROVERS_MAX: usize = 32;
 const FIELDS: [&str; 8] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals", "emergency", "run"];
 const EMERGENCY_FIELDS: [&str; 3] = ["outside_windows", "trial_s", "bake_s"];
 
+/// Why a file with limits cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum BadLimits {
+    #[error(transparent)]
+    Encoding(#[from] text::EncodingError),
+    #[error("{}", one_line(&.0.to_string()))]
+    Toml(#[from] toml::de::Error),
+    #[error(transparent)]
+    UnknownField(#[from] UnknownField),
+    #[error(
+        "the emergency role gets its keys like the other roles, with --new emergency, --add emergency=KEY and \
+         --threshold emergency=N"
+    )]
+    EmergencyKeys,
+    #[error("it limits nothing: write at least one of {}", FIELDS.join(", "))]
+    Empty,
+    #[error("{0:?} is not a valid name: use 1 to 64 bytes without spaces")]
+    Name(String),
+    #[error("it may name up to {LIMITED_USERS_MAX} users and {KINDS_MAX} kinds")]
+    TooManyNames,
+    #[error("its ladder needs up to 32 sizes, none of them zero or above 1000 permille")]
+    Ladder,
+    #[error("it has {0} approvals, and {APPROVALS_MAX} is the maximum")]
+    TooManyApprovals(usize),
+    #[error("its approvals have {0} keys together, and {APPROVERS_MAX} is the maximum")]
+    TooManyApprovers(usize),
+    #[error("two approvals are called `{0}`")]
+    ApprovalTwice(String),
+    #[error(
+        "the approval `{name}` asks for {threshold} of {keys} different keys: it needs 1 to {ROLE_KEYS_MAX} keys, of \
+         which `threshold` must sign, at least one"
+    )]
+    Threshold { name: String, threshold: u8, keys: usize },
+}
+
+/// A release does something, such as "installs packages", that no kind in the policy may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it {0}, and the policy allows no releases of that kind")]
+pub struct ForbiddenEffect(pub &'static str);
+
 /// Reads and validates a limits file. Unknown fields are errors.
 pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
-    let refuse = |why: String| {
+    let refuse = |why: BadLimits| {
         Problem::bad_input(
             format!("cannot use the limits in {}", path.display()),
             why,
@@ -43,62 +83,60 @@ pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
         )
     };
     let bytes = read_bounded(path, FILE_BYTES_MAX)?;
-    let text = text::decode(&bytes).map_err(|why| refuse(why.to_string()))?;
+    let text = text::decode(&bytes).map_err(|why| refuse(why.into()))?;
     parse(&text).map_err(refuse)
 }
 
-fn parse(text: &str) -> Result<ReleaseLimits, String> {
-    let table: Table = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+fn parse(text: &str) -> Result<ReleaseLimits, BadLimits> {
+    let table: Table = toml::from_str(text)?;
     check_fields(&table, "a file with limits", &FIELDS)?;
     check_ladder_fields(&table)?;
     if let Some(emergency) = table.get("emergency").and_then(toml::Value::as_table) {
         if emergency.contains_key("keys") || emergency.contains_key("threshold") {
-            let options = "--new emergency, --add emergency=KEY and --threshold emergency=N";
-            return Err(format!("the emergency role gets its keys like the other roles, with {options}"));
+            return Err(BadLimits::EmergencyKeys);
         }
         check_fields(emergency, "[emergency]", &EMERGENCY_FIELDS)?;
     }
 
-    let limits: ReleaseLimits = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    let limits: ReleaseLimits = toml::from_str(text)?;
     if limits == ReleaseLimits::default() {
-        return Err(format!("it limits nothing: write at least one of {}", FIELDS.join(", ")));
+        return Err(BadLimits::Empty);
     }
     check_approvals(&limits.approvals)?;
     let mut names = limits.users.iter().chain(limits.approvals.iter().map(|approval| &approval.name));
     if let Some(name) = names.find(|name| !is_label(name)) {
-        return Err(format!("{name:?} is not a valid name: use 1 to 64 bytes without spaces"));
+        return Err(BadLimits::Name(name.clone()));
     }
     if limits.users.len() > LIMITED_USERS_MAX || limits.kinds.len() > KINDS_MAX {
-        return Err(format!("it may name up to {LIMITED_USERS_MAX} users and {KINDS_MAX} kinds"));
+        return Err(BadLimits::TooManyNames);
     }
     // The emergency role has no keys yet.
     if !(ReleaseLimits { emergency: None, ..limits.clone() }).is_valid() {
-        return Err("its ladder needs up to 32 sizes, none of them zero or above 1000 permille".to_owned());
+        return Err(BadLimits::Ladder);
     }
     Ok(limits)
 }
 
-fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
+fn check_approvals(approvals: &[Approval]) -> Result<(), BadLimits> {
     if approvals.len() > APPROVALS_MAX {
-        return Err(format!("it has {} approvals, and {APPROVALS_MAX} is the maximum", approvals.len()));
+        return Err(BadLimits::TooManyApprovals(approvals.len()));
     }
     let keys: usize = approvals.iter().map(|approval| approval.keys.len()).sum();
     if keys > APPROVERS_MAX {
-        return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the maximum"));
+        return Err(BadLimits::TooManyApprovers(keys));
     }
     for (index, approval) in approvals.iter().enumerate() {
         let name = &approval.name;
         let role = approval.role();
         if approvals[..index].iter().any(|earlier| earlier.name == *name) {
-            return Err(format!("two approvals are called `{name}`"));
+            return Err(BadLimits::ApprovalTwice(name.clone()));
         }
         if !role.is_valid() {
-            return Err(format!(
-                "the approval `{name}` asks for {} of {} different keys: it needs 1 to {ROLE_KEYS_MAX} keys, of which \
-                 `threshold` must sign, at least one",
-                role.threshold,
-                role.keys.len()
-            ));
+            return Err(BadLimits::Threshold {
+                name: name.clone(),
+                threshold: role.threshold,
+                keys: role.keys.len(),
+            });
         }
     }
     Ok(())
@@ -203,7 +241,7 @@ pub fn check_kinds(
     limits: &ReleaseLimits,
     definition: Option<&Definition>,
     runs_more: bool,
-) -> Result<(), String> {
+) -> Result<(), ForbiddenEffect> {
     use ComponentKind::{AiModel, Application, Kernel, SecurityPatch, Service};
     const KINDS_THAT_RUN: &[ComponentKind] = &[Service, Application, AiModel, Kernel, SecurityPatch];
 
@@ -217,7 +255,7 @@ pub fn check_kinds(
     }
     for (what, kinds) in effects {
         if !kinds.iter().any(|kind| limits.kinds.contains(kind)) {
-            return Err(format!("it {what}, and the policy allows no releases of that kind"));
+            return Err(ForbiddenEffect(what));
         }
     }
     Ok(())
@@ -286,7 +324,7 @@ mod tests {
             ("hooks.before_switch = ['./x']", "'config'", "runs programs", "'application'"),
         ] {
             let definition = Definition::parse(text).expect(text);
-            assert!(check_kinds(&limits(forbids), Some(&definition), false).expect_err(text).contains(why));
+            assert!(check_kinds(&limits(forbids), Some(&definition), false).expect_err(text).0.contains(why));
             assert_eq!(check_kinds(&limits(allows), Some(&definition), false), Ok(()));
         }
         assert!(check_kinds(&limits("'config'"), None, true).is_err());
@@ -307,7 +345,7 @@ mod tests {
             ("emergency.outside_window = false", "did you mean `outside_windows`?"),
             ("[[approvals]]\nname = \"scan\"\nkeys = []", "`threshold` must sign"),
         ] {
-            let why = parse(text).expect_err(text);
+            let why = parse(text).expect_err(text).to_string();
             assert!(why.contains(expected), "{text:?} gave {why:?}, which should contain {expected:?}");
         }
     }

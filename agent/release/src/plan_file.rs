@@ -21,14 +21,15 @@ pub(crate) mod words;
 
 use std::path::{Path, PathBuf};
 
-use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::WrittenPlan;
+use groundswell_protocol::trust::plan::{BadPlan, Plan};
+use groundswell_protocol::trust::schedule::BadTimeZone;
 use groundswell_protocol::trust::schedule::written::read_fixed_zone;
 use groundswell_units::text;
 use toml::Table;
 
 use self::place::{Mistake, Place};
-use crate::diagnostics::describe_type_mismatch;
+use crate::diagnostics::{Diagnostic, describe_type_mismatch};
 use crate::disk::read_bounded;
 use crate::problem::Problem;
 
@@ -42,6 +43,23 @@ pub use fleet::Fleet;
 pub use slow_starts::{allow_for_grace, boot_warnings, fit_to_process, lengthen_trial_for_probe};
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
+
+/// Why a text is no plan.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadPlanFile {
+    #[error("{}{hint}", one_line(&error.to_string()))]
+    Syntax { error: Box<toml::de::Error>, hint: &'static str },
+    #[error("{}", describe_wrong_type(.0))]
+    WrongType(Box<toml::de::Error>),
+    #[error("{}; for a value in words, call the field `{field}`", describe_wrong_type(error))]
+    WordsForNumber { error: Box<toml::de::Error>, field: String },
+    #[error(transparent)]
+    Field(#[from] Diagnostic),
+    #[error(transparent)]
+    TimeZone(#[from] BadTimeZone),
+    #[error(transparent)]
+    Invalid(#[from] BadPlan),
+}
 
 /// A valid plan, and the text that later checks name lines of.
 #[derive(Clone, Debug)]
@@ -57,7 +75,7 @@ impl PlanFile {
         let what = || format!("cannot use the plan {}", path.display());
         let todo = "see every field and its default with `swell release plan`";
         let bytes = read_bounded(path, PLAN_FILE_BYTES_MAX)?;
-        let text = text::decode(&bytes).map_err(|why| Problem::bad_input(what(), why.to_string(), todo))?;
+        let text = text::decode(&bytes).map_err(|why| Problem::bad_input(what(), why, todo))?;
         let plan = parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))?;
         Ok(Self { plan, path: path.to_owned(), text })
     }
@@ -69,12 +87,12 @@ impl PlanFile {
 }
 
 /// Parses and validates a plan, and looks up its time zones.
-pub fn parse(text: &str) -> Result<Plan, String> {
-    let table: Table = toml::from_str(text).map_err(|error| describe_syntax_error(&error, text))?;
+pub fn parse(text: &str) -> Result<Plan, BadPlanFile> {
+    let table: Table = toml::from_str(text).map_err(|error| syntax_error(error, text))?;
     field_names::check(&table).map_err(|mistake| mistake.located_in(text))?;
     rules::check(&table).map_err(|mistake| mistake.located_in(text))?;
 
-    let written: WrittenPlan = toml::from_str(text).map_err(|error| describe_wrong_type(&error, text))?;
+    let written: WrittenPlan = toml::from_str(text).map_err(|error| wrong_type(error, text))?;
     let mut plan = written.into_plan(&time_zones::find).map_err(|mistake| {
         let key = |index| mistake.path.get(index).map(String::as_str);
         let place =
@@ -88,7 +106,7 @@ pub fn parse(text: &str) -> Result<Plan, String> {
             *zone = read_fixed_zone(&zone.name).map_or_else(|| time_zones::find(&zone.name), Ok)?;
         }
     }
-    plan.check().map_err(|bad| bad.to_string())?;
+    plan.check()?;
     Ok(plan)
 }
 
@@ -98,22 +116,28 @@ fn line_of<'a>(error: &toml::de::Error, text: &'a str) -> &'a str {
     text.lines().nth(before.matches('\n').count()).unwrap_or_default().trim_start()
 }
 
-fn describe_wrong_type(error: &toml::de::Error, text: &str) -> String {
-    let mut why = one_line(&error.to_string());
-    if let Some(plain) = describe_type_mismatch(error.message()) {
-        why = why.replace(error.message(), &plain);
-    }
-    let (field, value) = line_of(error, text).split_once('=').unwrap_or_default();
+fn wrong_type(error: toml::de::Error, text: &str) -> BadPlanFile {
+    let (field, value) = line_of(&error, text).split_once('=').unwrap_or_default();
     let in_words = if field.trim() == "ladder" { Some("waves") } else { field.trim().strip_suffix("_s") };
     let is_quoted = value.contains(['"', '\'']);
     match in_words {
-        Some(field) if is_quoted => format!("{why}; for a value in words, call the field `{field}`"),
-        _ => why,
+        Some(field) if is_quoted => {
+            BadPlanFile::WordsForNumber { error: Box::new(error), field: field.to_owned() }
+        }
+        _ => BadPlanFile::WrongType(Box::new(error)),
     }
 }
 
-fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
-    let line = line_of(error, text);
+fn describe_wrong_type(error: &toml::de::Error) -> String {
+    let why = one_line(&error.to_string());
+    match describe_type_mismatch(error.message()) {
+        Some(plain) => why.replace(error.message(), &plain),
+        None => why,
+    }
+}
+
+fn syntax_error(error: toml::de::Error, text: &str) -> BadPlanFile {
+    let line = line_of(&error, text);
     let is_unquoted = line.split_once('=').is_some_and(|(_, value)| !value.contains(['"', '\'']));
     let hint = if line.starts_with("[rings.") {
         "; an environment's heading is [ring.NAME], without the s"
@@ -126,7 +150,7 @@ fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
     } else {
         ""
     };
-    format!("{}{hint}", one_line(&error.to_string()))
+    BadPlanFile::Syntax { error: Box::new(error), hint }
 }
 
 /// Puts a message of the TOML parser on one line, without the carets that underline its excerpt.
@@ -262,7 +286,7 @@ mod tests {
             ("[probes]\nprocess = {}", "two brackets, like [[probes]]"),
             ("Trial_S = 3", "did you mean `trial_s`?"),
         ] {
-            let why = parse(text).expect_err(text);
+            let why = parse(text).expect_err(text).to_string();
             assert!(why.contains(expected), "{text:?} gave {why:?}, which should contain {expected:?}");
             assert!(!why.contains('\n'), "{why:?} is one line");
         }

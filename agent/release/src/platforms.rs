@@ -13,14 +13,18 @@ const ALL: [(&str, &[&str]); 9] = [
     ("loong64", &["loongarch64"]),
 ];
 
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name:?} is no platform: these are {}", ALL.map(|(known, _)| known).join(", "))]
+pub struct UnknownPlatform {
+    pub name: String,
+}
+
 /// Reads any usual name, with or without `linux/` before it.
-pub fn parse(text: &str) -> Result<String, String> {
+pub fn parse(text: &str) -> Result<String, UnknownPlatform> {
     let text = text.trim().to_lowercase();
     let name = text.trim_start_matches("linux/");
     let found = ALL.iter().find(|(platform, aliases)| *platform == name || aliases.contains(&name));
-    found
-        .map(|(platform, _)| (*platform).to_owned())
-        .ok_or_else(|| format!("{text:?} is no platform: these are {}", ALL.map(|(name, _)| name).join(", ")))
+    found.map(|(platform, _)| (*platform).to_owned()).ok_or_else(|| UnknownPlatform { name: text.clone() })
 }
 
 /// Returns the platform of a processor. An unknown processor keeps its name.
@@ -61,6 +65,6 @@ mod tests {
             assert_eq!(parse(name).as_deref(), Ok("arm64"));
         }
         assert_eq!(of_processor("armv7l"), "arm/v7");
-        assert!(parse("windows/amd64").unwrap_err().contains("amd64, arm64"));
+        assert!(parse("windows/amd64").unwrap_err().to_string().contains("amd64, arm64"));
     }
 }

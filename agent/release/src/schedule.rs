@@ -31,22 +31,31 @@ pub struct Times {
     zone: TimeZone,
 }
 
+/// Why a text is no schedule.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadSchedule {
+    #[error(
+        "{text:?} is no schedule: write minute, hour, day, month and weekday, as in \"0 3 * * *\" ({detail})"
+    )]
+    Syntax { text: String, detail: String },
+    #[error("the schedule {0:?} never comes due: none of its months has such a day")]
+    NeverDue(String),
+}
+
 impl Times {
-    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
+    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, BadSchedule> {
         // As in cron, "30 2,14 * * *" names times of day, which a change of the clocks neither skips nor doubles.
         let parser =
             CronParser::builder().seconds(Seconds::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
-        let cron = parser.build().parse(text).map_err(|error| {
-            format!(
-                "{text:?} is no schedule: write minute, hour, day, month and weekday, as in \"0 3 * * *\" ({})",
-                error.to_string().trim_end_matches('.')
-            )
+        let cron = parser.build().parse(text).map_err(|error| BadSchedule::Syntax {
+            text: text.to_owned(),
+            detail: error.to_string().trim_end_matches('.').to_owned(),
         })?;
         let written = Vec::from_iter(text.split_whitespace()).join(" ");
         let times = Self { written, cron: Box::new(cron), zone };
         // The search begins at a fixed date, so that a definition is valid whatever a machine's clock says.
         if times.next_after(0).is_none() {
-            return Err(format!("the schedule {text:?} never comes due: none of its months has such a day"));
+            return Err(BadSchedule::NeverDue(text.to_owned()));
         }
         Ok(times)
     }

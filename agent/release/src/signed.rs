@@ -90,11 +90,15 @@ impl From<Signed> for String {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a signed message")]
+pub struct NotSigned;
+
 impl TryFrom<String> for Signed {
-    type Error = &'static str;
+    type Error = NotSigned;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok();
-        bytes.and_then(|bytes| codec::decode(&bytes).ok()).ok_or("not a signed message")
+        bytes.and_then(|bytes| codec::decode(&bytes).ok()).ok_or(NotSigned)
     }
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
-use groundswell_protocol::facts::{Fact, SignedFact, Statement};
+use groundswell_protocol::facts::{BadFact, Fact, SignedFact, Statement};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
 use groundswell_units::formatting::count;
@@ -19,6 +20,36 @@ use crate::bundle::FleetBundle;
 /// The most pauses and resumes that are plausible for one rollout. Signing a pause with the highest possible counter
 /// would leave none for resuming.
 const FLOW_COUNTER_MAX: u32 = 1_000_000;
+
+/// Why an agent's account of a rollout is not believed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadClaim {
+    #[error("the agent did not return a manifest and its member list")]
+    DocumentsMissing,
+    #[error("the agent returned another document instead of the one it names")]
+    OtherDocument,
+    #[error(transparent)]
+    Fact(#[from] BadFact),
+    #[error("the document is not a manifest")]
+    NoManifest,
+    #[error("the document is not a member list")]
+    NoCensus,
+    #[error("the release names policy {policy}, and the newest known is {newest}")]
+    PolicyUnknown { policy: u32, newest: u32 },
+    #[error("too few release keys of policy {0} have signed the release")]
+    Unsigned(u32),
+    #[error(
+        "the agent calls it {component} {version}, but it was signed as {signed_component} {signed_version}"
+    )]
+    OtherRelease {
+        component: ComponentName,
+        version: String,
+        signed_component: ComponentName,
+        signed_version: String,
+    },
+    #[error("the agent reports {0} pauses and resumes, which is implausible")]
+    FlowCounter(u32),
+}
 
 /// A release's verified signers and targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,35 +71,36 @@ impl VerifiedRelease {
         claimed: &RolloutStatus,
         documents: Vec<SignedFact>,
         bundle: &FleetBundle,
-    ) -> Result<Self, String> {
-        let [manifest, census] = <[SignedFact; 2]>::try_from(documents)
-            .map_err(|_| "the agent did not return a manifest and its member list".to_owned())?;
+    ) -> Result<Self, BadClaim> {
+        let [manifest, census] =
+            <[SignedFact; 2]>::try_from(documents).map_err(|_| BadClaim::DocumentsMissing)?;
         let release = read(bundle, manifest, claimed.rollout.0)?;
         let Statement::Manifest(manifest) = &release.statement else {
-            return Err("the document is not a manifest".to_owned());
+            return Err(BadClaim::NoManifest);
         };
         let policy = bundle.policy(manifest.policy).ok_or_else(|| {
             let newest = bundle.newest_policy().version;
-            format!("the release names policy {}, and the newest known is {newest}", manifest.policy)
+            BadClaim::PolicyUnknown { policy: manifest.policy, newest }
         })?;
         let role = policy.role_for(RoleName::Release, Subject::release(manifest));
         if !release.role_signed(&role) {
-            return Err(format!("too few release keys of policy {} have signed the release", policy.version));
+            return Err(BadClaim::Unsigned(policy.version));
         }
 
         if (&claimed.component, &claimed.version) != (&manifest.component, &manifest.version) {
-            return Err(format!(
-                "the agent calls it {} {}, but it was signed as {} {}",
-                claimed.component, claimed.version, manifest.component, manifest.version
-            ));
+            return Err(BadClaim::OtherRelease {
+                component: claimed.component.clone(),
+                version: claimed.version.clone(),
+                signed_component: manifest.component.clone(),
+                signed_version: manifest.version.clone(),
+            });
         }
         if claimed.next_flow_counter > FLOW_COUNTER_MAX {
-            let count = claimed.next_flow_counter;
-            return Err(format!("the agent reports {count} pauses and resumes, which is implausible"));
+            return Err(BadClaim::FlowCounter(claimed.next_flow_counter));
         }
 
         let Statement::Census(census) = read(bundle, census, manifest.census)?.statement else {
-            return Err("the document is not a member list".to_owned());
+            return Err(BadClaim::NoCensus);
         };
         let by_release_keys =
             release.signed.signatures.iter().filter(|signature| role.keys.contains(&signature.key));
@@ -100,11 +132,11 @@ impl fmt::Display for VerifiedRelease {
 }
 
 /// Parses a document after checking that it has the expected `id`.
-fn read(bundle: &FleetBundle, signed: SignedFact, id: Digest) -> Result<Fact, String> {
+fn read(bundle: &FleetBundle, signed: SignedFact, id: Digest) -> Result<Fact, BadClaim> {
     if body_id(&signed.body) != id {
-        return Err("the agent returned another document instead of the one it names".to_owned());
+        return Err(BadClaim::OtherDocument);
     }
-    Fact::read(bundle.fleet(), signed).map_err(|why| why.to_string())
+    Ok(Fact::read(bundle.fleet(), signed)?)
 }
 
 #[cfg(test)]
@@ -155,7 +187,7 @@ mod tests {
             (&web, vec![manifest.clone(), manifest.clone()], "another document"),
             (&web, vec![manifest], "did not return"),
         ] {
-            let error = VerifiedRelease::check(claimed, documents, &bundle).expect_err("a lie");
+            let error = VerifiedRelease::check(claimed, documents, &bundle).expect_err("a lie").to_string();
             assert!(error.contains(why), "{error}");
         }
     }

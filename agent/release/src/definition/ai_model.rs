@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::BadValue;
 use super::Runs;
 use super::mistakes::{Mistake, bad_times, is_outside, missing_file, mistakes_if};
 use super::types::{Definition, OpenedBy, Ready, SwitchMode};
@@ -217,7 +218,7 @@ struct ModelFile {
 }
 
 impl TryFrom<ModelFile> for Model {
-    type Error = &'static str;
+    type Error = BadValue;
 
     fn try_from(file: ModelFile) -> Result<Self, Self::Error> {
         let ModelFile { path, label, score, tolerance, validation, shadow, ab, drift, proxy, compare } = file;
@@ -227,19 +228,19 @@ impl TryFrom<ModelFile> for Model {
         let tolerance = tolerance.map_or(PER_CENT, |number| number.0);
 
         if path.is_empty() {
-            return Err("[model] needs the `path` of its requests, like path = \"/predict\"");
+            return Err(BadValue::ModelWithoutPath);
         }
         if !path.iter().all(|path| is_path(path) && !path.contains('?')) {
-            return Err("`path` is the part of a URL between the port and any `?`, like \"/predict\"");
+            return Err(BadValue::ModelPath);
         }
         if tolerance < 0 {
-            return Err("`tolerance` is 0 or more");
+            return Err(BadValue::Tolerance);
         }
         if !proxy && (shadow.is_some() || ab.is_some() || drift.is_some()) {
-            return Err("`shadow`, `ab` and `drift` need the proxy");
+            return Err(BadValue::ProxyNeeded);
         }
         if drift.is_some() && !can_read_answers {
-            return Err("for `drift`, answers need a `label` or a `score` in [model]");
+            return Err(BadValue::DriftWithoutAnswers);
         }
 
         let [label, score] = [label, score].map(|pointer| pointer.map(|pointer| pointer.0));
@@ -258,15 +259,15 @@ pub(super) fn is_path(path: &str) -> bool {
 struct Pointer(String);
 
 impl TryFrom<String> for Pointer {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, BadValue> {
         if text.is_empty() || text.starts_with('/') {
             return Ok(Self(text));
         }
         let parts: Vec<&str> =
             text.split(['$', '.', '[', ']', '/']).filter(|part| !part.is_empty()).collect();
-        Err(format!("this is a JSON pointer: write \"/{}\"", parts.join("/")))
+        Err(BadValue::Pointer(parts.join("/")))
     }
 }
 
@@ -276,30 +277,30 @@ impl TryFrom<String> for Pointer {
 struct Number(i64);
 
 impl TryFrom<Value> for Number {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         match read_amount(&text_of(&value)) {
             Some((number, None | Some(Unit::Share))) => Ok(Self(number)),
-            _ => Err(format!("{value} is not a number or a share: write it like 0.05 or \"5%\"")),
+            _ => Err(BadValue::Number(value.to_string())),
         }
     }
 }
 
 impl Number {
-    fn share(self, key: &str) -> Result<i64, String> {
+    fn share(self, key: &'static str) -> Result<i64, BadValue> {
         if !(0..=ONE).contains(&self.0) {
-            return Err(format!("`{key}` is a share from 0 to 1: write it like 0.05 or \"5%\""));
+            return Err(BadValue::Share(key));
         }
         Ok(self.0)
     }
 }
 
 /// Reads a table. Any other value stands for the table with only `key`.
-fn table_or<T: DeserializeOwned>(key: &str, value: Value) -> Result<T, String> {
+fn table_or<T: DeserializeOwned>(key: &str, value: Value) -> Result<T, BadValue> {
     let table =
         if value.is_table() { value } else { toml::Table::from_iter([(key.to_owned(), value)]).into() };
-    table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())
+    table.try_into().map_err(BadValue::table)
 }
 
 /// Deserializes a type through its `TryFrom<Value>`.
@@ -316,9 +317,9 @@ macro_rules! read_as_value {
 read_as_value!(Validation, Shadow, AbFile, DriftRule);
 
 impl TryFrom<Value> for Validation {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct File {
@@ -344,7 +345,7 @@ impl TryFrom<Value> for Validation {
                 ValidationBy::File(file)
             }
             (None, false) => ValidationBy::Command(command),
-            _ => return Err("`validation` has either a `file` or a `command`".to_owned()),
+            _ => return Err(BadValue::Validation),
         };
         Ok(Self {
             by,
@@ -356,9 +357,9 @@ impl TryFrom<Value> for Validation {
 }
 
 impl TryFrom<Value> for Shadow {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct File {
@@ -378,9 +379,9 @@ impl TryFrom<Value> for Shadow {
 struct AbFile(Ab);
 
 impl TryFrom<Value> for AbFile {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct File {
@@ -396,16 +397,16 @@ impl TryFrom<Value> for AbFile {
                 && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
         };
         if !by.iter().all(is_header) {
-            return Err("`by` is the name of a header, like \"X-User-Id\"".to_owned());
+            return Err(BadValue::AbHeader);
         }
         Ok(Self(Ab { share: share.share("ab")?, by }))
     }
 }
 
 impl TryFrom<Value> for DriftRule {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct File {
@@ -434,14 +435,14 @@ impl TryFrom<Value> for DriftRule {
 }
 
 /// Reads the value of `key`, which is one of two words.
-fn read_choice<'a>(
-    key: &str,
+fn read_choice(
+    key: &'static str,
     written: Option<String>,
-    default: &'a str,
-    other: &'a str,
-) -> Result<&'a str, String> {
+    default: &'static str,
+    other: &'static str,
+) -> Result<&'static str, BadValue> {
     let Some(written) = written else { return Ok(default) };
     let word = written.to_lowercase().replace(['-', ' '], "_");
     let choice = [default, other].into_iter().find(|choice| *choice == word);
-    choice.ok_or_else(|| format!("`{key}` is \"{default}\" or \"{other}\""))
+    choice.ok_or(BadValue::Choice { key, default, other })
 }

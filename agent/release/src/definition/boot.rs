@@ -7,6 +7,7 @@ use std::time::Duration;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use serde::Deserialize;
 
+use super::BadValue;
 use super::mistakes::{Mistake, bad_times, is_outside, missing_file, mistakes_if};
 use super::types::Definition;
 use super::values::{Texts, Time, command_line};
@@ -154,9 +155,9 @@ struct BootFile {
 }
 
 impl TryFrom<BootFile> for Boot {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(file: BootFile) -> Result<Self, String> {
+    fn try_from(file: BootFile) -> Result<Self, BadValue> {
         let written = [
             (BootHook::Check, file.check),
             (BootHook::Install, file.install),
@@ -176,19 +177,13 @@ impl TryFrom<BootFile> for Boot {
         let has_kernel_keys = file.initrd.is_some() || file.options.is_some() || file.modules.is_some();
         match (&file.kernel, first_present, first_missing) {
             (Some(_), Some(hook), _) => {
-                return Err(format!(
-                    "with `kernel`, systemd-boot does the work of `{}`: take one out",
-                    hook.name()
-                ));
+                return Err(BadValue::HookBesideKernel(hook.name()));
             }
             (None, ..) if has_kernel_keys => {
-                return Err("`initrd`, `options` and `modules` need `kernel`".to_owned());
+                return Err(BadValue::KernelKeysAlone);
             }
             (None, _, Some(hook)) => {
-                return Err(format!(
-                    "[boot] needs `kernel`, or else install, verify, confirm and revert: `{}` is missing",
-                    hook.name()
-                ));
+                return Err(BadValue::HookMissing(hook.name()));
             }
             _ => {}
         }

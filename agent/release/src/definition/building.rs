@@ -60,7 +60,7 @@ impl Build {
             ),
             (self.add.iter().any(|name| name.starts_with('-')), "build.add", "write packages, not options"),
         ]);
-        found.extend(unknown.map(|why| ("build.platforms".to_owned(), why)));
+        found.extend(unknown.map(|why| ("build.platforms".to_owned(), why.to_string())));
         found
     }
 }

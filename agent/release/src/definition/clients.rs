@@ -7,6 +7,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::BadValue;
 use super::host_values::Network;
 use super::types::{Definition, Port};
 
@@ -14,7 +15,6 @@ pub(super) const EVERYONE: &str = "everyone";
 const ENVIRONMENT: &str = "environment";
 /// Other tools have these words for [`EVERYONE`]. Read as applications' names, they would close the port.
 const LIKE_EVERYONE: [&str; 6] = ["*", "all", "any", "anyone", "anywhere", "everybody"];
-const HOW_TO_WRITE: &str = "`from` is \"everyone\" or \"environment\", or lists applications and address ranges, like [\"web\", \"10.0.0.0/8\"]";
 
 static OWN_ENVIRONMENT: NetworkPolicy =
     NetworkPolicy { environment: true, applications: BTreeSet::new(), networks: Vec::new(), is_strict: true };
@@ -44,11 +44,11 @@ pub struct NetworkPolicy {
 }
 
 impl Clients {
-    pub(super) fn read(value: &Value) -> Result<Self, String> {
+    pub(super) fn read(value: &Value) -> Result<Self, BadValue> {
         let entries = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         let mut words = Vec::new();
         for entry in entries {
-            let text = entry.as_str().ok_or(HOW_TO_WRITE)?;
+            let text = entry.as_str().ok_or(BadValue::Clients)?;
             let parts = text.split(|letter: char| letter.is_whitespace() || ",;".contains(letter));
             words.extend(parts.filter(|word| !word.is_empty()).map(str::to_lowercase));
         }
@@ -64,26 +64,23 @@ impl Clients {
 }
 
 impl NetworkPolicy {
-    fn add(&mut self, word: &str) -> Result<(), String> {
+    fn add(&mut self, word: &str) -> Result<(), BadValue> {
         if word == EVERYONE || LIKE_EVERYONE.contains(&word) {
-            return Err(format!("to let all clients in, write from = \"{EVERYONE}\" and nothing else"));
+            return Err(BadValue::EveryoneAmongOthers);
         }
         if word == ENVIRONMENT {
             self.environment = true;
             return Ok(());
         }
         if word == "localhost" {
-            return Err(
-                "for all programs that connect to localhost, write \"127.0.0.1\" and \"::1\" in `from`"
-                    .to_owned(),
-            );
+            return Err(BadValue::Localhost);
         }
         let is_address = word.contains(['/', ':']) || !word.contains(char::is_alphabetic);
         if is_address {
             self.networks.push(word.parse()?);
             return Ok(());
         }
-        let name = ComponentName::new(word).map_err(|error| format!("{HOW_TO_WRITE}: {error}"))?;
+        let name = ComponentName::new(word).map_err(|why| BadValue::ClientName { why })?;
         self.applications.insert(name);
         Ok(())
     }
@@ -195,12 +192,12 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
+    use crate::diagnostics::Diagnostic;
 
-    fn read(from: &str) -> Result<String, String> {
+    fn read(from: &str) -> Result<String, Diagnostic> {
         let text = format!("run = ['db']\nports.db = {{ address = 5432, from = {from} }}");
-        let definition = Definition::parse(&text).map_err(|all| all[0].to_string())?;
+        let definition = Definition::parse(&text).map_err(|all| all[0].clone())?;
         Ok(definition.policy_of(&definition.ports[0]).map_or(EVERYONE.to_owned(), ToString::to_string))
     }
 

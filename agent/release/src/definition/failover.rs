@@ -28,6 +28,19 @@ impl Failover {
     }
 }
 
+/// Why a failover could lose more than it may.
+#[derive(Debug, thiserror::Error)]
+enum RareSnapshots {
+    #[error("failover needs scheduled snapshots: set `every` in [state]")]
+    Unscheduled,
+    #[error(
+        "with a snapshot every {}, a failover can lose {}, since a copy must travel and a lease must end: raise \
+         `lose_at_most`, or lower `every` in [state]",
+        span(*every_ms), span(*loss_ms)
+    )]
+    TooRare { every_ms: u64, loss_ms: u64 },
+}
+
 fn to_span(time: Duration) -> Span {
     Span(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
@@ -41,20 +54,15 @@ impl Definition {
     }
 
     /// Says why its snapshots are too rare for a failover that may lose this much.
-    fn check_loss_bound(&self, lose_at_most: Span) -> Result<(), String> {
+    fn check_loss_bound(&self, lose_at_most: Span) -> Result<(), RareSnapshots> {
         let Some(every) = self.snapshot_interval() else {
-            return Err("failover needs scheduled snapshots: set `every` in [state]".to_owned());
+            return Err(RareSnapshots::Unscheduled);
         };
         let needed = to_span(every.saturating_add(SENDING_MIN)).0.saturating_add(LEASE.0);
         if needed <= lose_at_most.0 {
             return Ok(());
         }
-        Err(format!(
-            "with a snapshot every {}, a failover can lose {}, since a copy must travel and a lease must end: raise \
-             `lose_at_most`, or lower `every` in [state]",
-            span(to_span(every).0),
-            span(needed)
-        ))
+        Err(RareSnapshots::TooRare { every_ms: to_span(every).0, loss_ms: needed })
     }
 
     pub(super) fn failover_mistakes(&self) -> Vec<Mistake> {
@@ -76,7 +84,7 @@ impl Definition {
             ),
         ]));
         if let Err(why) = self.check_loss_bound(to_span(failover.lose_at_most)) {
-            found.push((KEY.to_owned(), why));
+            found.push((KEY.to_owned(), why.to_string()));
         }
         found
     }

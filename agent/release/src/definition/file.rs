@@ -22,7 +22,7 @@ use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
 use super::needs::NeedsFile;
 use super::ports::PortsFile;
-use super::probes::{DefaultReady, LIVE_PERIOD_MS, ProbeFile, ReadyFile, find_port};
+use super::probes::{BadProbe, DefaultReady, LIVE_PERIOD_MS, ProbeFile, ReadyFile, find_port};
 use super::reload::Reload;
 use super::replicas::{PlacementRules, ReplicaCount};
 use super::state::without_dots;
@@ -356,11 +356,11 @@ impl DefinitionFile {
 }
 
 /// Returns the value, or adds the error to `mistakes` under `key`.
-fn ok_or_note<T>(result: Result<T, String>, key: &str, mistakes: &mut Vec<Mistake>) -> Option<T> {
+fn ok_or_note<T>(result: Result<T, BadProbe>, key: &str, mistakes: &mut Vec<Mistake>) -> Option<T> {
     match result {
         Ok(value) => Some(value),
         Err(why) => {
-            mistakes.push((key.to_owned(), why));
+            mistakes.push((key.to_owned(), why.to_string()));
             None
         }
     }
@@ -448,15 +448,15 @@ impl HooksFile {
 
 /// Replaces the endpoint's port by its name in `[ports]`, so that it follows a machine's overrides. A release may
 /// name only a port of its own.
-fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndpoint, String> {
-    let advice =
-        |port: &str| format!("add metrics = {{ address = {port}, opened_by = \"program\" }} to [ports]");
+fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndpoint, BadProbe> {
     match &mut metrics.port {
-        None if ports.is_empty() => return Err(format!("`metrics` needs a port: {}", advice("9100"))),
+        None if ports.is_empty() => return Err(BadProbe::NoMetricsPort),
         None => {}
         Some(port) => match find_port(Some(port), ports) {
             Ok(found) => port.clone_from(&found.name),
-            Err(why) if port.parse::<u16>().is_ok() => return Err(format!("{why}: {}", advice(port))),
+            Err(why) if port.parse::<u16>().is_ok() => {
+                return Err(BadProbe::UnknownMetricsPort { why: Box::new(why), port: port.clone() });
+            }
             Err(why) => return Err(why),
         },
     }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use super::BadValue;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -25,41 +26,61 @@ pub struct Host {
     pub path: String,
 }
 
+/// Why a text cannot be a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadHost {
+    #[error("write it like \"shop.example\" or \"shop.example/api\"")]
+    Form,
+    #[error("write several as a list, like [\"shop.example\", \"www.shop.example\"]")]
+    Several,
+    #[error("list each name, also with a wildcard certificate; a path covers all below it")]
+    Wildcard,
+    #[error("leave the port out, since [front] in each machine's agent.toml sets that")]
+    Port,
+    #[error("a certificate needs a name, and this is an IP address")]
+    IpAddress,
+    #[error("each part of a name has 1 to 63 letters, digits and inner dashes")]
+    Name,
+    #[error("a path has at most 256 of a-z, A-Z, 0-9, -, _, . and ~, with single slashes")]
+    Path,
+    #[error("the front answers this path itself")]
+    ChallengePath,
+}
+
 impl Host {
     pub fn url(&self) -> String {
         format!("https://{self}")
     }
 
-    fn read(text: &str) -> Result<Self, &'static str> {
-        const FORM: &str = "write it like \"shop.example\" or \"shop.example/api\"";
+    fn read(text: &str) -> Result<Self, BadHost> {
         if text.contains(|letter: char| letter.is_whitespace() || letter == ',') {
-            return Err("write several as a list, like [\"shop.example\", \"www.shop.example\"]");
+            return Err(BadHost::Several);
         }
         if text.contains('*') {
-            return Err("list each name, also with a wildcard certificate; a path covers all below it");
+            return Err(BadHost::Wildcard);
         }
         let (scheme, rest) = text.split_once("://").unwrap_or(("https", text));
         let is_web = ["http", "https"].contains(&scheme.to_lowercase().as_str());
         if !is_web || rest.starts_with('/') || rest.contains(['@', '?', '#', '\\']) {
-            return Err(FORM);
+            return Err(BadHost::Form);
         }
 
-        let url = Url::parse(&format!("{scheme}://{rest}")).map_err(|_| FORM)?;
+        let url = Url::parse(&format!("{scheme}://{rest}")).map_err(|_| BadHost::Form)?;
         if url.port().is_some() {
-            return Err("leave the port out, since [front] in each machine's agent.toml sets that");
+            return Err(BadHost::Port);
         }
-        let name = url.domain().ok_or("a certificate needs a name, and this is an IP address")?;
+        let name = url.domain().ok_or(BadHost::IpAddress)?;
         let name = name.trim_suffix('.');
         if name.len() > NAME_BYTES_MAX || !name.split('.').all(is_dns_label) {
-            return Err("each part of a name has 1 to 63 letters, digits and inner dashes");
+            return Err(BadHost::Name);
         }
 
         let path = url.path().trim_end_matches('/');
         if path.len() > PATH_BYTES_MAX || !path.split('/').skip(1).all(is_segment) {
-            return Err("a path has at most 256 of a-z, A-Z, 0-9, -, _, . and ~, with single slashes");
+            return Err(BadHost::Path);
         }
         if path.starts_with("/.well-known/acme-challenge") {
-            return Err("the front answers this path itself");
+            return Err(BadHost::ChallengePath);
         }
         Ok(Self { name: name.to_owned(), path: path.to_owned() })
     }
@@ -81,17 +102,17 @@ pub fn is_private_name(name: &str) -> bool {
 }
 
 impl FromStr for Host {
-    type Err = String;
+    type Err = BadValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::read(text.trim()).map_err(|why| format!("{text:?} cannot be a host: {why}"))
+    fn from_str(text: &str) -> Result<Self, BadValue> {
+        Self::read(text.trim()).map_err(|why| BadValue::Host { text: text.to_owned(), why })
     }
 }
 
 impl TryFrom<String> for Host {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, BadValue> {
         text.parse()
     }
 }
@@ -157,19 +178,17 @@ impl Network {
 }
 
 impl FromStr for Network {
-    type Err = String;
+    type Err = BadValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::read(text.trim()).ok_or_else(|| {
-            format!("{text:?} is no IP address or network: write it like \"127.0.0.1\" or \"10.0.0.0/8\"")
-        })
+    fn from_str(text: &str) -> Result<Self, BadValue> {
+        Self::read(text.trim()).ok_or_else(|| BadValue::Network(text.to_owned()))
     }
 }
 
 impl TryFrom<String> for Network {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, BadValue> {
         text.parse()
     }
 }
@@ -205,7 +224,7 @@ impl Default for Authority {
 }
 
 impl TryFrom<String> for Authority {
-    type Error = &'static str;
+    type Error = BadValue;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         if text.trim().eq_ignore_ascii_case("own") {
@@ -216,9 +235,7 @@ impl TryFrom<String> for Authority {
         }
         match Url::parse(&text) {
             Ok(url) if url.scheme() == "https" && url.password().is_none() => Ok(Self::Acme(url.into())),
-            _ => {
-                Err("`authority` is \"own\", \"load_balancer\", or the https:// address of an ACME directory")
-            }
+            _ => Err(BadValue::Authority),
         }
     }
 }
@@ -259,7 +276,7 @@ mod tests {
             ("a.test/b//c", "single slashes"),
             ("a.test/.well-known/acme-challenge", "itself"),
         ] {
-            let why = written.parse::<Host>().unwrap_err();
+            let why = written.parse::<Host>().unwrap_err().to_string();
             assert!(why.contains(said), "{why}");
         }
     }

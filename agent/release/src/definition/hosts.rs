@@ -9,6 +9,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
+use super::BadValue;
 use super::host_values::{Authority, Host, Network};
 use super::mistakes::{Mistake, mistakes_if};
 use super::proxy::Protocol;
@@ -23,7 +24,7 @@ pub const FRONT_PORTS: [u16; 2] = [80, 443];
 pub const FRONT_USER: &str = "swell-_front";
 /// The name of the port that fronts pass requests to, by default.
 pub const HOST_PORT: &str = "http";
-const HOSTS_MAX: usize = 100;
+pub(super) const HOSTS_MAX: usize = 100;
 
 /// What `host` says, by environment. `None` stands for all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -37,16 +38,16 @@ impl Hosts {
 }
 
 impl TryFrom<Value> for Hosts {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let Value::Table(table) = value else {
             return Ok(Self(BTreeMap::from([(None, read_hosts(value)?)])));
         };
         let mut hosts = BTreeMap::new();
         for (environment, written) in table {
             if !is_label(&environment) {
-                return Err(format!("{environment:?} cannot name an environment"));
+                return Err(BadValue::Environment(environment));
             }
             hosts.insert(Some(environment), read_hosts(written)?);
         }
@@ -54,7 +55,7 @@ impl TryFrom<Value> for Hosts {
     }
 }
 
-fn read_hosts(value: Value) -> Result<Vec<Host>, String> {
+fn read_hosts(value: Value) -> Result<Vec<Host>, BadValue> {
     let mut hosts = Vec::new();
     for text in Texts::try_from(value)?.0 {
         let host: Host = text.parse()?;
@@ -62,7 +63,7 @@ fn read_hosts(value: Value) -> Result<Vec<Host>, String> {
             hosts.push(host);
         }
         if hosts.len() > HOSTS_MAX {
-            return Err(format!("there are more than {HOSTS_MAX} hosts"));
+            return Err(BadValue::TooManyHosts);
         }
     }
     Ok(hosts)
@@ -175,7 +176,7 @@ fn fronts<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Select>, D::Error
 /// Reads one network, or a list of them.
 pub(super) fn networks<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<Network>>, D::Error> {
     let texts = Texts::deserialize(from)?.0;
-    let networks: Result<Vec<Network>, String> = texts.into_iter().map(Network::try_from).collect();
+    let networks: Result<Vec<Network>, BadValue> = texts.into_iter().map(Network::try_from).collect();
     networks.map(Some).map_err(D::Error::custom)
 }
 

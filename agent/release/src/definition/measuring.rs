@@ -7,6 +7,7 @@ use groundswell_protocol::measure::{Metric, ONE};
 use serde::Deserialize;
 use toml::Value;
 
+use super::BadValue;
 use super::Definition;
 use super::values::{Cpu, MEMORY_BYTES_MIN, Size, Time, quantity, text_of};
 use crate::fields::check_fields;
@@ -39,13 +40,10 @@ impl MetricsEndpoint {
 }
 
 impl TryFrom<Value> for MetricsEndpoint {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
-        let table = value.as_table().ok_or(
-            "write a component's endpoint like metrics = { port = 9100, path = \"/metrics\" }; the address of the \
-             agent's own belongs above the first heading of agent.toml",
-        )?;
+    fn try_from(value: Value) -> Result<Self, BadValue> {
+        let table = value.as_table().ok_or(BadValue::Metrics)?;
         check_fields(table, "`metrics`", &["port", "path"])?;
 
         let port = table.get("port").map(text_of);
@@ -55,7 +53,7 @@ impl TryFrom<Value> for MetricsEndpoint {
         };
         if port.as_ref().is_some_and(|port| !is_name(port) && !port.parse::<u16>().is_ok_and(|port| port > 0))
         {
-            return Err("`port` of `metrics` is a port's name, or a number from 1 to 65535".to_owned());
+            return Err(BadValue::MetricsPort);
         }
 
         let path = table.get("path").map(text_of);
@@ -65,7 +63,7 @@ impl TryFrom<Value> for MetricsEndpoint {
                 && path.chars().all(|letter| letter.is_ascii_graphic())
         };
         if path.as_deref().is_some_and(|path| !is_path(path)) {
-            return Err("`path` of `metrics` is like \"/metrics\", without a host or spaces".to_owned());
+            return Err(BadValue::MetricsPath);
         }
         Ok(Self { port, path: path.map(|path| format!("/{}", path.trim_start_matches('/'))) })
     }
@@ -208,14 +206,12 @@ impl Definition {
 struct Amount(i64);
 
 impl TryFrom<Value> for Amount {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let millionths = quantity(&value, |unit| matches!(unit, "" | "/s").then_some(1_000_000));
         let fitting = millionths.and_then(|amount| i64::try_from(amount).ok()).filter(|amount| *amount > 0);
-        fitting
-            .map(Self)
-            .ok_or_else(|| format!("{value} is not a target: write a number above 0, like 100 or 2.5"))
+        fitting.map(Self).ok_or_else(|| BadValue::Target(value.to_string()))
     }
 }
 
@@ -225,18 +221,16 @@ impl TryFrom<Value> for Amount {
 struct Percentage(i64);
 
 impl TryFrom<Value> for Percentage {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let millionths = quantity(&value, |unit| match unit {
             "" => Some(1_000_000),
             "%" => Some(10_000),
             _ => None,
         });
         let fitting = millionths.and_then(|share| i64::try_from(share).ok()).filter(|share| *share <= ONE);
-        fitting
-            .map(Self)
-            .ok_or_else(|| format!("{value} is not a share from 0 to 100 %: write it like \"10%\""))
+        fitting.map(Self).ok_or_else(|| BadValue::Percentage(value.to_string()))
     }
 }
 
@@ -248,14 +242,12 @@ struct Queue {
 }
 
 impl TryFrom<Value> for Queue {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
-        const FORM: &str = "write `queue` like { metric = \"jobs_waiting\", target = 10 } or \
-                            { command = [\"./queue-length\"], target = 10 }";
-        let table = value.as_table().ok_or(FORM)?;
+    fn try_from(value: Value) -> Result<Self, BadValue> {
+        let table = value.as_table().ok_or(BadValue::Queue)?;
         check_fields(table, "`queue`", &["metric", "command", "target"])?;
-        let Amount(target) = Amount::try_from(table.get("target").ok_or(FORM)?.clone())?;
+        let Amount(target) = Amount::try_from(table.get("target").ok_or(BadValue::Queue)?.clone())?;
         let metric = match (table.get("metric"), table.get("command")) {
             (Some(Value::String(selector)), None)
                 if (1..=METRIC_TEXT_MAX).contains(&selector.trim().len()) =>
@@ -264,9 +256,9 @@ impl TryFrom<Value> for Queue {
             }
             (None, Some(command)) => Metric::Command {
                 name: "queue".to_owned(),
-                command: command.clone().try_into().map_err(|_| FORM)?,
+                command: command.clone().try_into().map_err(|_| BadValue::Queue)?,
             },
-            _ => return Err(FORM.to_owned()),
+            _ => return Err(BadValue::Queue),
         };
         Ok(Self { metric, target })
     }

@@ -8,6 +8,7 @@
 //! lack.
 
 mod ai_model;
+mod bad_value;
 mod boot;
 mod building;
 mod clients;
@@ -48,13 +49,14 @@ use std::path::{Path, PathBuf};
 pub(crate) use self::rules::check_ring_programs;
 pub(crate) use self::state::insert_key;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
+pub use bad_value::BadValue;
 pub use boot::{Boot, BootEntry, BootHook};
 pub use building::{Build, Dependencies, PYTHON_PACKAGES, RUNTIME_FOLDER};
 pub use clients::{Clients, NetworkPolicy};
 pub use closing::has_default_proxies;
 pub use container::{Completes, Container, ImageSource, Source, Volume, is_dockerfile, is_known_option};
 pub use failover::Failover;
-pub use host_values::{Authority, Host, Network, is_private_name};
+pub use host_values::{Authority, BadHost, Host, Network, is_private_name};
 pub use hosts::{FRONT_PORTS, FRONT_USER, HOST_PORT, Hosts, Https, Site};
 pub use kinds::{Installs, Privilege, Removed, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
@@ -71,7 +73,7 @@ pub use state::text_for_new_release;
 pub use state_directory::{STATE_VARIABLE, StateTable};
 pub use tasks::schedule_warnings;
 pub use types::*;
-pub use upgrade::{Upgrade, check_upgrade_name};
+pub use upgrade::{ReservedName, Upgrade, check_upgrade_name};
 
 use groundswell_units::text;
 

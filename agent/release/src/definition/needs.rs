@@ -9,10 +9,10 @@ use groundswell_protocol::trust::names::{ComponentName, is_label};
 use serde::{Deserialize, de};
 use toml::Value;
 
+use super::BadValue;
 use super::{Definition, Need};
 use crate::fields::check_fields;
 
-const HOW_TO_WRITE: &str = "a need is the least version in quotes, like \"1.4\", or \"*\" for any";
 const PRE_RELEASES: [&str; 9] = ["~", "a", "alpha", "b", "beta", "dev", "pre", "rc", "snapshot"];
 
 /// A run of digits or letters in a version. The variants are in ascending order.
@@ -31,7 +31,7 @@ pub fn needs_of(manifest: &Manifest) -> Vec<Need> {
 }
 
 /// Reads `1.4`, `>= 1.4` or `≥ 1.4`; `None` for `*` or nothing.
-fn least_version(text: &str) -> Result<Option<String>, String> {
+fn least_version(text: &str) -> Result<Option<String>, BadValue> {
     match text.trim().trim_start_matches(">=").trim_start_matches('≥').trim() {
         "*" | "" => Ok(None),
         least
@@ -42,22 +42,20 @@ fn least_version(text: &str) -> Result<Option<String>, String> {
         {
             Ok(Some(least.to_owned()))
         }
-        other if other.starts_with(['<', '>', '=', '≤', '^', '~', '!']) => {
-            Err("a need names only the least version: write \">= 1.4\", or \"*\" for any".to_owned())
-        }
-        _ => Err(HOW_TO_WRITE.to_owned()),
+        other if other.starts_with(['<', '>', '=', '≤', '^', '~', '!']) => Err(BadValue::NeedComparison),
+        _ => Err(BadValue::Need),
     }
 }
 
 /// Reads `schema >= 12`, `schema 12` or `schema`.
 impl std::str::FromStr for Need {
-    type Err = String;
+    type Err = BadValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, BadValue> {
         let text = text.trim();
         let end = text.find(|letter: char| letter.is_whitespace() || "<>=≥≤!".contains(letter));
         let (name, least) = text.split_at(end.unwrap_or(text.len()));
-        let component = ComponentName::new(name).map_err(|error| error.to_string())?;
+        let component = ComponentName::new(name)?;
         Ok(Self { component, min_version: least_version(least)?, optional: false })
     }
 }
@@ -128,23 +126,21 @@ struct NeedFile {
 }
 
 impl TryFrom<Value> for NeedFile {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         if let Some(table) = value.as_table() {
             check_fields(table, "a need", &["min_version", "optional"])?;
         }
-        let optional = value
-            .get("optional")
-            .map_or(Some(false), Value::as_bool)
-            .ok_or("`optional` is true or false, without quotes")?;
+        let optional =
+            value.get("optional").map_or(Some(false), Value::as_bool).ok_or(BadValue::NeedOptional)?;
         let written = if value.is_table() { value.get("min_version") } else { Some(&value) };
         let min_version = match written {
             None => None,
             Some(Value::String(text)) => least_version(text)?,
             // Not a float: 1.10 would become 1.1.
             Some(Value::Integer(number)) => least_version(&number.to_string())?,
-            Some(_) => return Err(HOW_TO_WRITE.to_owned()),
+            Some(_) => return Err(BadValue::Need),
         };
         Ok(Self { min_version, optional })
     }

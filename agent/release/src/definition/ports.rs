@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
+use super::BadValue;
 use super::clients::Clients;
 use super::container::Container;
 use super::host_values::Host;
@@ -57,14 +58,12 @@ struct PortFile {
 }
 
 impl TryFrom<Value> for PortFile {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let Value::Table(table) = &value else {
             if value.as_str().is_some_and(|text| text.contains('.') && text.parse::<Host>().is_ok()) {
-                return Err(format!(
-                    "{value} is not a TCP port: `host` belongs above the first heading in brackets"
-                ));
+                return Err(BadValue::HostAmongPorts(value.to_string()));
             }
             return Ok(Self { address: Some(address(&value)?), ..Self::default() });
         };
@@ -74,11 +73,11 @@ impl TryFrom<Value> for PortFile {
             &["address", "opened_by", "protocol", "proxy_protocol", "inside", "from"],
         )?;
         let field = |name: &str| table.get(name).cloned();
-        let passing = |_| "`protocol` is \"http\", \"tcp\" or \"auto\", and `proxy_protocol` true or false";
+        let passing = |_| BadValue::Passing;
         Ok(Self {
             address: table.get("address").map(address).transpose()?,
             opened_by: (field("opened_by").map(Value::try_into).transpose())
-                .map_err(|_| "`opened_by` is \"proxy\", \"agent\" or \"program\"")?,
+                .map_err(|_| BadValue::OpenedBy)?,
             protocol: field("protocol").map(Value::try_into).transpose().map_err(passing)?,
             proxy_protocol: field("proxy_protocol").map(Value::try_into).transpose().map_err(passing)?,
             inside: table.get("inside").map(address).transpose()?.map(|inside| inside.port()),

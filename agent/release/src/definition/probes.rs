@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_protocol::trust::probe::{Probe, ProbeAction, ProbeFault};
 use serde::Deserialize;
 
 use super::types::*;
@@ -12,6 +12,33 @@ use crate::nearest::nearest;
 
 const READY_PERIOD_MS: u32 = 100;
 pub(super) const LIVE_PERIOD_MS: u32 = 10_000;
+
+/// Why `[ready]`, `[live]` or `[metrics]` does not say what to ask, or where.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadProbe {
+    #[error("`ready` needs exactly one of settle, notify, http, tcp and exec")]
+    ReadySigns,
+    #[error("a probe needs exactly one of http, tcp and exec")]
+    Actions,
+    #[error(
+        "`tcp` always passes on a port that the agent or its proxy opens: use `http` or `exec`, or opened_by = \"program\""
+    )]
+    TcpOnOpenedPort,
+    #[error("{name:?} in `headers`: {why}")]
+    Header { name: String, why: &'static str },
+    #[error("the probe needs a port: add one to [ports]")]
+    NoPort,
+    #[error("[ports] has no `{0}`")]
+    UnknownPort(String),
+    #[error("[ports] has no `{name}`: did you mean `{near}`?")]
+    MisspeltPort { name: String, near: String },
+    #[error(transparent)]
+    Fault(#[from] ProbeFault),
+    #[error("`metrics` needs a port: add metrics = {{ address = 9100, opened_by = \"program\" }} to [ports]")]
+    NoMetricsPort,
+    #[error("{why}: add metrics = {{ address = {port}, opened_by = \"program\" }} to [ports]")]
+    UnknownMetricsPort { why: Box<BadProbe>, port: String },
+}
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -75,7 +102,7 @@ pub(super) enum DefaultReady {
 
 impl ReadyFile {
     /// Chooses the one sign of readiness that the table names, or else the `default`.
-    pub(super) fn into_ready(self, ports: &[Port], default: DefaultReady) -> Result<Ready, String> {
+    pub(super) fn into_ready(self, ports: &[Port], default: DefaultReady) -> Result<Ready, BadProbe> {
         let Self { settle, notify, http, headers, tcp, exec, port, within, period, timeout, failures } = self;
         check_headers(&headers, http.is_some())?;
         let has_probe = http.is_some() || tcp || exec.is_some();
@@ -97,23 +124,23 @@ impl ReadyFile {
                     ProbeFile { http, headers, tcp, exec, port, period, timeout, delay: None, failures };
                 Ok(Ready::Probe { probe: probe.into_probe(ports, READY_PERIOD_MS)?, within })
             }
-            _ => Err("`ready` needs exactly one of settle, notify, http, tcp and exec".to_owned()),
+            _ => Err(BadProbe::ReadySigns),
         }
     }
 }
 
 impl ProbeFile {
-    pub(super) fn into_probe(self, ports: &[Port], default_period_ms: u32) -> Result<Probe, String> {
+    pub(super) fn into_probe(self, ports: &[Port], default_period_ms: u32) -> Result<Probe, BadProbe> {
         check_headers(&self.headers, self.http.is_some())?;
         let port = || find_port(self.port.as_deref(), ports);
         let action = match (self.http, self.tcp, self.exec) {
             (Some(path), false, None) => ProbeAction::Http { port: port()?.address.port(), path },
             (None, true, None) if port()?.opened_by == OpenedBy::Agent => {
-                return Err("`tcp` always passes on a port that the agent or its proxy opens: use `http` or `exec`, or opened_by = \"program\"".to_owned());
+                return Err(BadProbe::TcpOnOpenedPort);
             }
             (None, true, None) => ProbeAction::Tcp { port: port()?.address.port() },
             (None, false, Some(command)) => ProbeAction::Exec { command },
-            _ => return Err("a probe needs exactly one of http, tcp and exec".to_owned()),
+            _ => return Err(BadProbe::Actions),
         };
 
         let milliseconds = |time: Time| u32::try_from(time.0.as_millis()).unwrap_or(u32::MAX);
@@ -126,12 +153,12 @@ impl ProbeFile {
             headers: self.headers.into_iter().collect(),
             ..defaults
         };
-        probe.check().map_err(|fault| fault.to_string())?;
+        probe.check()?;
         Ok(probe)
     }
 }
 
-fn check_headers(headers: &BTreeMap<String, String>, is_http: bool) -> Result<(), String> {
+fn check_headers(headers: &BTreeMap<String, String>, is_http: bool) -> Result<(), BadProbe> {
     for (name, value) in headers {
         let is_name = !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
@@ -150,19 +177,21 @@ fn check_headers(headers: &BTreeMap<String, String>, is_http: bool) -> Result<()
         } else {
             continue;
         };
-        return Err(format!("{name:?} in `headers`: {why}"));
+        return Err(BadProbe::Header { name: name.clone(), why });
     }
     Ok(())
 }
 
 /// Finds a port by its name or number. Without either, it is the first.
-pub(super) fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, String> {
+pub(super) fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, BadProbe> {
     let Some(name) = name else {
-        return ports.first().ok_or_else(|| "the probe needs a port: add one to [ports]".to_owned());
+        return ports.first().ok_or(BadProbe::NoPort);
     };
     ports.iter().find(|port| port.name == name || port.address.port().to_string() == name).ok_or_else(|| {
         let names: Vec<&str> = ports.iter().map(|port| port.name.as_str()).collect();
-        let hint = nearest(name, &names).map(|near| format!(": did you mean `{near}`?")).unwrap_or_default();
-        format!("[ports] has no `{name}`{hint}")
+        match nearest(name, &names) {
+            Some(near) => BadProbe::MisspeltPort { name: name.to_owned(), near: near.to_owned() },
+            None => BadProbe::UnknownPort(name.to_owned()),
+        }
     })
 }

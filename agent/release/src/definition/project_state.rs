@@ -131,9 +131,10 @@ impl State {
 mod tests {
 
     use super::*;
+    use crate::diagnostics::Diagnostic;
 
-    fn parse(keys: &str) -> Result<Definition, String> {
-        Definition::parse(&format!("run = 's'\n{keys}")).map_err(|errors| errors[0].what.clone())
+    fn parse(keys: &str) -> Result<Definition, Diagnostic> {
+        Definition::parse(&format!("run = 's'\n{keys}")).map_err(|errors| errors[0].clone())
     }
 
     #[test]
@@ -160,7 +161,7 @@ mod tests {
             ("processes.b = { run = 'b', state.project_folders = ['b'] }", "whole application"),
         ] {
             assert!(
-                parse(&format!("state.project_folders = ['a']\n{more}")).unwrap_err().contains(words),
+                parse(&format!("state.project_folders = ['a']\n{more}")).unwrap_err().what.contains(words),
                 "{more}"
             );
         }

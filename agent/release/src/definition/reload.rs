@@ -5,11 +5,10 @@ use std::time::Duration;
 use serde::Deserialize;
 use toml::Value;
 
+use super::BadValue;
 use super::values::{Time, command_line};
 
-const SIGNALS: [&str; 7] = ["HUP", "USR1", "USR2", "INT", "QUIT", "WINCH", "ALRM"];
-const FORMS: &str =
-    "write reload = \"restart\" or \"none\", or a table with signal = \"HUP\" or command = [\"./reload\"]";
+pub(super) const SIGNALS: [&str; 7] = ["HUP", "USR1", "USR2", "INT", "QUIT", "WINCH", "ALRM"];
 const WATCH_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -60,33 +59,30 @@ fn signal(written: &str) -> Option<ReloadBy> {
 }
 
 impl TryFrom<Value> for Reload {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         if let Value::String(word) = &value {
             let by = match word.to_lowercase().as_str() {
                 "restart" => ReloadBy::Restart,
                 "none" => ReloadBy::Nothing,
-                _ => signal(word).ok_or(FORMS)?,
+                _ => signal(word).ok_or(BadValue::Reload)?,
             };
             return Ok(Self { by, ..Self::default() });
         }
         if !value.is_table() {
-            return Err(FORMS.to_owned());
+            return Err(BadValue::Reload);
         }
-        let file: ReloadFile =
-            value.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
+        let file: ReloadFile = value.try_into().map_err(BadValue::table)?;
         let by = match (file.signal, file.command) {
             (None, command) if command.is_empty() => ReloadBy::Restart,
             (None, command) => ReloadBy::Command(command),
-            (Some(name), command) if command.is_empty() => {
-                signal(&name).ok_or_else(|| format!("the signal is one of {}", SIGNALS.join(", ")))?
-            }
-            (Some(_), _) => return Err("`reload` has a signal or a command, not both".to_owned()),
+            (Some(name), command) if command.is_empty() => signal(&name).ok_or(BadValue::Signal)?,
+            (Some(_), _) => return Err(BadValue::SignalAndCommand),
         };
         let watch = file.watch.map_or(Self::default().watch, |time| time.0);
         if watch > WATCH_MAX {
-            return Err("`watch` is at most a minute: the plan's trial watches for longer".to_owned());
+            return Err(BadValue::Watch);
         }
         Ok(Self { by, check: Some(file.check).filter(|words| !words.is_empty()), watch })
     }

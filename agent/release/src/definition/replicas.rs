@@ -8,6 +8,7 @@ use groundswell_protocol::trust::placement::{Autoscaling, LabelChoice, Replicas,
 use serde::Deserialize;
 use toml::Value;
 
+use super::BadValue;
 use super::mistakes::{Mistake, mistakes_if};
 use super::values::text_of;
 use super::{Container, Definition, Scaling, SwitchMode};
@@ -38,9 +39,9 @@ impl Default for ReplicaCount {
 }
 
 impl TryFrom<Value> for ReplicaCount {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let mut table = match value {
             Value::Table(table) => table,
             Value::String(word) if word == "all" => return Ok(Self { is_all: true, ..Self::default() }),
@@ -57,26 +58,21 @@ impl TryFrom<Value> for ReplicaCount {
             _ => (0, 0),
         };
         if !(1 <= min && min <= max && max <= REPLICAS_MAX) {
-            return Err(format!(
-                "`replicas` is a number from 1 to {REPLICAS_MAX}, \"all\", or a rising range like {{ min = 2, max = 8 }}"
-            ));
+            return Err(BadValue::Replicas);
         }
 
         let follows_load = !table.is_empty() || step.is_some() || ahead.is_some();
-        let targets: Scaling =
-            table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
+        let targets: Scaling = table.try_into().map_err(BadValue::table)?;
         if follows_load && (targets.targets().is_empty() || min == max) {
-            return Err("to follow the load, `replicas` needs `min`, a higher `max`, and a target for each \
-                        replica: cpu, memory, requests or queue"
-                .to_owned());
+            return Err(BadValue::LoadWithoutRange);
         }
 
         let step = number(&step).unwrap_or(DEFAULT_STEP);
         if step == 0 {
-            return Err("`step` is a number from 1 on".to_owned());
+            return Err(BadValue::Step);
         }
         let is_ahead = match ahead {
-            Some(ahead) => ahead.as_bool().ok_or("`ahead` is true or false, without quotes")?,
+            Some(ahead) => ahead.as_bool().ok_or(BadValue::Ahead)?,
             None => false,
         };
         Ok(Self { min, max, targets: follows_load.then_some(targets), step, is_ahead, is_all: false })
@@ -89,13 +85,13 @@ impl TryFrom<Value> for ReplicaCount {
 struct Words(Vec<String>);
 
 impl TryFrom<Value> for Words {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let items = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
         let words: Vec<String> = items.iter().map(text_of).collect();
         if value.is_table() || words.len() > MANIFEST_LIST_MAX || !words.iter().all(|word| is_label(word)) {
-            return Err(format!("{value} is not a word, or a list of up to {MANIFEST_LIST_MAX}"));
+            return Err(BadValue::Words(value.to_string()));
         }
         Ok(Self(words))
     }
@@ -107,10 +103,9 @@ impl TryFrom<Value> for Words {
 pub(super) struct Labels(pub(super) Vec<LabelChoice>);
 
 impl TryFrom<Value> for Labels {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(value: Value) -> Result<Self, String> {
-        const FORM: &str = "write labels like { disk = \"ssd\", zone = [\"a\", \"b\"] }";
+    fn try_from(value: Value) -> Result<Self, BadValue> {
         let mut labels = BTreeMap::<String, Vec<String>>::new();
         let mut add = |key: &str, values: Vec<String>| {
             let key = key.trim().to_lowercase();
@@ -126,8 +121,8 @@ impl TryFrom<Value> for Labels {
                 }
             }
             words => {
-                for word in Words::try_from(words).map_err(|_| FORM)?.0 {
-                    let (key, value) = word.split_once('=').ok_or(FORM)?;
+                for word in Words::try_from(words).map_err(|_| BadValue::Labels)?.0 {
+                    let (key, value) = word.split_once('=').ok_or(BadValue::Labels)?;
                     add(key, vec![value.to_owned()]);
                 }
             }
@@ -136,7 +131,7 @@ impl TryFrom<Value> for Labels {
             is_label(key) && !values.is_empty() && values.iter().all(|value| is_label(value))
         };
         let is_valid = labels.len() <= MANIFEST_LIST_MAX && labels.iter().all(is_whole);
-        if is_valid { Ok(Self(labels.into_iter().collect())) } else { Err(FORM.to_owned()) }
+        if is_valid { Ok(Self(labels.into_iter().collect())) } else { Err(BadValue::Labels) }
     }
 }
 
@@ -145,11 +140,11 @@ impl TryFrom<Value> for Labels {
 struct Components(Vec<ComponentName>);
 
 impl TryFrom<Words> for Components {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(words: Words) -> Result<Self, String> {
-        let names = words.0.iter().map(|word| ComponentName::new(word).map_err(|why| why.to_string()));
-        names.collect::<Result<_, _>>().map(Self)
+    fn try_from(words: Words) -> Result<Self, BadValue> {
+        let names = words.0.iter().map(|word| ComponentName::new(word));
+        Ok(Self(names.collect::<Result<_, _>>()?))
     }
 }
 
@@ -311,10 +306,11 @@ fn gpus_of(container: &Container) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::diagnostics::Diagnostic;
 
-    fn rules(text: &str) -> Result<Replicas, String> {
+    fn rules(text: &str) -> Result<Replicas, Diagnostic> {
         let definition = Definition::parse(&format!("name = 'web'\nrun = ['server']\n{text}"));
-        Ok(definition.map_err(|all| all[0].what.clone())?.replica_rules().unwrap())
+        Ok(definition.map_err(|all| all[0].clone())?.replica_rules().unwrap())
     }
 
     #[test]
@@ -363,7 +359,7 @@ mod tests {
             ("replicas = { max = 3 }\n[state]", "fixed"),
             ("exclusive = true\nports.http = 80\nswitch = 'overlap'", "do not overlap"),
         ] {
-            let error = rules(text).unwrap_err();
+            let error = rules(text).unwrap_err().what;
             assert!(error.contains(said), "{text}: {error}");
         }
     }

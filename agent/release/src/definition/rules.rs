@@ -309,7 +309,7 @@ impl Definition {
                 if let Some(program) = words.first()
                     && let Err(why) = check_program(tree, program)
                 {
-                    found.push((key, why));
+                    found.push((key, why.to_string()));
                 }
             }
         }

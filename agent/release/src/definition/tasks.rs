@@ -142,7 +142,7 @@ impl TaskTable {
             ));
         }
         Ok(Schedule {
-            times: Times::parse(written, zone).map_err(|why| mistake(".schedule", why))?,
+            times: Times::parse(written, zone).map_err(|why| mistake(".schedule", why.to_string()))?,
             is_on_every_machine: self.every_machine,
             makes_up: self.make_up.unwrap_or(true),
             timeout,

@@ -99,15 +99,19 @@ impl Definition {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the name {} is for upgrades of the operating system, and they have no other", ComponentName::os())]
+pub struct ReservedName;
+
 /// Machines and keys are given upgrades by the component's name, so nothing else may have that name.
-pub fn check_upgrade_name(component: &ComponentName, definition: Option<&Definition>) -> Result<(), String> {
+pub fn check_upgrade_name(
+    component: &ComponentName,
+    definition: Option<&Definition>,
+) -> Result<(), ReservedName> {
     if component.is_os() == definition.and_then(Definition::upgrade).is_some() {
         return Ok(());
     }
-    Err(format!(
-        "the name {} is for upgrades of the operating system, and they have no other",
-        ComponentName::os()
-    ))
+    Err(ReservedName)
 }
 
 #[cfg(test)]

@@ -32,6 +32,29 @@ pub struct Case {
     path: Option<String>,
 }
 
+/// Why a line of a validation set cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum BadCase {
+    #[error("it is cut off: an object must stand on one line")]
+    CutOff,
+    #[error("{}", .0.to_string().replace("at line 1 column", "at column"))]
+    Json(serde_json::Error),
+    #[error("`path` is like \"/predict\"")]
+    Path,
+    #[error("`tolerance` is 0 or more")]
+    Tolerance,
+    #[error("an empty `contains` or `matches` would pass any answer")]
+    EmptyPattern,
+    // The lines before the last one draw the pattern.
+    #[error("`matches` is no regular expression: {}", .0.to_string().lines().last().unwrap_or_default())]
+    Pattern(regex::Error),
+    #[error(
+        "`expect` is a single value, so [model] needs a `label` that says where an answer has it; for generated \
+         text, write `contains`"
+    )]
+    NoLabel,
+}
+
 /// Reads a validation set. The errors name their lines.
 pub fn read_cases(file: &Path, answers: &Answers) -> Result<Vec<Case>, Vec<String>> {
     let bytes = read_bounded(file, BYTES_MAX).map_err(|problem| vec![problem.why])?;
@@ -67,38 +90,26 @@ fn parse_cases(text: &str, answers: &Answers) -> Result<Vec<Case>, Vec<String>> 
     Ok(cases)
 }
 
-fn parse_case(text: &str, answers: &Answers) -> Result<Case, String> {
-    let case: Case = serde_json::from_str(text).map_err(|error| {
-        if error.is_eof() {
-            "it is cut off: an object must stand on one line".to_owned()
-        } else {
-            error.to_string().replace("at line 1 column", "at column")
-        }
-    })?;
+fn parse_case(text: &str, answers: &Answers) -> Result<Case, BadCase> {
+    let case: Case = serde_json::from_str(text)
+        .map_err(|error| if error.is_eof() { BadCase::CutOff } else { BadCase::Json(error) })?;
 
     if case.path.as_deref().is_some_and(|path| !is_path(path)) {
-        return Err("`path` is like \"/predict\"".to_owned());
+        return Err(BadCase::Path);
     }
     if case.tolerance.is_some_and(|tolerance| tolerance < 0.0) {
-        return Err("`tolerance` is 0 or more".to_owned());
+        return Err(BadCase::Tolerance);
     }
     if case.contains.as_deref() == Some("") || case.matches.as_deref() == Some("") {
-        return Err("an empty `contains` or `matches` would pass any answer".to_owned());
+        return Err(BadCase::EmptyPattern);
     }
     if let Some(Err(error)) = case.matches.as_deref().map(Regex::new) {
-        // The lines before the last one draw the pattern.
-        let error = error.to_string();
-        return Err(format!(
-            "`matches` is no regular expression: {}",
-            error.lines().last().unwrap_or_default()
-        ));
+        return Err(BadCase::Pattern(error));
     }
     if let Some(expect @ (Value::String(_) | Value::Number(_) | Value::Bool(_))) = &case.expect
         && answers.pointer_for(expect).is_none()
     {
-        let why = "`expect` is a single value, so [model] needs a `label` that says where an answer has it; \
-            for generated text, write `contains`";
-        return Err(why.to_owned());
+        return Err(BadCase::NoLabel);
     }
     Ok(case)
 }

@@ -8,13 +8,14 @@ use groundswell_units::parse;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
+use super::BadValue;
 use super::{Instances, Resources};
 use crate::fields::check_fields;
 use crate::nearest::nearest;
 
 /// An amount of memory below this was probably written without its unit.
 pub(super) const MEMORY_BYTES_MIN: u64 = 1_000_000;
-const INSTANCES_MAX: u16 = 64;
+pub(super) const INSTANCES_MAX: u16 = 64;
 
 /// Defines a type that is read from any TOML value by `$read`.
 macro_rules! value {
@@ -25,9 +26,9 @@ macro_rules! value {
         pub struct $name(pub $inner);
 
         impl TryFrom<Value> for $name {
-            type Error = String;
+            type Error = BadValue;
 
-            fn try_from(value: Value) -> Result<Self, String> {
+            fn try_from(value: Value) -> Result<Self, BadValue> {
                 $read(&value).map(Self)
             }
         }
@@ -102,26 +103,26 @@ fn known_to_all_agents(value: &Value) -> Option<String> {
 }
 
 /// Reads a length of time, in whole milliseconds.
-fn time(value: &Value) -> Result<Duration, String> {
+fn time(value: &Value) -> Result<Duration, BadValue> {
     let time = known_to_all_agents(value).filter(|text| text != "0").and_then(|text| parse::duration(&text));
     let milliseconds = time.and_then(|time| time.as_millis().try_into().ok());
-    milliseconds.map(Duration::from_millis).ok_or_else(|| format!("{value} is not a time: write a number and one unit in quotes, like \"200ms\", \"30s\" or \"5 min\""))
+    milliseconds.map(Duration::from_millis).ok_or_else(|| BadValue::Time(value.to_string()))
 }
 
-fn size(value: &Value) -> Result<u64, String> {
+fn size(value: &Value) -> Result<u64, BadValue> {
     let bytes = known_to_all_agents(value).and_then(|text| parse::size(&text));
-    bytes.ok_or_else(|| format!("{value} is not a size: write it like \"256 MiB\" or \"1.5 GB\""))
+    bytes.ok_or_else(|| BadValue::Size(value.to_string()))
 }
 
 /// Reads one string, or a list of them.
-fn texts(value: &Value) -> Result<Vec<String>, String> {
+fn texts(value: &Value) -> Result<Vec<String>, BadValue> {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     let texts: Option<_> = items.iter().map(|item| item.as_str().map(str::to_owned)).collect();
-    texts.ok_or_else(|| format!("{value} is not text in quotes, or a list of that"))
+    texts.ok_or_else(|| BadValue::Texts(value.to_string()))
 }
 
 /// Reads an amount of CPU, in thousandths of a core.
-fn cpu(value: &Value) -> Result<u32, String> {
+fn cpu(value: &Value) -> Result<u32, BadValue> {
     let thousandths = quantity(value, |unit| match unit {
         "" | "core" | "cores" => Some(1_000),
         "%" => Some(10),
@@ -130,20 +131,18 @@ fn cpu(value: &Value) -> Result<u32, String> {
     });
     let fitting =
         thousandths.and_then(|cpu| u32::try_from(cpu).ok()).filter(|cpu| (10..=4_096_000).contains(cpu));
-    fitting.ok_or_else(|| {
-        format!("{value} is not a number of cores from 0.01 to 4096: write it like 0.5 or \"500m\"")
-    })
+    fitting.ok_or_else(|| BadValue::Cpu(value.to_string()))
 }
 
 /// Reads an address, or a port alone, which stands for all IPv4 addresses.
-pub(super) fn address(value: &Value) -> Result<SocketAddr, String> {
+pub(super) fn address(value: &Value) -> Result<SocketAddr, BadValue> {
     let text = text_of(value).to_lowercase().replace("localhost", "127.0.0.1");
     let address =
         text.parse().or_else(|_| format!("0.0.0.0:{}", text.trim_start_matches(':')).parse::<SocketAddr>());
-    address.ok().filter(|address| address.port() > 0).ok_or_else(|| format!("{value} is not a TCP port from 1 to 65535, or an address: write it like 8080, \"127.0.0.1:8080\" or \"[::]:8080\""))
+    address.ok().filter(|address| address.port() > 0).ok_or_else(|| BadValue::Address(value.to_string()))
 }
 
-fn instances(value: &Value) -> Result<Instances, String> {
+fn instances(value: &Value) -> Result<Instances, BadValue> {
     let number = |value: &Value| text_of(value).parse::<u16>().unwrap_or(0);
     let (min, max) = match value {
         Value::Table(table) => {
@@ -154,14 +153,12 @@ fn instances(value: &Value) -> Result<Instances, String> {
         _ => (number(value), number(value)),
     };
     if min == 0 || min > max || max > INSTANCES_MAX {
-        return Err(format!(
-            "`instances` is a number from 1 to {INSTANCES_MAX}, or a rising range like {{ min = 1, max = 4 }}"
-        ));
+        return Err(BadValue::Instances);
     }
     Ok(Instances { min, max })
 }
 
-fn capability(value: &Value) -> Result<String, String> {
+fn capability(value: &Value) -> Result<String, BadValue> {
     let written = text_of(value).to_uppercase();
     let name = written.trim_start_matches("CAP_");
     #[cfg(target_os = "linux")]
@@ -171,8 +168,8 @@ fn capability(value: &Value) -> Result<String, String> {
     let known = [name];
     match nearest(name, &known) {
         Some(near) if near == name => Ok(format!("CAP_{name}")),
-        Some(near) => Err(format!("{value} is not a capability: did you mean CAP_{near}?")),
-        None => Err(format!("{value} is not a capability: see capabilities(7)")),
+        Some(near) => Err(BadValue::MisspeltCapability { value: value.to_string(), near: near.to_owned() }),
+        None => Err(BadValue::Capability(value.to_string())),
     }
 }
 

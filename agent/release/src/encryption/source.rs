@@ -131,10 +131,10 @@ impl ProgramSource {
         let answer = self.0.ask(verb, format!("{line}\n").as_bytes());
         let answer = answer.map_err(|why| self.problem(verb, why))?;
         let output = String::from_utf8_lossy(&answer.stdout).split_whitespace().collect::<String>();
-        if output.is_empty() { Err(self.problem(verb, "it printed nothing".to_owned())) } else { Ok(output) }
+        if output.is_empty() { Err(self.problem(verb, "it printed nothing")) } else { Ok(output) }
     }
 
-    fn problem(&self, verb: &str, why: String) -> Problem {
+    fn problem(&self, verb: &str, why: impl std::fmt::Display) -> Problem {
         let what = format!("`{} {verb}` gave no key", self.0.command);
         Problem::bad_input(what, why, "check its access to the key, and that the key was not rotated away")
     }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use crate::signed::{Message, Signed, Signers};
-pub use token::Token;
+pub use token::{Token, UnreadableToken};
 
 /// Keeps a token short enough to paste.
 pub const PEERS_MAX: usize = 8;

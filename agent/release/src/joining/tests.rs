@@ -100,7 +100,7 @@ fn peers_are_read_as_people_write_them() {
         ("::1", "[::1]:7946"),
         ("[::1]:80", "[::1]:80"),
     ] {
-        assert_eq!(parse_peer(text).as_deref(), Ok(read));
+        assert_eq!(parse_peer(text), Ok(read.to_owned()));
     }
     for text in ["", "0.0.0.0", "7946", "ssh://web", "web:0", "web:99999", "a b"] {
         assert!(parse_peer(text).is_err(), "{text}");

@@ -76,19 +76,28 @@ impl fmt::Display for Token {
     }
 }
 
+/// Why a text is no token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnreadableToken {
+    #[error("a token begins with swell1_")]
+    NoPrefix,
+    #[error("it is cut short or mistyped")]
+    Damaged,
+}
+
 impl FromStr for Token {
-    type Err = &'static str;
+    type Err = UnreadableToken;
 
     /// Ignores letter case, line breaks, quotes, and any text around the token.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.to_lowercase();
-        let (_, rest) = text.split_once(PREFIX).ok_or("a token begins with swell1_")?;
+        let (_, rest) = text.split_once(PREFIX).ok_or(UnreadableToken::NoPrefix)?;
         // The token is either all the rest, perhaps wrapped over lines, or its first word.
         if let Some(token) = Self::from_base32(rest) {
             return Ok(token);
         }
         let first_word = rest.split_whitespace().next();
-        first_word.and_then(Self::from_base32).ok_or("it is cut short or mistyped")
+        first_word.and_then(Self::from_base32).ok_or(UnreadableToken::Damaged)
     }
 }
 
@@ -99,7 +108,7 @@ impl From<Token> for String {
 }
 
 impl TryFrom<String> for Token {
-    type Error = &'static str;
+    type Error = UnreadableToken;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()

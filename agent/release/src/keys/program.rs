@@ -8,8 +8,9 @@
 //! The command is a path and arguments in shell syntax. Other output lines are ignored. The program's standard error is
 //! meant for the user, and it may prompt on the terminal.
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal};
-use std::process::{Output, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use groundswell_protocol::identity::{PublicKey, Signature};
@@ -58,7 +59,7 @@ impl ProgramSigner {
         })
     }
 
-    fn problem(&self, verb: &str, why: String) -> Problem {
+    fn problem(&self, verb: &str, why: impl Display) -> Problem {
         let command = &self.program.command;
         Problem::bad_input(
             format!("cannot use the signer `{command}`"),
@@ -66,6 +67,17 @@ impl ProgramSigner {
             format!("try it yourself: {command} {verb}"),
         )
     }
+}
+
+/// Why a program with a key gave no answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProgramError {
+    #[error("it did not answer within {0} seconds, and was killed")]
+    TimedOut(u64),
+    #[error("it failed ({status}){}", quoted(stderr))]
+    Failed { status: ExitStatus, stderr: Vec<u8> },
+    #[error(transparent)]
+    Io(io::Error),
 }
 
 /// A program that has a key.
@@ -83,7 +95,7 @@ impl KeyProgram {
     }
 
     /// Runs the program with `verb` as its last argument. Returns its output, or why it failed.
-    pub(crate) fn ask(&self, verb: &str, input: &[u8]) -> Result<Output, String> {
+    pub(crate) fn ask(&self, verb: &str, input: &[u8]) -> Result<Output, ProgramError> {
         // Use a separate thread, because the caller may already be inside a runtime.
         let result = std::thread::scope(|scope| {
             let worker = scope.spawn(|| {
@@ -95,13 +107,11 @@ impl KeyProgram {
             worker.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the signer thread panicked")))
         });
         let output = result.map_err(|error| match error.kind() {
-            io::ErrorKind::TimedOut => {
-                format!("it did not answer within {} seconds, and was killed", self.timeout.as_secs())
-            }
-            _ => error.to_string(),
+            io::ErrorKind::TimedOut => ProgramError::TimedOut(self.timeout.as_secs()),
+            _ => ProgramError::Io(error),
         })?;
         if !output.status.success() {
-            return Err(format!("it failed ({}){}", output.status, quoted(&output.stderr)));
+            return Err(ProgramError::Failed { status: output.status, stderr: output.stderr });
         }
         Ok(output)
     }

@@ -3,7 +3,7 @@
 use toml::{Table, Value};
 
 use super::place::{Mistake, Place, tables};
-use crate::fields::{check_fields, unknown_field};
+use crate::fields::{UnknownField, check_fields, unknown_field};
 use crate::nearest::nearest;
 
 pub(super) const PLAN_FIELDS: [&str; 33] = [
@@ -90,13 +90,13 @@ pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
         let Some(ring) = ring.as_table() else { continue };
         let place = Place { key: Some(name), inner: unknown_field(ring, &RING_FIELDS), ..Place::of("ring") };
         check_not_misplaced(place, ring, &RING_FIELDS).map_err(|mistake| Mistake(place, mistake.1))?;
-        check_fields(ring, "an environment", &RING_FIELDS).map_err(|why| Mistake(place, why))?;
+        check_fields(ring, "an environment", &RING_FIELDS).map_err(|why| Mistake(place, why.to_string()))?;
     }
     if let Some(budgets) = table.get("unavailable").and_then(Value::as_table) {
         check_not_misplaced(Place::of("unavailable"), budgets, &BUDGET_FIELDS)?;
         Place::of("unavailable").check_fields(budgets, "`unavailable`", &BUDGET_FIELDS)?;
     }
-    check_ladder_fields(table).map_err(|why| Mistake(Place::of("ladder"), why))?;
+    check_ladder_fields(table).map_err(|why| Mistake(Place::of("ladder"), why.to_string()))?;
     for (place, probe) in tables(table, "probes") {
         check_probe(place, probe)?;
     }
@@ -108,12 +108,13 @@ fn check_probe<'a>(place: Place<'a>, probe: &'a Table) -> Result<(), Mistake<'a>
     check_not_misplaced(place, probe, &PROBE_FIELDS)?;
     place.check_fields(probe, "a probe", &PROBE_FIELDS)?;
     let actions: Vec<&str> = ACTION_FIELDS.into_iter().filter(|action| probe.contains_key(*action)).collect();
-    match actions.as_slice() {
-        [action] => check_action(probe, action),
-        [] => Err("a probe has none of http, tcp, exec and process".to_owned()),
-        several => Err(format!("a probe has {} at once: write one block each", several.join(" and "))),
-    }
-    .map_err(|why| Mistake(Place { key: actions.first().copied(), ..place }, why))
+    let place = Place { key: actions.first().copied(), ..place };
+    let why = match actions.as_slice() {
+        [action] => return check_action(place, probe, action),
+        [] => "a probe has none of http, tcp, exec and process".to_owned(),
+        several => format!("a probe has {} at once: write one block each", several.join(" and ")),
+    };
+    Err(Mistake(place, why))
 }
 
 fn is_plan_field(name: &str) -> bool {
@@ -154,20 +155,21 @@ pub(super) fn check_not_misplaced<'a>(
     }
 }
 
-pub(crate) fn check_ladder_fields(table: &Table) -> Result<(), String> {
+pub(crate) fn check_ladder_fields(table: &Table) -> Result<(), UnknownField> {
     let mut rungs = tables(table, "ladder");
     rungs.try_for_each(|(_, rung)| check_fields(rung, "a rung of the ladder", &RUNG_FIELDS))
 }
 
-fn check_action(probe: &Table, action: &str) -> Result<(), String> {
+fn check_action<'a>(place: Place<'a>, probe: &Table, action: &str) -> Result<(), Mistake<'a>> {
     let fields: &[&str] = match action {
         "http" => &["port", "path"],
         "tcp" => &["port"],
         "exec" => &["command"],
         _ => &[],
     };
-    match probe.get(action) {
-        Some(Value::Table(inner)) => check_fields(inner, &format!("the probe action {action}"), fields),
-        _ => Err(format!("the probe action {action} is written as `{action} = {{ … }}`")),
-    }
+    let subject = format!("the probe action {action}");
+    let Some(Value::Table(inner)) = probe.get(action) else {
+        return Err(Mistake(place, format!("{subject} is written as `{action} = {{ … }}`")));
+    };
+    check_fields(inner, &subject, fields).map_err(|why| Mistake(place, why.to_string()))
 }

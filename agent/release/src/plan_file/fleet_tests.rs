@@ -48,9 +48,9 @@ fn fleet(machines: u32) -> Fleet {
     limited(machines, &ReleaseLimits::default())
 }
 
-fn check(text: &str, fleet: &Fleet) -> Result<Vec<String>, String> {
+fn check(text: &str, fleet: &Fleet) -> Result<Vec<String>, Box<dyn std::error::Error>> {
     let file = PlanFile { plan: parse(text)?, path: "plan.toml".into(), text: text.to_owned() };
-    file.check(fleet, NOW, NOW + 30 * DAY).map_err(|problem| problem.to_string())
+    Ok(file.check(fleet, NOW, NOW + 30 * DAY)?)
 }
 
 fn earliest(text: &str, fleet: &Fleet) -> String {
@@ -59,7 +59,7 @@ fn earliest(text: &str, fleet: &Fleet) -> String {
 
 #[test]
 fn the_example_fits_twelve_machines() {
-    assert_eq!(check(EXAMPLE, &fleet(12)), Ok(Vec::new()));
+    assert_eq!(check(EXAMPLE, &fleet(12)).unwrap(), Vec::<String>::new());
     let plan = parse(EXAMPLE).unwrap();
     let times = estimate(&plan, &fleet(12), NOW).unwrap();
     let rings: Vec<_> = times.rings.iter().map(|ring| (ring.ring.as_deref(), &ring.targets[..])).collect();
@@ -105,7 +105,7 @@ fn what_could_never_finish_is_refused_with_its_line() {
         ("rings = ['staging', 'production']\n[ring.production]\n\nsoak = '1h'", ["line 4: ", "is the last"]),
         ("bake = '2d'\nwindow = 'Mon 09:00-09:01 UTC'\nunavailable.fleet = 1", ["at the earliest", "line 3"]),
     ] {
-        let why = check(text, &fleet(12)).expect_err(text);
+        let why = check(text, &fleet(12)).expect_err(text).to_string();
         assert!(expected.iter().all(|part| why.contains(part)), "{text:?} gave {why:?}");
     }
 }
@@ -115,9 +115,13 @@ fn selection_is_taken_into_account_and_a_voter_that_is_left_out_blocks_no_budget
     let staging = Select { rings: vec!["staging".to_owned()], ..Select::default() };
     let chosen = Fleet::of(&census(12), &staging, &LeftOut::default(), None);
     assert!(check(EXAMPLE, &chosen).unwrap()[0].contains("no machine of the environment \"production\""));
-    assert_eq!(check("unavailable.fleet = '10%'", &chosen), Ok(Vec::new()), "budgets count the whole census");
+    assert_eq!(
+        check("unavailable.fleet = '10%'", &chosen).unwrap(),
+        Vec::<String>::new(),
+        "budgets count the whole census"
+    );
     let old = Fleet::of(&census(12), &Select::default(), &vec![0, 5].into(), None);
-    assert_eq!(check("unavailable.fleet = '10%'", &old), Ok(Vec::new()));
+    assert_eq!(check("unavailable.fleet = '10%'", &old).unwrap(), Vec::<String>::new());
 }
 
 #[test]

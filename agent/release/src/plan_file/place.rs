@@ -3,6 +3,7 @@
 use toml::de::DeTable;
 use toml::{Table, Value};
 
+use crate::diagnostics::Diagnostic;
 use crate::fields::{check_fields, unknown_field};
 
 /// Where something is written: a field of the plan, an entry of its list, a key in that, and a key below that.
@@ -18,13 +19,10 @@ pub(super) struct Place<'a> {
 pub(super) struct Mistake<'a>(pub(super) Place<'a>, pub(super) String);
 
 impl Mistake<'_> {
-    /// Returns the message, after the number of its line if `text` has the place.
-    pub(super) fn located_in(self, text: &str) -> String {
-        let Self(place, why) = self;
-        match place.offset_in(text).and_then(|offset| text.get(..offset)) {
-            Some(before) => format!("line {}: {why}", before.matches('\n').count() + 1),
-            None => why,
-        }
+    /// Finds its line, if `text` has the place.
+    pub(super) fn located_in(self, text: &str) -> Diagnostic {
+        let Self(place, what) = self;
+        Diagnostic::at(text, place.offset_in(text), what)
     }
 }
 
@@ -52,7 +50,7 @@ impl<'a> Place<'a> {
         known: &[&str],
     ) -> Result<(), Mistake<'a>> {
         let key = unknown_field(table, known);
-        check_fields(table, subject, known).map_err(|why| Mistake(Self { key, ..self }, why))
+        check_fields(table, subject, known).map_err(|why| Mistake(Self { key, ..self }, why.to_string()))
     }
 }
 

@@ -314,7 +314,7 @@ mod tests {
             ("objective = '99%'".to_owned(), "under the heading [objective]"),
             ("without = ['cpu', 'mem']".to_owned(), "did you mean `memory`?"),
         ] {
-            let why = parse(&text).expect_err(&text);
+            let why = parse(&text).expect_err(&text).to_string();
             assert!(why.contains(expected) && !why.contains('\n'), "{text:?} gave {why:?}");
         }
     }

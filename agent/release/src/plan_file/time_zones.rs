@@ -1,7 +1,7 @@
 //! Turns a time zone's name into the table of offsets that is signed with a plan.
 
 use groundswell_protocol::bounds::OFFSETS_MAX;
-use groundswell_protocol::trust::schedule::TimeZone;
+use groundswell_protocol::trust::schedule::{BadTimeZone, TimeZone};
 use jiff::Timestamp;
 use jiff::tz::{self, TimeZoneDatabase};
 
@@ -26,17 +26,14 @@ const ABBREVIATIONS: [(&[&str], &str); 7] = [
 
 /// Looks a time zone up in the system's zone files, which may be newer than the copy in this program, and then in
 /// that copy.
-pub fn find(written: &str) -> Result<TimeZone, String> {
+pub fn find(written: &str) -> Result<TimeZone, BadTimeZone> {
     find_in(&[tz::db(), &TimeZoneDatabase::bundled()], written, Timestamp::now())
 }
 
-fn find_in(databases: &[&TimeZoneDatabase], written: &str, now: Timestamp) -> Result<TimeZone, String> {
+fn find_in(databases: &[&TimeZoneDatabase], written: &str, now: Timestamp) -> Result<TimeZone, BadTimeZone> {
     let name = written.replace(' ', "_").to_lowercase();
     if let Some((_, place)) = ABBREVIATIONS.iter().find(|(short, _)| short.contains(&name.as_str())) {
-        return Err(format!(
-            "{written:?} does not say where, or whether clocks change in summer: write a place like \"{place}\", or an \
-             offset from UTC"
-        ));
+        return Err(BadTimeZone::Abbreviation { written: written.to_owned(), place });
     }
     if NOT_PLACES.contains(&name.as_str()) {
         return Err(describe_unknown(written, &name));
@@ -44,7 +41,7 @@ fn find_in(databases: &[&TimeZoneDatabase], written: &str, now: Timestamp) -> Re
 
     let zone = databases.iter().find_map(|database| database.get(&name).ok());
     let zone = zone.ok_or_else(|| describe_unknown(written, &name))?;
-    let offsets = offsets_around(&zone, now).map_err(|error| error.to_string())?;
+    let offsets = offsets_around(&zone, now).map_err(|_| BadTimeZone::ClockOutOfRange)?;
     Ok(TimeZone { name: zone.iana_name().unwrap_or(written).to_owned(), offsets })
 }
 
@@ -67,16 +64,16 @@ fn offsets_around(zone: &tz::TimeZone, now: Timestamp) -> Result<Vec<(u64, i32)>
 }
 
 /// Says that there is no such time zone, and suggests the one whose city is spelled most alike.
-fn describe_unknown(written: &str, name: &str) -> String {
+fn describe_unknown(written: &str, name: &str) -> BadTimeZone {
     let known: Vec<String> = TimeZoneDatabase::bundled().available().map(|name| name.to_string()).collect();
     let city = |name: &str| name.rsplit('/').next().unwrap_or_default().to_owned();
     let cities: Vec<String> = known.iter().filter(|name| name.contains('/')).map(|name| city(name)).collect();
     let near = nearest(&city(name), &cities.iter().map(String::as_str).collect::<Vec<_>>())
         .and_then(|near| known.iter().find(|name| name.ends_with(&format!("/{near}"))));
-    let usage = "write a place like \"Europe/Paris\", \"UTC\", or an offset like \"UTC+02:00\"";
+    let written = written.to_owned();
     match near {
-        Some(near) if name != "local" => format!("{written:?} is no time zone: did you mean \"{near}\"?"),
-        _ => format!("{written:?} is no time zone: {usage}"),
+        Some(near) if name != "local" => BadTimeZone::Misspelt { written, near: near.clone() },
+        _ => BadTimeZone::Unknown(written),
     }
 }
 
@@ -118,7 +115,7 @@ mod tests {
             ("local", "write a place"),
             ("localtime", "no time zone"),
         ] {
-            let why = find(name).expect_err(name);
+            let why = find(name).expect_err(name).to_string();
             assert!(why.contains(expected), "{why}");
         }
     }

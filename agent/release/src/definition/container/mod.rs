@@ -202,8 +202,11 @@ impl Container {
         let names = names.map(|(key, _)| {
             (format!("container.{key}"), "a name has only letters, digits, _, - and .".to_owned())
         });
-        let options = self.options.iter().filter_map(|option| options::check(option).err());
-        names.chain(options.map(|why| ("container.options".to_owned(), why))).collect()
+        let options = self.options.iter().filter_map(|option| {
+            let why = options::check(option).err()?;
+            Some(("container.options".to_owned(), format!("{option:?} is no option here: {why}")))
+        });
+        names.chain(options).collect()
     }
 
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {

@@ -76,12 +76,33 @@ fn split(option: &str) -> (&str, &str) {
     option.split_once('=').unwrap_or((option, ""))
 }
 
+/// Why a release may not give an option as it is written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadOption {
+    #[error("docs/containers.md lists those that a release may give")]
+    Unknown,
+    #[error("did you mean {0}?")]
+    MisspeltFlag(String),
+    #[error("did you mean {0}=VALUE?")]
+    Misspelt(String),
+    #[error("write {0}=VALUE")]
+    NoValue(String),
+    #[error("a machine must be able to read it before it agrees, so it holds no secret")]
+    Secret,
+    #[error("it can have a namespace of its own, or that of the `host`")]
+    Namespace,
+    #[error("its path has `..`")]
+    GoesUp,
+    #[error("write it like --publish=53:53/udp")]
+    Publish,
+}
+
 pub fn is_known_option(option: &str) -> bool {
     check(option).is_ok()
 }
 
 /// Checks that a release may give this option, and that its value is well formed.
-pub(super) fn check(option: &str) -> Result<(), String> {
+pub(super) fn check(option: &str) -> Result<(), BadOption> {
     if FLAGS.contains(&option) {
         return Ok(());
     }
@@ -90,27 +111,27 @@ pub(super) fn check(option: &str) -> Result<(), String> {
     let why = if !WITH_VALUE.contains(&name) {
         hint_for_unknown(name)
     } else if value.is_empty() || value.contains('\0') {
-        format!("write {name}=VALUE")
+        BadOption::NoValue(name.to_owned())
     } else if secret_names(value).next().is_some() && !WITH_ANY_TEXT.contains(&name) {
-        "a machine must be able to read it before it agrees, so it holds no secret".to_owned()
+        BadOption::Secret
     } else if namespace.is_some_and(|(.., others)| value != "host" && !others.contains(&value)) {
-        "it can have a namespace of its own, or that of the `host`".to_owned()
+        BadOption::Namespace
     } else if name == "--device" && goes_up(Path::new(value.split(':').next().unwrap_or(value))) {
-        "its path has `..`".to_owned()
+        BadOption::GoesUp
     } else if name == "--publish" && machine_ports(value).is_none() {
-        "write it like --publish=53:53/udp".to_owned()
+        BadOption::Publish
     } else {
         return Ok(());
     };
-    Err(format!("{option:?} is no option here: {why}"))
+    Err(why)
 }
 
-fn hint_for_unknown(name: &str) -> String {
+fn hint_for_unknown(name: &str) -> BadOption {
     let first_word = name.split(' ').next().unwrap_or(name);
     match nearest(first_word, &[&FLAGS[..], &WITH_VALUE].concat()) {
-        Some(near) if FLAGS.contains(&near) => format!("did you mean {near}?"),
-        Some(near) => format!("did you mean {near}=VALUE?"),
-        None => "docs/containers.md lists those that a release may give".to_owned(),
+        Some(near) if FLAGS.contains(&near) => BadOption::MisspeltFlag(near.to_owned()),
+        Some(near) => BadOption::Misspelt(near.to_owned()),
+        None => BadOption::Unknown,
     }
 }
 

@@ -4,9 +4,10 @@ use std::assert_matches;
 
 use super::*;
 use crate::definition::{Protocol, Runs, SwitchMode};
+use crate::diagnostics::Diagnostic;
 
-fn named(more: &str) -> Result<Definition, String> {
-    Definition::parse(&format!("image = 'web:1@sha256:00'\n{more}")).map_err(|all| all[0].to_string())
+fn named(more: &str) -> Result<Definition, Diagnostic> {
+    Definition::parse(&format!("image = 'web:1@sha256:00'\n{more}")).map_err(|all| all[0].clone())
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn no_option_gets_around_a_permission() {
         "--env-file=/etc/shadow",
     ] {
         assert!(
-            named(&format!("container.options = [{option:?}]")).unwrap_err().contains("no option"),
+            named(&format!("container.options = [{option:?}]")).unwrap_err().what.contains("no option"),
             "{option}"
         );
     }

@@ -6,9 +6,9 @@ use std::path::{Component, Path, PathBuf};
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
+use crate::definition::BadValue;
 use crate::definition::mistakes::{goes_up, is_name};
 
-const FORMS: &str = "write \"data:/var/lib/app\" for state, \"./conf:/etc/app\" for files of the project, or \"/srv:/srv:ro\" for the machine's";
 /// A name that is made from a path keeps this many of its last characters.
 const DERIVED_NAME_MAX: usize = 100;
 const ENGINE_SOCKETS: [&str; 3] =
@@ -104,10 +104,10 @@ impl Volume {
 }
 
 impl TryFrom<String> for Volume {
-    type Error = String;
+    type Error = BadValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
-        let bad = || format!("{text:?} is no volume: {FORMS}");
+    fn try_from(text: String) -> Result<Self, BadValue> {
+        let bad = || BadValue::Volume(text.clone());
         let (source, target, modes) = match text.trim().split(':').collect::<Vec<_>>()[..] {
             [target] if target.starts_with('/') => (Self::unnamed(target).source, target, ""),
             ["secret", name, target] if !name.starts_with('/') => {
