@@ -81,17 +81,31 @@ fn print_json(object: &serde_json::Value) {
     print_line(&format!("{object:#}"));
 }
 
+/// Why an option's value cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum BadArgument {
+    #[error("{0:?} is not a number of machines")]
+    Machines(String),
+    #[error("write two numbers from 1 to {0}, the smaller first: 4..12")]
+    Range(u32),
+    #[error("{0:?} is not a duration: write 90s or 5m")]
+    Duration(String),
+    #[error("write a time from 1us to 1m")]
+    Latency,
+    #[error(transparent)]
+    Amount(#[from] groundswell_simulator::scenario::notation::BadAmount),
+}
+
 /// Parses an inclusive range such as `4..12`, or a single number.
-fn sizes(text: &str) -> Result<RangeInclusive<u32>, String> {
-    let number =
-        |text: &str| text.trim().parse::<u32>().map_err(|_| format!("{text:?} is not a number of machines"));
+fn sizes(text: &str) -> Result<RangeInclusive<u32>, BadArgument> {
+    let number = |text: &str| text.trim().parse::<u32>().map_err(|_| BadArgument::Machines(text.to_owned()));
     let (low, high) = match text.split_once("..") {
         Some((low, high)) => (number(low)?, number(high.trim_start_matches('='))?),
         None => (number(text)?, number(text)?),
     };
     let most = groundswell_simulator::scenario::NODES_MAX;
     if low == 0 || low > high || high > most {
-        return Err(format!("write two numbers from 1 to {most}, the smaller first: 4..12"));
+        return Err(BadArgument::Range(most));
     }
     Ok(low..=high)
 }

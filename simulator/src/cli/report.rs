@@ -35,7 +35,7 @@ impl ReportArgs {
     pub(crate) fn write(&self) -> Result<u8, CliError> {
         check(&self.out)?;
         if self.what.parse::<u64>().is_ok() {
-            let drawn = sizes(swarm::SIZES).map_err(|what| CliError::new(what, ""))?;
+            let drawn = sizes(swarm::SIZES).expect("BUG: the default range parses");
             let sizes = self.nodes.clone().unwrap_or(drawn);
             let (scenario, seed) = runner::generate_or_load(&self.what, &sizes, self.extras.into())?;
             let again = swarm::command(seed, &sizes, self.extras.into());

@@ -12,6 +12,7 @@ use groundswell_simulator::swarm::{self, RunResult};
 use groundswell_simulator::world::World;
 use groundswell_units::parse;
 
+use super::BadArgument;
 use super::extras::ExtrasArgs;
 use super::{CliError, print_line, runner, sizes};
 
@@ -37,9 +38,9 @@ pub(crate) struct Shrink {
 }
 
 /// A bare number is seconds.
-fn budget(text: &str) -> Result<Duration, String> {
+fn budget(text: &str) -> Result<Duration, BadArgument> {
     let time = text.parse().ok().map(Duration::from_secs).or_else(|| parse::duration(text));
-    time.ok_or_else(|| format!("{text:?} is not a duration: write 90s or 5m"))
+    time.ok_or_else(|| BadArgument::Duration(text.to_owned()))
 }
 
 impl Shrink {

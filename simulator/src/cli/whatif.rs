@@ -19,6 +19,7 @@ use groundswell_units::formatting::{bytes, span};
 use groundswell_units::text;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::BadArgument;
 use super::{CliError, print_json, print_line, roster, time_zones};
 
 /// Size limit for a plan or roster file.
@@ -83,12 +84,9 @@ pub(crate) struct WhatIf {
 }
 
 /// In microseconds.
-fn latency(text: &str) -> Result<u64, String> {
+fn latency(text: &str) -> Result<u64, BadArgument> {
     let micros = notation::quantity::<notation::Micros>(text)?;
-    (1..=LATENCY_MAX)
-        .contains(&micros)
-        .then_some(micros)
-        .ok_or_else(|| "write a time from 1us to 1m".to_owned())
+    (1..=LATENCY_MAX).contains(&micros).then_some(micros).ok_or(BadArgument::Latency)
 }
 
 impl WhatIf {
@@ -165,11 +163,12 @@ fn read(path: &Path) -> Result<String, CliError> {
 }
 
 fn read_fleet(path: &Path) -> Result<Vec<Group>, CliError> {
-    let clean = roster::clean(&read(path)?);
-    clean.and_then(|roster| read_roster(&roster).map_err(|bad| bad.to_string())).map_err(|bad| {
+    let unusable = |bad: &dyn std::fmt::Display| {
         let what = format!("the roster {} cannot be used: {bad}", path.display());
         CliError::new(what, "make one with `swell fleet show --json > roster.json`")
-    })
+    };
+    let clean = roster::clean(&read(path)?).map_err(|bad| unusable(&bad))?;
+    read_roster(&clean).map_err(|bad| unusable(&bad))
 }
 
 fn check_rings(plan: &Plan, groups: &[Group]) -> Result<(), CliError> {

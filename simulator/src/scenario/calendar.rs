@@ -40,11 +40,14 @@ impl Calendar {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("write a moment after 1970 with its offset, such as 2026-12-04T15:58:00Z")]
+pub struct BadMoment;
+
 /// Parses a moment such as `2026-12-04T15:58:00+01:00` into Unix seconds.
-pub fn moment(text: &str) -> Result<u64, String> {
+pub fn moment(text: &str) -> Result<u64, BadMoment> {
     let seconds = text.trim().parse::<jiff::Timestamp>().ok().and_then(|at| at.as_second().try_into().ok());
-    seconds
-        .ok_or_else(|| "write a moment after 1970 with its offset, such as 2026-12-04T15:58:00Z".to_owned())
+    seconds.ok_or(BadMoment)
 }
 
 /// In UTC.

@@ -39,23 +39,32 @@ impl Share {
     }
 
     /// Parses a share that cannot exceed the whole.
-    pub fn at_most_all(text: &str) -> Result<Self, String> {
-        text.parse().and_then(|share| if share > Self::ALL { Err(TOO_MUCH.to_owned()) } else { Ok(share) })
+    pub fn at_most_all(text: &str) -> Result<Self, BadShare> {
+        let share: Self = text.parse()?;
+        if share > Self::ALL { Err(BadShare::AboveAll) } else { Ok(share) }
     }
 }
 
 pub(super) const TOO_MUCH: &str = "this share cannot exceed 100%";
 
-impl FromStr for Share {
-    type Err = String;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadShare {
+    #[error("not a percentage from 0% to {}: write 40% or 0.5%", Share(SHARE_MAX))]
+    NoPercentage,
+    #[error("{TOO_MUCH}")]
+    AboveAll,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Share {
+    type Err = BadShare;
+
+    fn from_str(text: &str) -> Result<Self, BadShare> {
         let millionths = match read_amount(text) {
             Some((value, Some(Unit::Share))) => u32::try_from(value).ok(),
             _ => None,
         };
-        let wrong = || format!("not a percentage from 0% to {}: write 40% or 0.5%", Self(SHARE_MAX));
-        millionths.filter(|millionths| *millionths <= SHARE_MAX).map(Self).ok_or_else(wrong)
+
+        millionths.filter(|millionths| *millionths <= SHARE_MAX).map(Self).ok_or(BadShare::NoPercentage)
     }
 }
 
@@ -67,9 +76,9 @@ impl fmt::Display for Share {
 }
 
 impl TryFrom<String> for Share {
-    type Error = String;
+    type Error = BadShare;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, BadShare> {
         text.parse()
     }
 }

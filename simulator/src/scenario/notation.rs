@@ -1,7 +1,6 @@
 //! The notation for times, sizes, shares and machine selectors in scenario files.
 //!
-//! Quantities are integers in memory and carry a unit in files: `"5s"`, `"20MB"`, `"10%"`. An error says what was
-//! expected, optionally followed by `NEAREST` and a suggestion.
+//! Quantities are integers in memory and carry a unit in files: `"5s"`, `"20MB"`, `"10%"`.
 
 use std::marker::PhantomData;
 
@@ -9,7 +8,7 @@ use groundswell_units::parse;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Separates an error message from its suggestion.
+/// Separates a message from its suggestion in an error of serde, which carries only text.
 pub(super) const NEAREST: char = '\u{1f}';
 
 /// Units of time, in microseconds, largest first.
@@ -60,26 +59,61 @@ fn parse_share(text: &str) -> Option<u64> {
     number.trim_end().parse::<u64>().ok()?.checked_mul(*factor)
 }
 
-fn error_message(what: &str, nearest: Option<&str>) -> String {
-    nearest.map_or_else(|| what.to_owned(), |near| format!("{what}{NEAREST}{near}"))
+/// Why a text is no quantity or selector, and what was probably meant.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}{}", near.as_ref().map(|near| format!("; did you mean {near}?")).unwrap_or_default())]
+pub struct BadAmount {
+    why: Unreadable,
+    near: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum Unreadable {
+    #[error("not a {name}: write {example}")]
+    Syntax { name: &'static str, example: &'static str },
+    #[error("a {name} needs a unit: write {example}")]
+    NoUnit { name: &'static str, example: &'static str },
+    #[error("a {0} cannot be negative")]
+    Negative(&'static str),
+    #[error("this {name} is counted in whole {smallest}")]
+    TooFine { name: &'static str, smallest: &'static str },
+    #[error("a share cannot exceed 100%")]
+    AboveAll,
+    #[error("unknown machine selector")]
+    Selector,
+    #[error("indices start at 0")]
+    NegativeIndex,
+}
+
+impl BadAmount {
+    fn new(why: Unreadable, near: Option<&str>) -> Self {
+        Self { why, near: near.map(str::to_owned) }
+    }
+
+    fn into_serde<E: Error>(self) -> E {
+        match self.near {
+            Some(near) => E::custom(format!("{}{NEAREST}{near}", self.why)),
+            None => E::custom(self.why),
+        }
+    }
 }
 
 impl Dimension {
     /// Parses a quantity and returns it as a whole number of `grain`. A bare number is refused.
-    fn read(&self, text: &str, grain: u64) -> Result<u64, String> {
+    fn read(&self, text: &str, grain: u64) -> Result<u64, BadAmount> {
         let name = self.name;
         let example = self.example;
         if let Some(positive) = text.strip_prefix('-') {
-            return Err(error_message(&format!("a {name} cannot be negative"), Some(positive)));
+            return Err(BadAmount::new(Unreadable::Negative(name), Some(positive)));
         }
         let Some(value) = (self.parse)(text).filter(|_| text.trim().parse::<f64>().is_err()) else {
             let near = self.suggestion(text, grain);
-            return Err(error_message(&format!("not a {name}: write {example}"), near.as_deref()));
+            return Err(BadAmount::new(Unreadable::Syntax { name, example }, near.as_deref()));
         };
         if value % grain != 0 {
             let smallest = self.smallest(grain);
             let near = format!("{}{smallest}", (value / grain).max(1));
-            return Err(error_message(&format!("this {name} is counted in whole {smallest}"), Some(&near)));
+            return Err(BadAmount::new(Unreadable::TooFine { name, smallest }, Some(&near)));
         }
         Ok(value / grain)
     }
@@ -224,11 +258,11 @@ struct QuantityVisitor {
 impl QuantityVisitor {
     fn unitless<E: Error>(&self, number: i128) -> E {
         if number < 0 {
-            return E::custom(error_message(&format!("a {} cannot be negative", self.kind.name), None));
+            return E::custom(Unreadable::Negative(self.kind.name));
         }
         let unit = self.kind.smallest(self.grain);
-        let what = format!("a {} needs a unit: write {}", self.kind.name, self.kind.example);
-        E::custom(error_message(&what, Some(&format!("{number}{unit}"))))
+        let why = Unreadable::NoUnit { name: self.kind.name, example: self.kind.example };
+        BadAmount::new(why, Some(&format!("{number}{unit}"))).into_serde()
     }
 }
 
@@ -240,7 +274,7 @@ impl Visitor<'_> for QuantityVisitor {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<u64, E> {
-        self.kind.read(text, self.grain).map_err(E::custom)
+        self.kind.read(text, self.grain).map_err(BadAmount::into_serde)
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<u64, E> {
@@ -253,16 +287,13 @@ impl Visitor<'_> for QuantityVisitor {
 }
 
 /// Parses a command-line size such as `20MB`.
-pub fn size(text: &str) -> Result<u64, String> {
+pub fn size(text: &str) -> Result<u64, BadAmount> {
     quantity::<Bytes>(text)
 }
 
 /// Parses a command-line quantity.
-pub fn quantity<U: Unit>(text: &str) -> Result<u64, String> {
-    U::KIND.read(text, U::GRAIN).map_err(|message| match message.split_once(NEAREST) {
-        Some((what, near)) => format!("{what}; did you mean {near}?"),
-        None => message,
-    })
+pub fn quantity<U: Unit>(text: &str) -> Result<u64, BadAmount> {
+    U::KIND.read(text, U::GRAIN)
 }
 
 /// Finds rounder forms of a quantity.
@@ -359,7 +390,7 @@ impl<'de> Deserialize<'de> for Count {
                 u32::try_from(number).map(Count::Number).map_err(E::custom)
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Count, E> {
-                permille(text).map(Count::Permille).map_err(E::custom)
+                permille(text).map(Count::Permille).map_err(BadAmount::into_serde)
             }
         }
         deserializer.deserialize_any(CountVisitor)
@@ -367,12 +398,12 @@ impl<'de> Deserialize<'de> for Count {
 }
 
 /// Parses a share of at most 100 %.
-fn permille(text: &str) -> Result<u32, String> {
+fn permille(text: &str) -> Result<u32, BadAmount> {
     let value = SHARE.read(text, 1)?;
     u32::try_from(value)
         .ok()
         .filter(|permille| *permille <= 1000)
-        .ok_or_else(|| error_message("a share cannot exceed 100%", Some("100%")))
+        .ok_or_else(|| BadAmount::new(Unreadable::AboveAll, Some("100%")))
 }
 
 /// Selects machines by index, share or role.
@@ -418,7 +449,7 @@ const SELECTORS: [&str; 11] = [
 ];
 
 impl Selector {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, BadAmount> {
         let words: Vec<&str> = text.split_whitespace().collect();
         match words.as_slice() {
             ["leader"] => Ok(Self::Leader),
@@ -432,7 +463,7 @@ impl Selector {
             [share, "of", "jury"] => permille(share).map(Self::OfJury),
             ["zone", zone] if zone.parse::<u32>().is_ok() => Ok(Self::Zone(zone.parse().unwrap_or(0))),
             ["ring", ring] if ring.parse::<u32>().is_ok() => Ok(Self::Ring(ring.parse().unwrap_or(0))),
-            _ => Err(error_message("unknown machine selector", nearest(text, &SELECTORS))),
+            _ => Err(BadAmount::new(Unreadable::Selector, nearest(text, &SELECTORS))),
         }
     }
 
@@ -491,13 +522,13 @@ impl<'de> Deserialize<'de> for Selector {
             fn visit_i64<E: Error>(self, index: i64) -> Result<Selector, E> {
                 let fits = u32::try_from(index);
                 fits.map(Selector::Node)
-                    .map_err(|_| E::custom(error_message("indices start at 0", Some("0"))))
+                    .map_err(|_| BadAmount::new(Unreadable::NegativeIndex, Some("0")).into_serde())
             }
             fn visit_u64<E: Error>(self, index: u64) -> Result<Selector, E> {
                 u32::try_from(index).map(Selector::Node).map_err(E::custom)
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Selector, E> {
-                Selector::read(text).map_err(E::custom)
+                Selector::read(text).map_err(BadAmount::into_serde)
             }
         }
         deserializer.deserialize_any(SelectorVisitor)
@@ -526,11 +557,10 @@ mod tests {
     #[test]
     fn invalid_quantity_gets_a_suggestion() {
         for (text, near) in [("-5s", Some("5s")), ("5sek", Some("5s")), ("soon", None), ("5", Some("5ms"))] {
-            let message = TIME.read(text, 1000).expect_err(text);
-            assert_eq!(message.split_once(NEAREST).map(|(_, near)| near), near, "{text}");
+            assert_eq!(TIME.read(text, 1000).expect_err(text).near.as_deref(), near, "{text}");
         }
-        assert!(TIME.read("250us", 1000).expect_err("too fine").ends_with("1ms"));
-        assert!(permille("120%").expect_err("too much").ends_with("100%"));
+        assert!(TIME.read("250us", 1000).expect_err("too fine").to_string().ends_with("did you mean 1ms?"));
+        assert_eq!(permille("120%"), Err(BadAmount::new(Unreadable::AboveAll, Some("100%"))));
     }
 
     #[test]
@@ -568,7 +598,7 @@ mod tests {
         ] {
             assert_eq!(Selector::read(text).map(|who| who.to_string()).as_deref(), Ok(text));
         }
-        assert!(Selector::read("leeder").expect_err("no word").ends_with("leader"));
+        assert_eq!(Selector::read("leeder"), Err(BadAmount::new(Unreadable::Selector, Some("leader"))));
     }
 
     #[test]
