@@ -6,7 +6,7 @@ use syn::{Attribute, Fields, Item, ItemEnum, Type, Variant};
 
 use super::pages::WORDS;
 use super::source::{Types, doc_comment, serde_option, serde_options, split};
-use super::{Page, TOP_LEVEL};
+use super::{Page, ReferenceError, TOP_LEVEL};
 
 pub struct Key {
     pub name: String,
@@ -17,7 +17,7 @@ pub struct Key {
 }
 
 /// The keys of each table, by its heading.
-pub(super) fn tables(page: &Page, types: &Types) -> Result<BTreeMap<String, Vec<Key>>, String> {
+pub(super) fn tables(page: &Page, types: &Types) -> Result<BTreeMap<String, Vec<Key>>, ReferenceError> {
     let mut walk = Walk { page, types, tables: BTreeMap::new() };
     let top = walk.keys(types.written_form(page.root)?, "")?;
     walk.tables.insert(TOP_LEVEL.to_owned(), top);
@@ -32,7 +32,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// `prefix` is the table's path and a dot, or empty at the top level.
-    fn keys(&mut self, item: &Item, prefix: &str) -> Result<Vec<Key>, String> {
+    fn keys(&mut self, item: &Item, prefix: &str) -> Result<Vec<Key>, ReferenceError> {
         match item {
             Item::Struct(item) => self.fields(&item.fields, prefix),
             Item::Enum(item) => self.variants(item, prefix),
@@ -40,7 +40,7 @@ impl Walk<'_> {
         }
     }
 
-    fn fields(&mut self, fields: &Fields, prefix: &str) -> Result<Vec<Key>, String> {
+    fn fields(&mut self, fields: &Fields, prefix: &str) -> Result<Vec<Key>, ReferenceError> {
         let mut keys = Vec::new();
         for field in fields {
             let has = |option| serde_option(&field.attrs, option).is_some();
@@ -56,7 +56,7 @@ impl Walk<'_> {
     }
 
     /// An enum with data is a table with one of its variants as the key. A variant's fields follow as dotted keys.
-    fn variants(&mut self, item: &ItemEnum, prefix: &str) -> Result<Vec<Key>, String> {
+    fn variants(&mut self, item: &ItemEnum, prefix: &str) -> Result<Vec<Key>, ReferenceError> {
         let mut keys = Vec::new();
         for variant in &item.variants {
             let name = variant_name(item, variant);
@@ -74,7 +74,7 @@ impl Walk<'_> {
         attributes: &[Attribute],
         of: Option<&Type>,
         prefix: &str,
-    ) -> Result<Option<Key>, String> {
+    ) -> Result<Option<Key>, ReferenceError> {
         let name = serde_option(attributes, "rename").unwrap_or(name);
         let path = format!("{prefix}{name}");
         if self.page.hidden.contains(&path.as_str()) {
@@ -82,7 +82,7 @@ impl Walk<'_> {
         }
         let meaning = doc_comment(attributes);
         if meaning.is_empty() {
-            return Err(format!("the key `{path}` has no doc comment: write one for users on its field"));
+            return Err(ReferenceError::Undocumented(path));
         }
         let given = self.page.kinds.iter().find(|(_, paths)| paths.contains(&path.as_str()));
         let by_reader = serde_option(attributes, "deserialize_with").and_then(|reader| word_for(&reader));
@@ -95,7 +95,7 @@ impl Walk<'_> {
     }
 
     /// Names the kind of value. For a table it also lists the keys, and gives a link to them.
-    fn kind(&mut self, of: &Type, path: &str, is_listed: bool) -> Result<String, String> {
+    fn kind(&mut self, of: &Type, path: &str, is_listed: bool) -> Result<String, ReferenceError> {
         let list = if is_listed { "list of " } else { "" };
         let (name, inner) = split(of);
         match (word_for(&name), name.as_str(), inner) {
@@ -109,7 +109,10 @@ impl Walk<'_> {
             }
             _ => {}
         }
-        let item = self.types.written_form(&name).map_err(|why| format!("the key `{path}`: {why}"))?;
+        let item = self
+            .types
+            .written_form(&name)
+            .map_err(|why| ReferenceError::InKey { path: path.to_owned(), why: Box::new(why) })?;
         if let Item::Struct(item) = item
             && let Some(inner) = wrapped(&item.fields)
         {

@@ -9,7 +9,7 @@ mod pages;
 mod source;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use pages::PAGES;
 
@@ -19,6 +19,27 @@ use self::source::Types;
 const PLACEHOLDER: &str = "{keys}";
 /// The heading of the keys that stand above a file's first table.
 const TOP_LEVEL: &str = "Top-level keys";
+
+/// What must be written or mended before a page can be generated.
+#[derive(Debug, thiserror::Error)]
+pub enum ReferenceError {
+    #[error("{path}: {error}")]
+    Unreadable { path: PathBuf, error: std::io::Error },
+    #[error("{path}: {error}")]
+    Syntax { path: PathBuf, error: syn::Error },
+    #[error("tests/src/reference/pages.rs has no word for the type {0}")]
+    UnknownType(String),
+    #[error("several types are named {0}")]
+    AmbiguousType(String),
+    #[error("the key `{0}` has no doc comment: write one for users on its field")]
+    Undocumented(String),
+    #[error("the key `{path}`: {why}")]
+    InKey { path: String, why: Box<ReferenceError> },
+    #[error("the code has no table for \"{0}\"")]
+    NoTable(String),
+    #[error("add \"## {heading}\" and {PLACEHOLDER} to tests/src/reference/{page}")]
+    NoHeading { heading: String, page: &'static str },
+}
 
 pub struct Page {
     /// In `docs/reference`.
@@ -36,16 +57,16 @@ pub struct Page {
 
 impl Page {
     /// The page's text, or what must be written first.
-    pub fn render(&self, workspace: &Path) -> Result<String, String> {
+    pub fn render(&self, workspace: &Path) -> Result<String, ReferenceError> {
         self.render_from(&Types::read(workspace, self.folders)?)
     }
 
     /// The keys of each table, by its heading.
-    pub fn tables(&self, workspace: &Path) -> Result<BTreeMap<String, Vec<Key>>, String> {
+    pub fn tables(&self, workspace: &Path) -> Result<BTreeMap<String, Vec<Key>>, ReferenceError> {
         keys::tables(self, &Types::read(workspace, self.folders)?)
     }
 
-    fn render_from(&self, types: &Types) -> Result<String, String> {
+    fn render_from(&self, types: &Types) -> Result<String, ReferenceError> {
         let mut tables = keys::tables(self, types)?;
         let mut lines = Vec::new();
         let mut heading = "";
@@ -57,15 +78,12 @@ impl Page {
                 lines.push(line.to_owned());
                 continue;
             }
-            let keys = tables.remove(heading).ok_or(format!("the code has no table for \"{heading}\""))?;
+            let keys = tables.remove(heading).ok_or_else(|| ReferenceError::NoTable(heading.to_owned()))?;
             lines.extend(["| key | value | meaning |", "|---|---|---|"].map(str::to_owned));
             lines.extend(keys.iter().map(row));
         }
         if let Some(heading) = tables.keys().next() {
-            return Err(format!(
-                "add \"## {heading}\" and {PLACEHOLDER} to tests/src/reference/{}",
-                self.name
-            ));
+            return Err(ReferenceError::NoHeading { heading: heading.clone(), page: self.name });
         }
         Ok(lines.join("\n") + "\n")
     }
@@ -81,7 +99,7 @@ fn row(key: &Key) -> String {
 mod tests {
     use super::*;
 
-    fn render(code: &str, prose: &'static str) -> Result<String, String> {
+    fn render(code: &str, prose: &'static str) -> Result<String, ReferenceError> {
         let mut types = Types::default();
         types.add(code).expect("Rust");
         Page { name: "a.md", prose, folders: &[], root: "Root", kinds: &[], hidden: &[] }.render_from(&types)
@@ -116,7 +134,10 @@ mod tests {
             "| key | value | meaning |\n|---|---|---|",
             "| `action` | `\"clean-up\"`, `\"stop\"` | What it does. |\n",
         ];
-        assert_eq!(render(code, "## Top-level keys\n{keys}\n## `[[job]]`\n{keys}"), Ok(expected.join("\n")));
+        assert_eq!(
+            render(code, "## Top-level keys\n{keys}\n## `[[job]]`\n{keys}").unwrap(),
+            expected.join("\n")
+        );
     }
 
     #[test]
@@ -126,7 +147,7 @@ mod tests {
             ("struct Root { #[doc = \"New.\"] new: Item }", "no word for the type Item"),
             ("struct Root { #[doc = \"New.\"] new: New } struct New {}", "add \"## `[new]`\""),
         ] {
-            let why = render(code, "## Top-level keys\n{keys}").expect_err(code);
+            let why = render(code, "## Top-level keys\n{keys}").expect_err(code).to_string();
             assert!(why.contains(expected), "{why}");
         }
     }

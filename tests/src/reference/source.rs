@@ -7,6 +7,8 @@ use syn::punctuated::Punctuated;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Expr, ExprLit, GenericArgument, Item, Lit, Meta, PathArguments, Token, Type};
 
+use super::ReferenceError;
+
 /// The structs and enums of some folders, by name.
 #[derive(Default)]
 pub(super) struct Types {
@@ -16,17 +18,17 @@ pub(super) struct Types {
 }
 
 impl Types {
-    pub(super) fn read(workspace: &Path, folders: &[&str]) -> Result<Self, String> {
+    pub(super) fn read(workspace: &Path, folders: &[&str]) -> Result<Self, ReferenceError> {
         let mut types = Self::default();
         let mut pending: Vec<_> = folders.iter().map(|folder| workspace.join(folder)).collect();
         while let Some(path) = pending.pop() {
-            let failed = |error: &dyn std::error::Error| format!("{}: {error}", path.display());
+            let unreadable = |error| ReferenceError::Unreadable { path: path.clone(), error };
             if path.is_dir() {
-                let entries = std::fs::read_dir(&path).map_err(|error| failed(&error))?;
+                let entries = std::fs::read_dir(&path).map_err(unreadable)?;
                 pending.extend(entries.flatten().map(|entry| entry.path()));
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let code = std::fs::read_to_string(&path).map_err(|error| failed(&error))?;
-                types.add(&code).map_err(|error| failed(&error))?;
+                let code = std::fs::read_to_string(&path).map_err(unreadable)?;
+                types.add(&code).map_err(|error| ReferenceError::Syntax { path: path.clone(), error })?;
             }
         }
         Ok(types)
@@ -37,7 +39,7 @@ impl Types {
     }
 
     /// What serde reads for the type `name`: the struct in its `try_from`, or `NameFile`, or else the type itself.
-    pub(super) fn written_form(&self, name: &str) -> Result<&Item, String> {
+    pub(super) fn written_form(&self, name: &str) -> Result<&Item, ReferenceError> {
         let own = self.find(name)?;
         let from = match own {
             Some(Item::Struct(item)) => serde_option(&item.attrs, "try_from"),
@@ -46,12 +48,12 @@ impl Types {
         let from =
             self.find(from.as_deref().and_then(|path| path.rsplit("::").next()).unwrap_or_default())?;
         let found = from.or(self.find(&format!("{name}File"))?).or(own);
-        found.ok_or(format!("tests/src/reference/pages.rs has no word for the type {name}"))
+        found.ok_or_else(|| ReferenceError::UnknownType(name.to_owned()))
     }
 
-    fn find(&self, name: &str) -> Result<Option<&Item>, String> {
+    fn find(&self, name: &str) -> Result<Option<&Item>, ReferenceError> {
         match self.all.get(name).map(Vec::as_slice) {
-            Some([_, _, ..]) => Err(format!("several types are named {name}")),
+            Some([_, _, ..]) => Err(ReferenceError::AmbiguousType(name.to_owned())),
             found => Ok(found.and_then(<[Item]>::first)),
         }
     }
