@@ -2,7 +2,8 @@
 //!
 //! serde stops at the first error, so the rejected entry is recorded and removed, and the rest is parsed again.
 //!
-//! serde's errors carry only a span and a sentence, so this file recognises their kinds by serde's wording.
+//! serde's errors carry only a span and a sentence, so this file recognises their kinds by serde's wording. Getting the
+//! kinds as data would take a wrapper around every deserializer and visitor. A test fails if a wording changes.
 
 use std::fmt;
 use std::ops::Range;
@@ -317,4 +318,40 @@ pub(crate) fn describe_type_mismatch(message: &str) -> Option<String> {
         other => other.to_owned(),
     };
     Some(format!("expected {expected}, and found {found}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_wording_of_serde_is_recognised() {
+        #[derive(Debug, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        #[expect(dead_code, reason = "only its errors matter")]
+        struct File {
+            port: u16,
+            mode: Option<Mode>,
+            address: Option<std::net::SocketAddr>,
+        }
+        #[derive(Debug, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        enum Mode {
+            Fast,
+        }
+
+        for (text, expected) in [
+            ("", "`port` is missing"),
+            ("ports = 1", "`ports` is not known here: did you mean `port`?"),
+            ("mode = 'fist'", "`fist` is not known here: did you mean `fast`?"),
+            ("mode = {}", "exactly one setting"),
+            ("port = '1'", "expected a whole number without quotes"),
+            ("port = -1", "expected a whole number without quotes"),
+            ("address = 'a'", "this is not an address with a port"),
+        ] {
+            let error = toml::from_str::<File>(text).expect_err(text);
+            let described = describe_error(&error, "", &[], |_, _, _| None);
+            assert!(described.starts_with(expected), "{text:?} gave {described:?}");
+        }
+    }
 }
