@@ -5,6 +5,7 @@
 
 use super::fault::{ClockFault, CrashPoint, DiskFault, Fault, Whom};
 use super::links::Bursts;
+use super::random::to_u32;
 use super::releases::Thief;
 use super::{Act, Count, Liar, Lie, Selector, Step, When};
 use crate::generator::Generator;
@@ -52,10 +53,6 @@ pub const FAMILIES: [Family; 23] = [
     Family { name: "monotonic clock", draw: monotonic_clock },
     Family { name: "other version", draw: other_version },
 ];
-
-fn to_u32(wide: u64) -> u32 {
-    u32::try_from(wide).unwrap_or(u32::MAX)
-}
 
 fn node(draw: &mut Generator, nodes: u32) -> Selector {
     Selector::Node(to_u32(draw.below(u64::from(nodes))))

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::links::{Bursts, Impairment};
 use super::load::{Share, TOO_MUCH};
-use super::notation::{Micros, Milliseconds, Permille, Selector, Written};
+use super::notation::{Micros, Milliseconds, Permille, Selector, Written, is_zero};
 
 /// A fault that ends after `lasts` milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,11 +213,6 @@ fn is_first(number: &u32) -> bool {
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_false(flag: &bool) -> bool {
     !*flag
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
-fn is_zero(number: &u32) -> bool {
-    *number == 0
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]

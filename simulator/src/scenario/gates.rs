@@ -18,7 +18,7 @@ const NOON: u32 = DAY / 2;
 /// All faults have ended and all releases are published by then.
 const CALM_MILLISECONDS: u64 = 150_000;
 
-fn between(draw: &mut Generator, low: u32, high: u32) -> u32 {
+pub(super) fn between(draw: &mut Generator, low: u32, high: u32) -> u32 {
     u32::try_from(draw.between(low.into(), high.into())).unwrap_or(high)
 }
 
@@ -45,7 +45,7 @@ fn second_release(scenario: &mut Scenario, name: &str) -> ReleaseSpec {
     of(2)
 }
 
-fn allow_stop(scenario: &mut Scenario) {
+pub(super) fn allow_stop(scenario: &mut Scenario) {
     if let Goal::Completes(release) = scenario.goal {
         scenario.goal = Goal::Ends(release);
     }

@@ -3,7 +3,7 @@
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
-use super::notation::{Bytes, Maybe, Micros, Permille, Written};
+use super::notation::{Bytes, Maybe, Micros, Permille, Written, is_zero};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
@@ -66,10 +66,6 @@ impl LinkSpec {
             AgentVersion::OWN
         }
     }
-}
-
-fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
-    *number == T::default()
 }
 
 /// One-way latency, in microseconds.

@@ -44,7 +44,7 @@ use crate::scenario::links::{ClassSpec, LinkSpec};
 use crate::scenario::releases::ReleaseSpec;
 use calendar::{Calendar, EmergencyRole};
 use load::LoadSpec;
-use notation::{Maybe, Milliseconds, Permille, Seconds, Written};
+use notation::{Maybe, Milliseconds, Permille, Seconds, Written, is_zero};
 
 /// Releases are referred to by index in memory and by version in files.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -117,11 +117,6 @@ fn yes() -> bool {
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_one(number: &u32) -> bool {
     *number == 1
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
-fn is_zero(number: &usize) -> bool {
-    *number == 0
 }
 
 /// A trigger and an action. In files they share one table: `at = "5s"`, `crash = { .. }`.

@@ -147,6 +147,11 @@ impl Dimension {
     }
 }
 
+/// For serde, which leaves such a number out of a file.
+pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
+}
+
 /// The closest of `names`, allowing one edit per three characters.
 pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
     let most = written.chars().count().div_ceil(3).max(1);

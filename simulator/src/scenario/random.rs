@@ -92,7 +92,7 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     scenario
 }
 
-fn to_u32(wide: u64) -> u32 {
+pub(super) fn to_u32(wide: u64) -> u32 {
     u32::try_from(wide).unwrap_or(u32::MAX)
 }
 

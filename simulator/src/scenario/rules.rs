@@ -5,6 +5,7 @@ use groundswell_protocol::measure::{Action, Metric, ONE, Objective, Rule, Test};
 use groundswell_protocol::trust::plan::{Enough, JUDGE_BY_OLD};
 
 use super::families::FAULTS_END_MILLISECONDS;
+use super::gates::{allow_stop, between};
 use super::load::{LoadSpec, Regression, Share};
 use super::releases::HealthModel;
 use super::{Act, Fault, Goal, Lie, Scenario, Selector, Step, When};
@@ -15,10 +16,6 @@ pub fn comparison(metric: Metric) -> Rule {
     let tolerance = groundswell_protocol::measure::rule::DEFAULT_TOLERANCE;
     let test = Test::Compare { lower_is_worse: false, tolerance };
     Rule { metric, test, for_s: 0, then: Action::Stop, optional: false }
-}
-
-fn between(draw: &mut Generator, low: u32, high: u32) -> u32 {
-    u32::try_from(draw.between(low.into(), high.into())).unwrap_or(high)
 }
 
 /// Puts the scenario of `seed` under `judge = 2`, or for half of the seeds under `judge = 3`.
@@ -78,12 +75,6 @@ fn let_old_version_judge(scenario: &mut Scenario, mut draw: Generator) {
     // A trial of these plans may be over before the old version has a history, or the new one a measurement.
     if !worse.is_none() && matches!(scenario.goal, Goal::Completes(1) | Goal::Stops(1)) {
         scenario.goal = Goal::Ends(1);
-    }
-}
-
-fn allow_stop(scenario: &mut Scenario) {
-    if let Goal::Completes(release) = scenario.goal {
-        scenario.goal = Goal::Ends(release);
     }
 }
 
