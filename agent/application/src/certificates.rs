@@ -5,11 +5,10 @@ use std::fmt;
 
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::Authority;
+use groundswell_release::definition::{Authority, Definition};
 use groundswell_settings::certificates::component_of;
 use groundswell_settings::own_root::LIFETIME_S;
 
-use crate::release::definition_of;
 use crate::routes::Claim;
 
 /// A name whose certificate the operator supplies.
@@ -52,7 +51,7 @@ impl fmt::Display for Issued<'_> {
 
 /// Whether the release holds a certificate that came from a secret.
 pub fn is_supplied(manifest: &Manifest) -> bool {
-    let is_removal = definition_of(manifest).is_some_and(|definition| definition.is_removal());
+    let is_removal = Definition::of(manifest).is_some_and(|definition| definition.is_removal());
     !is_removal && Issued::parse(&manifest.version).is_none()
 }
 

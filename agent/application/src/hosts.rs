@@ -6,10 +6,9 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::definition::{Authority, Host, Https, Site, is_private_name};
+use groundswell_release::definition::{Authority, Definition, Host, Https, Site, is_private_name};
 use groundswell_settings::certificates::component_of;
 
-use crate::release::definition_of;
 use crate::routes::Claim;
 
 /// Why a host is taken, or could not be served.
@@ -81,7 +80,7 @@ fn given_up(claim: &Claim, served: &[&Claim]) -> Option<GivenUp> {
 
 /// Returns an environment that `host` leaves out, which may be misspelt there.
 pub fn environment_without_host(manifest: &Manifest, node: &Status) -> Option<String> {
-    let definition = definition_of(manifest)?;
+    let definition = Definition::of(manifest)?;
     if !definition.has_host() {
         return None;
     }

@@ -68,7 +68,7 @@ pub struct Release {
 
 impl Release {
     pub fn new(rollout: RolloutId, manifest: Arc<Manifest>, stage: Stage) -> Self {
-        let definition = definition_of(&manifest);
+        let definition = Definition::of(&manifest);
         Self { rollout, manifest, definition: Arc::new(definition.unwrap_or_default()), stage }
     }
 
@@ -102,8 +102,4 @@ impl Release {
             Role::Certificate => None,
         }
     }
-}
-
-pub(crate) fn definition_of(manifest: &Manifest) -> Option<Definition> {
-    Definition::parse(manifest.definition.as_deref()?).ok()
 }

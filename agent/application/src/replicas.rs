@@ -1,9 +1,10 @@
 //! The replicas of a release are counted over its whole audience, so environments that share one release share them.
 
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::definition::Definition;
 
 use crate::fleet::Fleet;
-use crate::release::{Release, definition_of};
+use crate::release::Release;
 
 /// What a release with replicas does to the environments of its audience.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,7 +19,7 @@ impl Fleet {
     /// Returns `None` if the release shares nothing that is not shared already.
     pub fn sharing_of_replicas(&self, manifest: &Manifest) -> Option<Sharing> {
         let environments = self.environments(&manifest.select);
-        if environments.len() < 2 || !definition_of(manifest)?.has_replicas() {
+        if environments.len() < 2 || !Definition::of(manifest)?.has_replicas() {
             return None;
         }
 

@@ -228,7 +228,7 @@ impl VersionPair {
             Err(DiffError::Write(error)) => Err(Problem::writing(path, &error)),
             Err(error) => Err(Problem::bad_input(
                 format!("cannot make the delta from {}", from.display()),
-                error.to_string(),
+                error,
                 "leave the files alone until the release is built; if one is damaged, get an undamaged copy",
             )),
         }

@@ -8,10 +8,6 @@ use groundswell_protocol::trust::probe::ProbeAction;
 
 use crate::definition::{Completes, Definition, Privilege, Ready};
 
-fn definition_of(manifest: &Manifest) -> Option<Definition> {
-    Definition::parse(manifest.definition.as_deref()?).ok()
-}
-
 fn is_root(user: &str) -> bool {
     ["root", "0"].contains(&user)
 }
@@ -24,7 +20,7 @@ pub fn as_root(manifest: &Manifest, policy: &Policy) -> Option<String> {
     if !may_be_root {
         return None;
     }
-    describe_root(definition_of(manifest).as_ref(), &manifest.plan)
+    describe_root(Definition::of(manifest).as_ref(), &manifest.plan)
 }
 
 fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String> {
@@ -63,7 +59,7 @@ fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String>
 
 /// Lists what a release's rollout will not watch, each with its reason.
 pub fn unwatched(manifest: &Manifest) -> Vec<String> {
-    describe_unwatched(definition_of(manifest).as_ref(), &manifest.plan)
+    describe_unwatched(Definition::of(manifest).as_ref(), &manifest.plan)
 }
 
 fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<String> {

@@ -279,7 +279,7 @@ impl FleetDirectory {
             )),
             Err(error) => Err(Problem::local(
                 format!("cannot lock {}", self.path.display()),
-                error.to_string(),
+                error,
                 "put the fleet directory on a local disk",
             )),
         }

@@ -47,11 +47,7 @@ pub fn generate() -> Result<KeyPair, Problem> {
 
 pub(crate) fn fill_with_randomness(bytes: &mut [u8]) -> Result<(), Problem> {
     getrandom::fill(bytes).map_err(|error| {
-        Problem::local(
-            "cannot make a key",
-            error.to_string(),
-            "no randomness is available: check /dev/urandom",
-        )
+        Problem::local("cannot make a key", error, "no randomness is available: check /dev/urandom")
     })
 }
 

@@ -192,7 +192,7 @@ pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem
 pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) -> Result<(), Problem> {
     let members = members_of_release(census, manifest);
     check_plan(policy, manifest.kind, &manifest.plan, members, what)?;
-    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    let definition = Definition::of(manifest);
     check_contents(policy, definition.as_ref(), &manifest.plan, what)
 }
 

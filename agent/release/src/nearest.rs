@@ -10,40 +10,16 @@ pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
 
     // Of equally distant names, the one nearest in length wins.
     let ranked = names.iter().map(|name| {
-        let distance = edit_distance(written, &name.to_lowercase());
+        let distance = strsim::levenshtein(written, &name.to_lowercase());
         (distance, name.len().abs_diff(written.len()), *name)
     });
     let (distance, _, name) = ranked.min()?;
     (distance <= most).then_some(name)
 }
 
-/// Levenshtein distance.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (line, letter) in from.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = line + 1;
-        for (column, other) in to.iter().enumerate() {
-            let replaced = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[to.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn edits_are_counted() {
-        for (from, to, expected) in [("", "abc", 3), ("kitten", "sitting", 3), ("bake_s", "bake_s", 0)] {
-            assert_eq!(edit_distance(from, to), expected);
-            assert_eq!(edit_distance(to, from), expected);
-        }
-    }
 
     #[test]
     fn near_names_are_found_and_far_ones_are_not() {

@@ -14,7 +14,7 @@ use groundswell_release::audiences;
 use groundswell_release::definition::Definition;
 
 use super::{Home, all_holders, holders, is_drained, is_in, only, stranded};
-use crate::release::{Release, definition_of};
+use crate::release::Release;
 
 /// What is known of one component on the machines of one audience. An answer may be costly or fail, so a choice asks only
 /// for those that it needs.
@@ -248,7 +248,7 @@ pub fn home_of_shared_state<'a>(
     mut built: impl DoubleEndedIterator<Item = &'a Manifest>,
     census: Option<&Census>,
 ) -> Home {
-    let main = built.rfind(|manifest| definition_of(manifest).is_some_and(|main| main.has_project_state()));
+    let main = built.rfind(|manifest| Definition::of(manifest).is_some_and(|main| main.has_project_state()));
     let Some(main) = main else { return Home::AsBefore };
     let Some(placement) = &main.placement else { return Home::EachMachine };
     let Some(census) = census else { return Home::AsBefore };

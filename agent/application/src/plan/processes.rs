@@ -43,7 +43,7 @@ pub fn listed_processes(
     for (name, process) in &definition.processes {
         let name = format!("{application}-{name}");
         let component = ComponentName::new(&name).map_err(|why| {
-            Problem::bad_input(format!("cannot name the process {name}"), why.to_string(), "shorten it")
+            Problem::bad_input(format!("cannot name the process {name}"), why, "shorten it")
         })?;
         processes.insert(component, process.clone());
     }

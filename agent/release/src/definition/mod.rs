@@ -75,6 +75,7 @@ pub use tasks::schedule_warnings;
 pub use types::*;
 pub use upgrade::{ReservedName, Upgrade, check_upgrade_name};
 
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_units::text;
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
@@ -95,6 +96,11 @@ impl Definition {
     /// Parses and checks a definition, without looking at any file. It accepts whatever a signed release may have.
     pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
         Self::read(text, None, None, Origin::Released)
+    }
+
+    /// Returns a release's definition, or `None` if it has none that this program can read.
+    pub fn of(manifest: &Manifest) -> Option<Self> {
+        Self::parse(manifest.definition.as_deref()?).ok()
     }
 
     /// Parses the definition of a new release, and checks that the files that it names are in `tree`.

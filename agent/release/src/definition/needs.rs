@@ -26,7 +26,7 @@ enum Part {
 
 /// Returns what a release needs, or nothing if it has no definition that this program can read.
 pub fn needs_of(manifest: &Manifest) -> Vec<Need> {
-    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    let definition = Definition::of(manifest);
     definition.as_ref().map(Definition::all_needs).unwrap_or_default()
 }
 

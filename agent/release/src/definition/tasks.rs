@@ -106,9 +106,7 @@ impl Definition {
 
 /// Warns of each schedule in a built release that does not run as in cron.
 pub fn schedule_warnings(manifest: &Manifest) -> Vec<String> {
-    let Some(Ok(definition)) = manifest.definition.as_deref().map(Definition::parse) else {
-        return Vec::new();
-    };
+    let Some(definition) = Definition::of(manifest) else { return Vec::new() };
     definition.schedules.iter().filter_map(|(name, schedule)| schedule.times.warning(name)).collect()
 }
 

@@ -79,9 +79,7 @@ impl LockedKey {
         let argon2 = params.map(|params| Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
         let result =
             argon2.and_then(|argon2| argon2.hash_password_into(passphrase.as_bytes(), &self.salt, &mut key));
-        result.map_err(|error| {
-            Problem::local("cannot use a passphrase", error.to_string(), "free some memory")
-        })?;
+        result.map_err(|error| Problem::local("cannot use a passphrase", error, "free some memory"))?;
         let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("BUG: a key of 32 bytes");
         Ok(LessSafeKey::new(key))
     }

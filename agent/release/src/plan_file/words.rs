@@ -91,7 +91,7 @@ fn describe_limits(plan: &Plan) -> Vec<String> {
 fn describe_health(manifest: &Manifest) -> Vec<String> {
     let mut lines = Vec::new();
     let plan = &manifest.plan;
-    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    let definition = Definition::of(manifest);
     if definition.as_ref().is_some_and(|definition| definition.own_probe().is_some()) {
         lines.push("a node is healthy only while the probes of its definition pass".to_owned());
     } else if plan.probes.is_empty() && definition.as_ref().is_some_and(Definition::is_settings) {

@@ -98,7 +98,7 @@ impl Rollback<'_> {
             })
         };
         let in_force = self.leaving.iter().filter(|release| !is_replaced(release));
-        let present: Vec<_> = in_force.filter_map(|release| definition_of(&release.manifest)).collect();
+        let present: Vec<_> = in_force.filter_map(|release| Definition::of(&release.manifest)).collect();
         Some(keep_closed(text, &present))
     }
 
@@ -169,7 +169,7 @@ impl Rollback<'_> {
         }
         .for_fleet(census);
         limits::check(policy, &manifest, census, WHAT)?;
-        manifest.check().map_err(|why| Problem::refused(WHAT, why.to_string(), "build the version again"))?;
+        manifest.check().map_err(|why| Problem::refused(WHAT, why, "build the version again"))?;
         Ok(manifest)
     }
 
@@ -185,7 +185,7 @@ impl Rollback<'_> {
             plan.rings.clear();
         }
         // The version that is left has a job to finish, and its `grace` may be longer than the target's.
-        let definitions = self.leaving.iter().filter_map(|release| definition_of(&release.manifest));
+        let definitions = self.leaving.iter().filter_map(|release| Definition::of(&release.manifest));
         let processes = definitions.filter(|definition| definition.application.is_some());
         allow_for_grace(&mut plan, processes.map(|process| process.grace()).max().unwrap_or_default());
         plan
@@ -215,10 +215,6 @@ impl Rollback<'_> {
             "ask another agent; if a stolen key drove it up, run `swell fleet rotate --raise-epoch`",
         ))
     }
-}
-
-fn definition_of(manifest: &Manifest) -> Option<Definition> {
-    Definition::parse(manifest.definition.as_deref()?).ok()
 }
 
 /// Returns the plan as one wave, with a trial that is just long enough for the probes to give their verdict.
@@ -295,7 +291,7 @@ pub(crate) fn check_original(
     let mut warnings = Vec::new();
     if new.definition != original.manifest.definition {
         let (kept, signed) =
-            definition_of(new).zip(definition_of(&original.manifest)).ok_or_else(no_repetition)?;
+            Definition::of(new).zip(Definition::of(&original.manifest)).ok_or_else(no_repetition)?;
         for change in kept.describe_narrowing(&signed).ok_or_else(no_repetition)? {
             warnings.push(format!("{change}, since only a deployment lets more clients in"));
         }

@@ -212,7 +212,7 @@ impl<'a> History<'a> {
 }
 
 pub(super) fn definition_of(release: &PastRelease) -> Definition {
-    release.manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok()).unwrap_or_default()
+    Definition::of(&release.manifest).unwrap_or_default()
 }
 
 fn unclear(why: String, todo: &str) -> Problem {

@@ -130,7 +130,7 @@ pub fn unasked(tree: &Path, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
 /// Refuses an image with a credential that was not asked for. Nothing can be left out of its layers.
 pub fn screen_image(image: &Image, wishes: &Wishes) -> Result<(), Problem> {
     let mut found = layers::search(image).map_err(|error| {
-        Problem::bad_input("cannot search the image for credentials", error.to_string(), "build it again")
+        Problem::bad_input("cannot search the image for credentials", error, "build it again")
     })?;
     found.retain(|file| !wishes.ask_for(file));
     if found.is_empty() {
