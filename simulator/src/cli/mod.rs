@@ -9,7 +9,6 @@ mod recording;
 pub(crate) mod rehearse;
 pub(crate) mod replay;
 pub(crate) mod report;
-mod roster;
 pub(crate) mod run;
 mod runner;
 pub(crate) mod shrink;

@@ -12,9 +12,8 @@ use groundswell_simulator::swarm::{self, RunResult};
 use groundswell_simulator::world::World;
 use groundswell_units::parse;
 
-use super::BadArgument;
 use super::extras::ExtrasArgs;
-use super::{CliError, print_line, runner, sizes};
+use super::{BadArgument, CliError, print_line, runner, sizes};
 
 #[derive(Args)]
 pub(crate) struct Shrink {

@@ -19,8 +19,7 @@ use groundswell_units::formatting::{bytes, span};
 use groundswell_units::text;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::BadArgument;
-use super::{CliError, print_json, print_line, roster, time_zones};
+use super::{BadArgument, CliError, print_json, print_line, time_zones};
 
 /// Size limit for a plan or roster file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -163,12 +162,10 @@ fn read(path: &Path) -> Result<String, CliError> {
 }
 
 fn read_fleet(path: &Path) -> Result<Vec<Group>, CliError> {
-    let unusable = |bad: &dyn std::fmt::Display| {
+    read_roster(&read(path)?).map_err(|bad| {
         let what = format!("the roster {} cannot be used: {bad}", path.display());
         CliError::new(what, "make one with `swell fleet show --json > roster.json`")
-    };
-    let clean = roster::clean(&read(path)?).map_err(|bad| unusable(&bad))?;
-    read_roster(&clean).map_err(|bad| unusable(&bad))
+    })
 }
 
 fn check_rings(plan: &Plan, groups: &[Group]) -> Result<(), CliError> {

@@ -64,8 +64,8 @@ fn a_number_of_machines_is_spread_over_four_zones() {
 #[test]
 fn invalid_roster_is_rejected_with_a_reason() {
     for (text, why) in [
-        ("{", "swell fleet show"),
-        ("{}", "swell fleet show"),
+        ("{", "not JSON"),
+        ("{}", "`nodes` is missing"),
         ("[]", "0 nodes"),
         (r#"[{ "zone": "z", "ring": "r", "class": "c", "elector": false }]"#, "elector"),
     ] {
