@@ -1,8 +1,11 @@
 //! The page's forms over plain HTTP: they do what their commands do, once, and say how that has ended.
 
-use std::io::{Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
 
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::Ending;
 
 use super::visit::Web;
@@ -146,16 +149,22 @@ fn after_a_stopped_release_a_rollback_offers_the_versions() {
     assert_eq!(fleet.json("component list @a")["components"][0]["version"], "1");
 }
 
-#[test]
-fn a_pause_is_signed_once_and_a_promotion_is_not_offered_before_an_approval() {
+/// Two machines, and a rollout of `web 1.1.0` that waits for an approval.
+fn before_approval() -> (Fleet, RolloutId) {
     let mut fleet = Fleet::founded();
     fleet.join("a", "--labels ring=staging");
     fleet.join("b", "--labels ring=production");
     fleet.admit(&["a", "b"]);
     fleet.plan = "trial_s = 2\nrings = ['staging', 'production']\napprove = ['production']".to_owned();
-    fleet.add_script("web", "1", SLEEPS, "");
-    fleet.sign_and_publish(&fleet.build("web", "1", "--everywhere"), "");
-    let id = fleet.until_rollout("1", |rollout| rollout.tally.good == 1).rollout;
+    fleet.add_script("web", "1.1.0", SLEEPS, "");
+    fleet.sign_and_publish(&fleet.build("web", "1.1.0", "--everywhere"), "");
+    let id = fleet.until_rollout("1.1.0", |rollout| rollout.tally.good == 1).rollout;
+    (fleet, id)
+}
+
+#[test]
+fn a_pause_is_signed_once_and_a_promotion_is_not_offered_before_an_approval() {
+    let (fleet, id) = before_approval();
     let page = Page::open(&fleet);
     let buttons = page.get(&format!("rollout?id={id}"));
     assert!(buttons.contains("order=approve") && !buttons.contains("order=promote"), "{buttons}");
@@ -169,5 +178,46 @@ fn a_pause_is_signed_once_and_a_promotion_is_not_offered_before_an_approval() {
     assert_eq!(fleet.ok("history @a").matches("from the web page").count(), 1);
 
     page.confirm(&page.get(&format!("sign?order=abort&id={id}")));
-    fleet.until_rollout("1", |rollout| rollout.ending == Some(Ending::Stopped));
+    fleet.until_rollout("1.1.0", |rollout| rollout.ending == Some(Ending::Stopped));
+}
+
+/// Passes one request on to `agent`. In a status, the version 1.1.0 becomes 9.9.9.
+fn relay_with_other_version(mut client: UnixStream, agent: &Path) -> io::Result<()> {
+    let mut request = BufReader::new(client.try_clone()?);
+    let mut first_line = String::new();
+    request.read_line(&mut first_line)?;
+    let mut agent = UnixStream::connect(agent)?;
+    // Then the end of the stream is that of the answer.
+    write!(agent, "{first_line}Connection: close\r\n")?;
+    let mut to_agent = agent.try_clone()?;
+    std::thread::spawn(move || io::copy(&mut request, &mut to_agent));
+
+    let mut answer = Vec::new();
+    agent.read_to_end(&mut answer)?;
+    if first_line.starts_with("GET /v1/status") {
+        answer = String::from_utf8_lossy(&answer).replace("\"1.1.0\"", "\"9.9.9\"").into_bytes();
+    }
+    client.write_all(&answer)
+}
+
+#[test]
+fn nothing_is_signed_on_the_word_of_an_agent_that_misreports_a_version() {
+    const REFUSAL: &str = "calls it web 9.9.9, but it was signed as web 1.1.0";
+    let (fleet, id) = before_approval();
+    std::fs::create_dir_all(fleet.path("c/data")).unwrap();
+    let listener = UnixListener::bind(fleet.path("c/data/agent.sock")).unwrap();
+    let agent = fleet.path("a/data/agent.sock");
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let agent = agent.clone();
+            std::thread::spawn(move || relay_with_other_version(client, &agent));
+        }
+    });
+
+    let page = Page(Web::start(&mut fleet.command("web @c")));
+    let asked = page.get(&format!("sign?order=pause&id={id}"));
+    assert_says(&asked, REFUSAL);
+    assert!(!asked.contains("name=\"ticket\""), "{asked}");
+    fleet.says("rollout pause web @c", 3, &[REFUSAL]);
+    assert!(fleet.status(0).node.rollouts.iter().all(|rollout| !rollout.paused));
 }
