@@ -5,6 +5,7 @@
 //! puts it in that audience, and it keeps their answer in `keys/`.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Binding, Envelope};
 use groundswell_storage::access::create_private;
+use groundswell_storage::failures::optional;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use tokio::sync::watch;
 
@@ -99,8 +101,9 @@ impl Keyring {
 
     /// Deletes the key that another member or an operator has given this machine.
     pub fn forget(&self, binding: &Binding) -> std::io::Result<()> {
-        remove_if_present(&self.path_of(binding))?;
-        remove_if_present(&self.unused_mark_of(binding))
+        optional(fs::remove_file(self.path_of(binding)))?;
+        optional(fs::remove_file(self.unused_mark_of(binding)))?;
+        Ok(())
     }
 
     /// Whether an operator has given this machine the key, and it has not used that yet. Nobody else may have it.
@@ -118,7 +121,7 @@ impl Keyring {
 
     /// Opens `sealed`, or else the answer that was kept from an earlier request.
     fn open(&self, binding: &Binding, sealed: Option<&[u8]>) -> Option<DataKey> {
-        let kept = || binding.open(&std::fs::read(self.path_of(binding)).ok()?, &self.identity);
+        let kept = || binding.open(&fs::read(self.path_of(binding)).ok()?, &self.identity);
         let key = sealed.and_then(|sealed| binding.open(sealed, &self.identity)).or_else(kept)?;
         // No core dump from now on. Programs that the agent starts do not inherit this.
         let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
@@ -130,7 +133,7 @@ impl Keyring {
         let binding = &envelope.binding;
         if let Some(key) = self.open(binding, envelope.sealed_for(&self.node())) {
             // If the mark stays, the next use removes it.
-            let _ = remove_if_present(&self.unused_mark_of(binding));
+            let _ = fs::remove_file(self.unused_mark_of(binding));
             return Ok(key);
         }
 
@@ -228,12 +231,5 @@ impl Keyring {
         let sealed = sealed.and_then(|text| BASE64.decode(text.as_bytes()).ok());
         let key = self.open(binding, sealed.as_deref())?;
         Some(BASE64.encode(&binding.seal(&key, to)?))
-    }
-}
-
-fn remove_if_present(path: &Path) -> std::io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
     }
 }

@@ -19,6 +19,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::{sync_directory, write_atomic};
 use groundswell_storage::access::{VOLUMES, create_private};
 use groundswell_storage::beneath::{Bounds, Handle};
+use groundswell_storage::failures::optional;
 use groundswell_storage::listing::paths_in;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use serde::{Deserialize, Serialize};
@@ -72,11 +73,10 @@ pub struct Directories {
 impl DatasetRecord {
     /// Reads a component's record, which is empty if there is no file.
     pub fn read(data: &Path, component: &ComponentName) -> io::Result<Self> {
-        match std::fs::read(path_of(data, component)) {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
+        let Some(bytes) = optional(std::fs::read(path_of(data, component)))? else {
+            return Ok(Self::default());
+        };
+        Ok(serde_json::from_slice(&bytes)?)
     }
 
     /// Whether the component has never had a record here. That is quicker to learn than what a record says.

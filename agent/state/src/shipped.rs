@@ -9,12 +9,13 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_release::tree_files::SHIPPED_STATE;
+use groundswell_storage::failures::optional;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +94,7 @@ impl Copier {
             let kind = entry.metadata()?.file_type();
             let path = within.join(&name);
             if kind.is_dir() {
-                let inner = match find(to, &name)? {
+                let inner = match optional(to.child(&name))? {
                     Some(inner) => inner,
                     None => to.create_for(&name, 0o755, self.owner)?,
                 };
@@ -121,7 +122,7 @@ impl Copier {
         }
 
         let mut flags = RenameFlags::NOREPLACE;
-        if let Some(present) = find(to, name)? {
+        if let Some(present) = optional(to.child(name))? {
             if content.is_in(&present) {
                 return Ok(());
             }
@@ -149,13 +150,6 @@ impl Copier {
         }
         file.sync_all()?;
         Ok(path)
-    }
-}
-
-fn find(folder: &Handle, name: &OsStr) -> io::Result<Option<Handle>> {
-    match folder.child(name) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        found => found.map(Some),
     }
 }
 

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use groundswell_release::disk::sync_directory;
 
 use crate::access::{OWN_COPY, create_private};
+use crate::failures::optional;
+use crate::listing::sorted_names;
 
 /// While this file exists, no agent starts on the folder.
 pub const MARK: &str = "left";
@@ -94,13 +96,7 @@ pub fn is_own(name: &str) -> bool {
 
 /// The names in a folder, in order. A folder that is missing has none.
 pub fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-    names.sort();
-    Ok(names)
+    Ok(optional(sorted_names(folder))?.unwrap_or_default())
 }
 
 /// Makes the folder that of a new machine which has the services' data. Returns where the rest is now.

@@ -10,6 +10,7 @@
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`archive`] | the signed manifests of past releases |
 //! | [`listing`] | lists directories |
+//! | [`failures`] | recognises a missing file and a full disk |
 //! | [`join_record`] | what `swell join` was told |
 //! | [`leaving`] | the data folder of a machine that has left its fleet |
 //!
@@ -25,6 +26,7 @@
 pub mod access;
 pub mod archive;
 pub mod beneath;
+pub mod failures;
 pub mod join_record;
 pub mod leaving;
 pub mod listing;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::attributes::Attributes;
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use super::files::Files;
 use super::folder::{check_length, check_replaceable, state_names, unlock};
 use super::index::{Stamp, to_bytes};
@@ -19,6 +19,7 @@ use super::limits::Limits;
 use super::tree::{Body, Entry, Listing, Tree, describe_lack};
 use super::{Reason, Snapshot, Snapshots};
 use groundswell_storage::beneath::{Bounds, Handle};
+use groundswell_storage::failures::optional;
 
 /// From this many entries on, a further thread is worth its start.
 const ENTRIES_PER_THREAD_MIN: usize = 256;

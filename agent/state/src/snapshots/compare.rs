@@ -8,9 +8,10 @@ use std::time::Instant;
 
 use super::Snapshots;
 use super::attributes::Attributes;
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use super::index::{self, Kind, Record, Stamp};
 use groundswell_storage::beneath::Handle;
+use groundswell_storage::failures::optional;
 
 /// Compares each entry of a snapshot with the disk. Returns false at the first difference, or at the `deadline`.
 pub(super) fn is_unchanged(snapshots: &Snapshots, id: u64, deadline: Instant) -> Result<bool, SnapshotError> {

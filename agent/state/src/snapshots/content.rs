@@ -12,10 +12,11 @@ use std::{io, panic, thread};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_release::disk::sync_directory;
+use groundswell_storage::failures::optional;
 use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
 
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use super::flush::Flush;
 use super::index::{Part, Piece, Segment};
 use super::{Snapshots, patch, write_durably};

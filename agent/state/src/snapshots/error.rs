@@ -43,11 +43,3 @@ impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
         })
     }
 }
-
-/// Turns the error that a file does not exist into `None`.
-pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}

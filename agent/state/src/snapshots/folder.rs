@@ -7,9 +7,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use groundswell_release::disk::parent;
+use groundswell_storage::failures::optional;
 use rustix::process::geteuid;
 
-use super::error::optional;
 use super::index::{to_bytes, to_path};
 use groundswell_storage::beneath::{Bounds, Handle, Owner, is_administrator};
 

@@ -10,13 +10,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
+use groundswell_storage::failures::optional;
 use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::Snapshots;
 use super::attributes::Attributes;
 use super::content::Content;
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use crate::Format;
 
 const FILE: &str = "index";

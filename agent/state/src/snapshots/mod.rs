@@ -54,14 +54,15 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_release::disk::{parent, sync_directory};
+use groundswell_storage::failures::optional;
 use groundswell_units::clock::unix_ms;
 
 pub use ahead::Unpacked;
 pub(crate) use attributes::MARK_PREFIX;
 use content::Content;
 pub use draft::Draft;
+use error::At;
 pub use error::SnapshotError;
-use error::{At, optional};
 pub(crate) use export::Export;
 pub(crate) use folder::state_names;
 pub use groundswell_api::snapshots::{Reason, SetAside, Snapshot};

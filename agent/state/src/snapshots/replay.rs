@@ -5,8 +5,9 @@ use std::io;
 use std::path::Path;
 
 use groundswell_release::disk::parent;
+use groundswell_storage::failures::optional;
 
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use super::{Snapshots, folder};
 
 impl Snapshots {

@@ -13,13 +13,14 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_release::disk::{parent, sync_directory};
+use groundswell_storage::failures::optional;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, linkat, mknodat};
 use rustix::process::geteuid;
 
 use super::ahead::Unpacked;
 use super::attributes::{Attributes, clear_extended};
 use super::content::{Content, side_by_side};
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use super::flush::Flush;
 use super::folder::{self, FOREIGN_LINK_OWNER, STAGE, check_replaceable, remove_stage, state_names};
 use super::index::{self, Kind, Part, Record, Segment, to_path};

@@ -9,8 +9,8 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::names::BadName;
 
-use super::disk;
 use super::new_files::BuildCancelled;
+use crate::failures::is_full;
 
 /// Why slots could not be opened, switched or freed. The active slot is unchanged, unless the sync after a switch
 /// failed: then either the old or the new one is active.
@@ -32,7 +32,7 @@ pub enum SlotError {
         /// The first difference.
         error: VerifyError,
     },
-    #[error("could not {doing} {}: {error}{}", path.display(), if disk::is_full(error) { "; free some space" } else { "" })]
+    #[error("could not {doing} {}: {error}{}", path.display(), if is_full(error) { "; free some space" } else { "" })]
     Disk { doing: &'static str, path: PathBuf, error: io::Error },
 }
 
@@ -46,7 +46,7 @@ impl SlotError {
     #[must_use]
     pub fn to_driver_error(&self) -> DriverError {
         match self {
-            Self::Disk { error, .. } if disk::is_full(error) => DriverError::NoSpace(self.to_string()),
+            Self::Disk { error, .. } if is_full(error) => DriverError::NoSpace(self.to_string()),
             _ => DriverError::Local(self.to_string()),
         }
     }
@@ -126,7 +126,7 @@ impl StageError {
         match self {
             Self::NoSpace { .. } | Self::NoInodes { .. } => DriverError::NoSpace(message),
             Self::Slot(error) => error.to_driver_error(),
-            Self::Build(ApplyError { reason: Reason::Write(error), .. }) if disk::is_full(error) => {
+            Self::Build(ApplyError { reason: Reason::Write(error), .. }) if is_full(error) => {
                 DriverError::NoSpace(format!("{message}; the disk ran out of space or inodes"))
             }
             Self::Build(ApplyError { reason: Reason::Write(_), .. }) | Self::Cancelled => {

@@ -24,6 +24,7 @@ use groundswell_api::calls::message::{batch_items, decode_names, encode_names, f
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::wire::codec;
 use groundswell_release::disk::{write_atomic, write_many};
+use groundswell_storage::failures::optional;
 use groundswell_storage::listing::paths_in;
 
 use super::store::{Source, Store};
@@ -239,10 +240,7 @@ impl FoundCopies {
 
 /// Reads an object, still encrypted. A damaged one is removed.
 fn read_object(path: &Path) -> Result<Vec<u8>, CopyError> {
-    let mut stored = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(CopyError::DamagedObject),
-        stored => stored?,
-    };
+    let mut stored = optional(fs::read(path))?.ok_or(CopyError::DamagedObject)?;
     match stored.split_last_chunk() {
         Some((bytes, checksum)) if Digest::of(bytes).0 == *checksum => stored.truncate(bytes.len()),
         _ => return Err(discard(path)),

@@ -10,6 +10,7 @@ use groundswell_api::calls::message::decode_names;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::history::{Point, expired, next_to_thin};
+use groundswell_storage::failures::optional;
 use groundswell_storage::listing::paths_in;
 
 use super::{ARRIVING, Books, Budget, CopyStore, FoundCopies, OBJECTS, Reading, VERIFIED, parse_stem};
@@ -156,10 +157,8 @@ impl CopyStore {
         if !found.is_all {
             return Ok(());
         }
-        let mut needed: HashSet<Digest> = match fs::read(folder.join(ARRIVING)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => HashSet::new(),
-            list => decode_names(&list?).into_iter().collect(),
-        };
+        let arriving = optional(fs::read(folder.join(ARRIVING)))?.unwrap_or_default();
+        let mut needed: HashSet<Digest> = decode_names(&arriving).into_iter().collect();
         for copy in &found.copies {
             match self.read_list(&copy.head) {
                 Ok(names) => needed.extend(names),

@@ -18,11 +18,12 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_api::calls::tar::{ImportRules, Scope};
+use groundswell_storage::failures::optional;
 
 use self::chunk_list::ChunkList;
 use self::footprint::Footprint;
 use self::reading::{Body, Tree};
-use super::error::{At, SnapshotError, optional};
+use super::error::{At, SnapshotError};
 use super::folder::state_names;
 use super::index::{Kind, Record, to_bytes};
 use super::packer::Packer;

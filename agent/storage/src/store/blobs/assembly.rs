@@ -19,6 +19,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 use super::SMALL_BYTES_MAX;
+use crate::failures::optional;
 
 const TABLE_EXTENSION: &str = "chunks";
 const ROW_BYTES: usize = 32 + 4 + 1;
@@ -73,10 +74,7 @@ impl Assembly {
 
     /// Reads what an earlier run has left, and which chunks are here. Returns `None` if it was not fully created.
     pub(super) fn load(path: PathBuf, digest: Digest, bytes: u64) -> io::Result<Option<(Self, Vec<bool>)>> {
-        let table = match fs::read(path.with_extension(TABLE_EXTENSION)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read?,
-        };
+        let Some(table) = optional(fs::read(path.with_extension(TABLE_EXTENSION)))? else { return Ok(None) };
         let mut chunks = Vec::new();
         let mut marks = Vec::new();
         for &[chunk @ .., a, b, c, d, mark] in table.as_chunks::<ROW_BYTES>().0 {
@@ -125,11 +123,7 @@ impl Assembly {
 
     pub(super) fn remove(&self) -> io::Result<()> {
         for path in [&self.table_path(), &self.path] {
-            if let Err(error) = fs::remove_file(path)
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                return Err(error);
-            }
+            optional(fs::remove_file(path))?;
         }
         Ok(())
     }

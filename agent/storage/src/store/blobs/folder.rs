@@ -17,12 +17,13 @@ use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PieceHashes};
-use groundswell_release::disk::sync_file_system;
+use groundswell_release::disk::{sync_directory, sync_file_system};
 use tempfile::{NamedTempFile, TempPath};
 
 use super::SMALL_BYTES_MAX;
 use super::assembly::Assembly;
 use super::error::{IoContext, StoreError};
+use crate::failures::optional;
 
 /// The size of one piece's hash.
 const HASH_BYTES: usize = 32;
@@ -239,10 +240,7 @@ impl Folder {
     }
 
     fn remove(&self, path: &Path) -> Result<(), StoreError> {
-        match fs::remove_file(path) {
-            Err(failure) if failure.kind() != io::ErrorKind::NotFound => Err(failure).during("remove", path),
-            _ => Ok(()),
-        }
+        optional(fs::remove_file(path)).map(drop).during("remove", path)
     }
 
     fn piece_hashes_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
@@ -295,5 +293,5 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
 }
 
 fn sync_folder(folder: &Path) -> Result<(), StoreError> {
-    File::open(folder).and_then(|handle| handle.sync_all()).during("sync the directory", folder)
+    sync_directory(folder).during("sync the directory", folder)
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::failures::is_full;
+
 /// Why the journal could not be opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
@@ -62,12 +64,4 @@ impl JournalError {
             other => Self::disk(doing, path, io::Error::other(other)),
         }
     }
-}
-
-/// Whether the error is a full disk, an exceeded quota or the file size limit.
-fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
-    )
 }

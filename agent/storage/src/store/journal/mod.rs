@@ -31,6 +31,8 @@ use redb::{
 
 pub use error::JournalError;
 use lock::LockedDatabase;
+
+use crate::failures::optional;
 pub use writer::{Outcomes, QUEUE_BYTES_MAX, QUEUE_RECORDS_MAX, WriteOutcome, Writer};
 
 pub const KEY_BYTES_MAX: usize = 128;
@@ -190,10 +192,7 @@ fn record_writer_in(database: &Database, version: u64) -> Result<(), redb::Error
 fn create(path: &Path) -> Result<(), JournalError> {
     let failed = |error| JournalError::disk("create", path, error);
     let temporary = path.with_extension("new");
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
-    }
+    optional(fs::remove_file(&temporary)).map_err(failed)?;
     let filled = create_tables(&temporary);
     filled.map_err(|error| JournalError::redb("create", path, error))?;
 
