@@ -58,6 +58,10 @@ pub(super) fn read_toml(folder: &Path, name: &str) -> toml::Table {
     read_or_empty(folder, name).parse().unwrap_or_default()
 }
 
+pub(super) fn make_folder(folder: &Path) -> Result<(), Problem> {
+    fs::create_dir_all(folder).map_err(|error| Problem::writing(folder, &error))
+}
+
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
     replace(path, bytes, 0o644)
 }

@@ -1,6 +1,13 @@
 //! What the kernel, npm and ELF files call each processor.
 
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
 use groundswell_api::calls::Platform;
+
+/// An ELF file has the lower byte of its processor's number here.
+const ELF_MACHINE_OFFSET: usize = 18;
 
 /// The names of a processor.
 pub(crate) struct Processor {
@@ -21,4 +28,11 @@ pub(crate) const PROCESSORS: [Processor; 7] = [
 
 pub(crate) fn known_processor(machine: &Platform) -> Option<&'static Processor> {
     PROCESSORS.iter().find(|processor| processor.uname == machine.processor)
+}
+
+/// Returns the number of the processor that a file is for, or `None` if it is not for Linux.
+pub(crate) fn elf_machine(path: &Path) -> io::Result<Option<u8>> {
+    let mut head = Vec::new();
+    File::open(path)?.take(ELF_MACHINE_OFFSET as u64 + 1).read_to_end(&mut head)?;
+    Ok(if head.starts_with(b"\x7fELF") { head.get(ELF_MACHINE_OFFSET).copied() } else { None })
 }

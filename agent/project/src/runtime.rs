@@ -2,8 +2,8 @@
 //!
 //! It may be for another system than this computer's, so its version is read from its headers.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use groundswell_release::problem::Problem;
 
 use crate::UNBUILT;
 use crate::files::{is_virtual_environment, read_or_empty};
-use crate::processors::{PROCESSORS, Processor, known_processor};
+use crate::processors::{PROCESSORS, Processor, elf_machine, known_processor};
 use crate::tools::Tools;
 
 /// The remedy for machines that lack the version which a project needs.
@@ -23,8 +23,6 @@ const PLATFORM_VARIABLE: &str = "${SWELL_PLATFORM}";
 /// The machines need none of these entries below `lib`.
 const UNUSED: [&str; 8] =
     ["__pycache__", "cmake", "idlelib", "node_modules", "pkgconfig", "site-packages", "terminfo", "test"];
-/// An ELF file has the lower byte of its processor's number here.
-const ELF_MACHINE_OFFSET: usize = 18;
 
 pub(crate) struct Runtime {
     language: Dependencies,
@@ -163,12 +161,8 @@ fn defined_number(header: &str, name: &str) -> Option<u32> {
 }
 
 fn can_start(machine: &Platform, program: &Path) -> bool {
-    let mut head = [0; ELF_MACHINE_OFFSET + 1];
-    let read = File::open(program).and_then(|mut file| file.read_exact(&mut head));
-    if read.is_err() || !head.starts_with(b"\x7fELF") {
-        return false;
-    }
-    known_processor(machine).is_none_or(|processor| processor.elf_machine == head[ELF_MACHINE_OFFSET])
+    let Ok(Some(built_for)) = elf_machine(program) else { return false };
+    known_processor(machine).is_none_or(|processor| processor.elf_machine == built_for)
 }
 
 fn copy_used(from: &Path, to: &Path) -> io::Result<()> {

@@ -9,6 +9,7 @@ use std::io::{self, BufReader, Seek, Write};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_release::image::{self, DOCUMENT_BYTES_MAX, ImageConfig};
 use groundswell_release::observer::{Meter, Observer};
 use groundswell_release::platforms;
@@ -38,8 +39,9 @@ const ACCEPTED_MEDIA_TYPES: [&str; 4] = [
     IMAGE_MANIFEST_MEDIA_TYPE,
 ];
 const LAYERS_AT_ONCE: usize = 3;
-/// The seconds between the tries of a request that may succeed later.
-const RETRY_PAUSES: [u64; 4] = [1, 2, 4, 8];
+/// The pauses between the tries of a request that may succeed later.
+const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
+const RETRIES_MAX: u32 = 4;
 const MESSAGE_CHARS_MAX: usize = 200;
 
 /// An index or a manifest.
@@ -129,22 +131,13 @@ struct ResolvedBuild {
     layers: Vec<Descriptor>,
 }
 
-/// Counts the tries of one request.
-#[derive(Default)]
-struct Backoff {
-    retries: usize,
-}
-
-impl Backoff {
-    /// Waits before the next try. Returns the error if there is to be none.
-    async fn wait(&mut self, error: RequestError) -> Result<(), RequestError> {
-        if !error.is_transient() || self.retries == RETRY_PAUSES.len() {
-            return Err(error);
-        }
-        tokio::time::sleep(Duration::from_secs(RETRY_PAUSES[self.retries])).await;
-        self.retries += 1;
-        Ok(())
+/// Waits before the next try of a request. Returns the error if there is to be none.
+async fn wait_to_retry(backoff: &mut Backoff, error: RequestError) -> Result<(), RequestError> {
+    if !error.is_transient() || backoff.failures() == RETRIES_MAX {
+        return Err(error);
     }
+    tokio::time::sleep(backoff.next_pause()).await;
+    Ok(())
 }
 
 /// Why one try at a download has failed.
@@ -373,11 +366,13 @@ impl<'a> Pull<'a> {
         }
         let registry = self.reference.resolve_registry();
         let config = client_config(registry, self.protocol.clone());
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_PAUSES;
         let problem = loop {
             match challenge::objection(registry, &config).await {
                 Ok(problem) => break problem,
-                Err(error) => backoff.wait(error.into()).await.map_err(|error| self.failure(error))?,
+                Err(error) => {
+                    wait_to_retry(&mut backoff, error.into()).await.map_err(|error| self.failure(error))?
+                }
             }
         };
         if problem.is_some() {
@@ -457,11 +452,13 @@ impl<'a> Pull<'a> {
 
     /// Fetches an index or a manifest, and returns it with its digest.
     async fn fetch_document(&self, reference: &Reference) -> Result<(Document, String), Failure> {
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_PAUSES;
         let bytes = loop {
             match self.request_document(reference).await {
                 Ok(bytes) => break bytes,
-                Err(error) => backoff.wait(error).await.map_err(|error| self.failure(error))?,
+                Err(error) => {
+                    wait_to_retry(&mut backoff, error).await.map_err(|error| self.failure(error))?
+                }
             }
         };
 
@@ -587,7 +584,7 @@ impl<'a> Pull<'a> {
     /// Downloads a layer into a temporary file, with retries.
     async fn download(&self, layer: &Descriptor, on_bytes: &dyn Fn(u64)) -> Result<NamedTempFile, Failure> {
         let mut file = self.cache.scratch_file()?;
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_PAUSES;
         let mut longest = 0;
         loop {
             let error = match self.resume_download(layer, file.as_file_mut(), on_bytes).await {
@@ -599,9 +596,9 @@ impl<'a> Pull<'a> {
             let length = file.as_file().metadata().map_or(0, |metadata| metadata.len());
             if length > longest {
                 longest = length;
-                backoff = Backoff::default();
+                backoff.reset();
             }
-            backoff.wait(error).await.map_err(|error| self.failure(error))?;
+            wait_to_retry(&mut backoff, error).await.map_err(|error| self.failure(error))?;
         }
     }
 

@@ -103,7 +103,7 @@ impl<'a> Installer<'a> {
 
     /// Prepares `npm install` in a new folder, for packages that the project does not list, with its registry settings.
     pub(super) fn npm_apart(&self, folder: &Path) -> Result<Command, Problem> {
-        paths::make_folder(folder)?;
+        files::make_folder(folder)?;
         files::write(&folder.join(MANIFEST), b"{}")?;
         let settings = self.workspace.top.folder.join(".npmrc");
         if settings.exists() {

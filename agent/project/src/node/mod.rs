@@ -37,6 +37,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::Runs;
 use groundswell_release::problem::Problem;
+use groundswell_units::formatting::shell_word;
 
 use self::commands::Commands;
 use self::installer::Installer;
@@ -128,9 +129,9 @@ pub(crate) fn install(context: &Context<'_>, sources: &Sources, tree: &Path) -> 
 
 /// Returns the shell line that runs `script`, after building the local packages that the project needs.
 pub(crate) fn build_line(project: &Path, script: &str) -> String {
-    let Ok(workspace) = Workspace::find(project) else { return format!("npm run {}", quoted(script)) };
+    let Ok(workspace) = Workspace::find(project) else { return format!("npm run {}", shell_word(script)) };
     let mut steps = library_steps(project);
-    steps.push(format!("{} run {}", program_of(&workspace), quoted(script)));
+    steps.push(format!("{} run {}", program_of(&workspace), shell_word(script)));
     steps.join(" && ")
 }
 
@@ -142,7 +143,7 @@ pub(crate) fn library_steps(project: &Path) -> Vec<String> {
     for package in workspace.needed_by_application() {
         if workspace.members.contains(&package.folder) && package.script("build").is_some() {
             let folder = paths::relative(&workspace.application.folder, &package.folder);
-            steps.push(format!("(cd {} && {program} run build)", quoted(&folder.to_string_lossy())));
+            steps.push(format!("(cd {} && {program} run build)", shell_word(&folder.to_string_lossy())));
         }
     }
     steps
@@ -150,13 +151,6 @@ pub(crate) fn library_steps(project: &Path) -> Vec<String> {
 
 fn program_of(workspace: &Workspace) -> &'static str {
     Manager::of(workspace).map_or("npm", |manager| manager.kind.program())
-}
-
-fn quoted(word: &str) -> String {
-    if word.chars().all(|letter| letter.is_alphanumeric() || "-_./:@".contains(letter)) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 fn refusal(why: impl std::fmt::Display, todo: impl Into<String>) -> Problem {

@@ -1,7 +1,6 @@
 //! Names the machines as packages do, and checks that native code fits them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::Platform;
@@ -13,7 +12,7 @@ use super::selection::Selection;
 use super::versions::major;
 use super::{paths, refusal};
 use crate::files::readable_entries;
-use crate::processors::known_processor;
+use crate::processors::{elf_machine, known_processor};
 
 const BUILD_ELSEWHERE: &str =
     "deploy from a machine like those of the fleet, and to each kind by itself with --class";
@@ -163,11 +162,4 @@ fn take_same_addons(first: &Platform, second: &Platform) -> bool {
     first.processor == second.processor
         && first.glibc.is_some() == second.glibc.is_some()
         && first.node.as_deref().map(major) == second.node.as_deref().map(major)
-}
-
-/// Returns the number of the processor that a file is for, or `None` if it is not for Linux.
-fn elf_machine(path: &Path) -> std::io::Result<Option<u8>> {
-    let mut head = Vec::new();
-    std::fs::File::open(path)?.take(20).read_to_end(&mut head)?;
-    Ok(if head.starts_with(b"\x7fELF") { head.get(18).copied() } else { None })
 }

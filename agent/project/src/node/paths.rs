@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use groundswell_release::problem::Problem;
 
 use super::MODULES;
+use crate::files::make_folder;
 
 pub(super) fn real(path: &Path) -> Result<PathBuf, Problem> {
     path.canonicalize().map_err(|error| Problem::reading(path, &error))
@@ -78,10 +79,6 @@ pub(super) fn packages_in(modules: &Path) -> Result<Vec<PathBuf>, Problem> {
     }
     found.retain(|path| !is_hidden(path) && path.is_dir());
     Ok(found)
-}
-
-pub(super) fn make_folder(folder: &Path) -> Result<(), Problem> {
-    fs::create_dir_all(folder).map_err(|error| Problem::writing(folder, &error))
 }
 
 /// Removes a file, link or folder, if it is there.

@@ -137,7 +137,7 @@ impl<'a> Stage<'a> {
 
     /// Copies the source in a folder of the workspace.
     pub(super) fn copy_source(&self, folder: &Path, to: &Path) -> Result<(), Problem> {
-        paths::make_folder(to)?;
+        files::make_folder(to)?;
         match self.origin {
             Origin::Sources(sources) => sources.copy_folder(folder, to),
             Origin::Output if folder == to => Ok(()),

@@ -14,13 +14,9 @@ const SITECUSTOMIZE: &[u8] = include_bytes!("sitecustomize.py");
 /// What installers note of this computer's paths, times and passwords.
 const LOCAL_NOTES: [&str; 3] = ["direct_url.json", "uv_cache.json", "uv_build.json"];
 
-pub(super) fn make_folder(folder: &Path) -> Result<(), Problem> {
-    fs::create_dir_all(folder).map_err(|error| Problem::writing(folder, &error))
-}
-
 /// Writes the files by which programs find the packages below `folder`.
 pub(super) fn write_start_files(folder: &Path) -> Result<(), Problem> {
-    make_folder(&folder.join("bin"))?;
+    files::make_folder(&folder.join("bin"))?;
     files::write(&folder.join("sitecustomize.py"), SITECUSTOMIZE)?;
     // A Procfile says `python`, which most machines lack.
     files::write_program(&folder.join("bin/python"), b"#!/bin/sh\nexec python3 \"$@\"\n")
@@ -71,7 +67,7 @@ pub(super) fn move_scripts(site: &Path, bin: &Path) -> Result<(), Problem> {
 
 fn move_entries(from: &Path, to: &Path) -> Result<(), Problem> {
     for entry in files::readable_entries(from) {
-        make_folder(to)?;
+        files::make_folder(to)?;
         fs::rename(entry.path(), to.join(entry.file_name())).map_err(|error| Problem::writing(to, &error))?;
     }
     let _ = fs::remove_dir_all(from);

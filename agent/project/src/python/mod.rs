@@ -117,7 +117,7 @@ pub(crate) fn install(context: &Context<'_>, sources: &Sources, tree: &Path) -> 
     let folder = tree.join(PYTHON_PACKAGES);
     layout::write_start_files(&folder)?;
     for kind in targets.keys() {
-        layout::make_folder(&folder.join(kind))?;
+        files::make_folder(&folder.join(kind))?;
     }
     let add = &context.build.add;
     if listing.kind == Kind::Nothing && add.is_empty() {

@@ -91,7 +91,7 @@ fn build(listing: &Listing, installer: &Installer<'_>, folder: &Path) -> Result<
     files::write(&folder.join(ROOTS), roots.join("\n").as_bytes())?;
 
     let site = folder.join("site");
-    layout::make_folder(&site)?;
+    files::make_folder(&site)?;
     layout::move_scripts(&editable, &site.join(layout::SCRIPTS))?;
     for metadata in layout::with_extension(&editable, "dist-info") {
         // The record has the pointer's hash, which differs from one checkout to the next.

@@ -35,7 +35,7 @@ struct Remainder {
 impl Packages<'_> {
     /// Fills `site`, from where the project's files are at `project`. Returns warnings.
     pub(super) fn install(&self, site: &Path, project: &Path) -> Result<Vec<String>, Problem> {
-        layout::make_folder(site)?;
+        files::make_folder(site)?;
         let mut warnings = Vec::new();
         if self.listing.kind.is_lock() {
             warnings = self.install_locked(site)?;
@@ -66,7 +66,7 @@ impl Packages<'_> {
         let scratch = scratch()?;
         let packages = self.local_lines(&remainder.local, scratch.path())?;
         let built = scratch.path().join("site");
-        layout::make_folder(&built)?;
+        files::make_folder(&built)?;
         self.installer
             .install(&Requirements { packages, is_complete: true, ..Requirements::default() }, &built)?;
         cache::copy_out(&built, site)?;
@@ -117,7 +117,7 @@ impl Packages<'_> {
     /// Installs `add` after a list, whose versions it cannot change.
     fn install_then_add(&self, list: &Requirements, site: &Path) -> Result<(), Problem> {
         let name = self.listing.kind.file_name();
-        layout::make_folder(site)?;
+        files::make_folder(site)?;
         self.installer
             .install(list, site)
             .map_err(|error| Problem { why: format!("{name}: {}", error.why), ..error })?;
@@ -151,7 +151,7 @@ impl Packages<'_> {
             let first = local.iter().position(|other| other.folder == *folder).unwrap_or(index);
             let copy = scratch.join(first.to_string());
             if first == index {
-                layout::make_folder(&copy)?;
+                files::make_folder(&copy)?;
                 copy_folder(folder, &copy)?;
                 let _ = std::fs::remove_dir_all(copy.join("build/lib"));
                 // Some packages take their version from git.

@@ -86,7 +86,7 @@ fn run(installer: &Installer<'_>, list: &Requirements, site: &Path) -> Result<()
     let file = write_list(list, &list.indexes, scratch.path())?;
     // pip passes over a folder that is there already, even one that packages share.
     let installed = scratch.path().join("installed");
-    layout::make_folder(&installed)?;
+    files::make_folder(&installed)?;
     let install = || {
         let mut pip = command(programs, "install");
         pip.args(["--no-compile", "--no-warn-conflicts", "--only-binary=:all:", "--target"]).arg(&installed);
