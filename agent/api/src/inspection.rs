@@ -1,11 +1,10 @@
 //! What a machine finds when it tries what a deployment will need.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 /// Something in the machine's own setup that is in the way.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[error("{what}: {remedy}")]
 pub struct MachineFault {
     pub what: String,
     /// What to do, as root on that machine.
@@ -21,11 +20,5 @@ impl MachineFault {
 
     pub fn warning(what: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { what: what.into(), remedy: remedy.into(), blocks_releases: false }
-    }
-}
-
-impl fmt::Display for MachineFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.remedy)
     }
 }

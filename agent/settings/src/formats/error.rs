@@ -104,7 +104,7 @@ pub enum EnvFileError<E> {
         "line {line}: the value goes on after its closing quote: put all of it in double quotes, with \\\" for each within"
     )]
     AfterQuote { line: usize },
-    #[error("line {line}: {name}: {why}")]
+    #[error("line {line}: {name}: {why}, or put the value in single quotes to keep it as it is")]
     Reference { line: usize, name: String, why: BadReference },
     #[error("it has no variables")]
     Empty,

@@ -3,7 +3,6 @@
 //! Where Compose would insert nothing, or a value from the operator's shell, the file is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 const DEPTH_MAX: usize = 16;
 /// A few lines that each repeat the one before could otherwise fill the memory.
@@ -18,28 +17,16 @@ pub struct Expanded {
 }
 
 /// No variant has a name, since what follows a `$` may be the rest of a password.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadReference {
+    #[error("its $ names a variable to which no earlier line gives a value: add that line")]
     Unset,
+    #[error("its $ names a variable that Compose would take from your shell: write out the value")]
     FromShell,
+    #[error("its ${{ begins no ${{NAME}} or ${{NAME:-default}}: correct that")]
     Malformed,
+    #[error("its references are nested too deeply, or make it too long: write out the value")]
     TooLarge,
-}
-
-impl fmt::Display for BadReference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = match self {
-            Self::Unset => "its $ names a variable to which no earlier line gives a value: add that line",
-            Self::FromShell => {
-                "its $ names a variable that Compose would take from your shell: write out the value"
-            }
-            Self::Malformed => "its ${ begins no ${NAME} or ${NAME:-default}: correct that",
-            Self::TooLarge => {
-                "its references are nested too deeply, or make it too long: write out the value"
-            }
-        };
-        write!(f, "{why}, or put the value in single quotes to keep it as it is")
-    }
 }
 
 /// What a reference can name.
