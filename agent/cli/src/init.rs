@@ -65,10 +65,10 @@ pub(crate) fn run(args: InitArgs, context: &Context, screen: Screen) -> Result<C
     };
     match outcome {
         Outcome::Written(written) => {
-            let mut text = format!("found   {}\n", written.found) + &file_line("wrote", &written.file);
+            let mut text = format!("found   {}\n", written.draft.found) + &file_line("wrote", &written.file);
             text.extend(written.companions.iter().map(|path| file_line("wrote", path)));
-            text += &render_notes(&written.notes, screen);
-            text += &next_steps(written.sequel.as_deref());
+            text += &render_notes(&written.draft.notes, screen);
+            text += &next_steps(written.draft.sequel.as_deref());
             Ok(CommandOutput::new(text, &written))
         }
         Outcome::Renewed(renewed) => {

@@ -44,17 +44,11 @@ pub struct Written {
     #[serde(serialize_with = "lossy")]
     pub file: PathBuf,
     name: ComponentName,
-    /// The kind of project, in words.
-    pub found: String,
-    text: String,
-    pub notes: Vec<String>,
-    candidates: Vec<String>,
+    #[serde(flatten)]
+    pub draft: Draft,
     /// These scripts were written beside the definition.
     #[serde(skip)]
     pub companions: Vec<PathBuf>,
-    /// A command of `swell` that must follow the first deployment.
-    #[serde(skip)]
-    pub sequel: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -96,16 +90,19 @@ impl Request {
     }
 }
 
-/// A definition that is yet to be written.
-struct Draft {
+/// A project's first definition.
+#[derive(Default, Serialize)]
+pub struct Draft {
     /// The kind of project that was found, in words.
-    what: String,
+    pub found: String,
     text: String,
-    notes: Vec<String>,
-    choices: Vec<String>,
+    pub notes: Vec<String>,
+    candidates: Vec<String>,
+    #[serde(skip)]
     companions: Vec<Companion>,
     /// A command of `swell` that must follow the first deployment.
-    sequel: Option<String>,
+    #[serde(skip)]
+    pub sequel: Option<String>,
 }
 
 /// A project that has its definition already.
@@ -160,7 +157,7 @@ pub fn run(request: &Request) -> Result<Outcome, Problem> {
             "add --name",
         )
     })?;
-    let Draft { what, text, notes, choices, companions, sequel } = match database {
+    let draft = match database {
         Some((programs, client)) => {
             let port = request.port.unwrap_or_else(|| free_port_beside(&folder, postgres::FIRST_PORT));
             let variable = free_variable_beside(&folder, &name, client);
@@ -171,22 +168,13 @@ pub fn run(request: &Request) -> Result<Outcome, Problem> {
         }
         None => draft(&folder, &name, request)?,
     };
-    let file = write_definition(&request.folder, &text)?;
-    let companions = write_companions(&request.folder, companions)?;
-    Ok(Outcome::Written(Written {
-        file,
-        name,
-        found: what,
-        text,
-        notes,
-        candidates: choices,
-        companions,
-        sequel,
-    }))
+    let file = write_definition(&request.folder, &draft.text)?;
+    let companions = write_companions(&request.folder, &draft.companions)?;
+    Ok(Outcome::Written(Written { file, name, draft, companions }))
 }
 
 /// Writes those that are missing, and returns their paths.
-fn write_companions(folder: &Path, companions: Vec<Companion>) -> Result<Vec<PathBuf>, Problem> {
+fn write_companions(folder: &Path, companions: &[Companion]) -> Result<Vec<PathBuf>, Problem> {
     let mut written = Vec::new();
     for companion in companions {
         let path = folder.join(&companion.path);
@@ -306,10 +294,10 @@ fn draft_database(database: &Postgres, folder: &Path) -> Result<Draft, Problem> 
         notes.push(format!("{client} has a database already, so it finds this one in {variable}"));
     }
     Ok(Draft {
-        what: describe_database(database),
+        found: describe_database(database),
         text: database.definition(),
         notes,
-        choices: Vec::new(),
+        candidates: Vec::new(),
         companions: database.companions(),
         // An application that runs already restarts with the URL, so the database must be there by then.
         sequel: Some(set_url(database, folder)),
@@ -342,11 +330,11 @@ fn draft(folder: &Path, name: &ComponentName, request: &Request) -> Result<Draft
             what += &format!(", for clients on port {number}");
         }
         return Ok(Draft {
-            what,
+            found: what,
             text: found.definition(name, Clients { hosts: &request.hosts, port }),
             companions: found.companions(name),
             notes: found.notes,
-            choices: found.choices,
+            candidates: found.choices,
             sequel: None,
         });
     }
@@ -356,16 +344,15 @@ fn draft(folder: &Path, name: &ComponentName, request: &Request) -> Result<Draft
         let todo = "name the directory of your project";
         return Err(Problem::bad_input(what, "it is empty", todo));
     }
+    let template = template::for_tree(folder).map_err(|error| Problem::reading(folder, &error))?;
     // The heading names a user already.
-    let template = template_for(folder)?.replacen("\n# user = ", "\n# or: user = ", 1);
+    let template = template.replacen("\n# user = ", "\n# or: user = ", 1);
     let note = "edit it to say what to run, and how; its comments show the keys".to_owned();
     Ok(Draft {
-        what: "no known project type".to_owned(),
+        found: "no known project type".to_owned(),
         text: heading(name) + &Clients { hosts: &request.hosts, port: None }.host_keys() + &template,
         notes: vec![note],
-        choices: Vec::new(),
-        companions: Vec::new(),
-        sequel: None,
+        ..Draft::default()
     })
 }
 
@@ -411,11 +398,6 @@ fn name_of(folder: &Path) -> Option<ComponentName> {
     let words: Vec<&str> =
         name.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     ComponentName::new(&words.join("-")).ok()
-}
-
-/// Returns a definition to fill in, for files that are built already.
-fn template_for(tree: &Path) -> Result<String, Problem> {
-    template::for_tree(tree).map_err(|error| Problem::reading(tree, &error))
 }
 
 /// Writes a new `component.toml` into `folder`, and returns its path.

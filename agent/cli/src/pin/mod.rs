@@ -12,7 +12,7 @@ use groundswell_operations::operation::{Finished, Proposal};
 use groundswell_operations::pin::{Blocked, LiftPins, Lifted, PINS_SHOWN, Pinned, Scope, SetPin};
 use groundswell_protocol::trust::names::is_note;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 
 use crate::operate::{self, Command, Consent};
 use crate::options::TrustArgs;
@@ -126,10 +126,7 @@ fn render_pinned(report: &Pinned, wording: &Wording, screen: Screen) -> String {
     if let Some(old) = &report.replaced {
         let _ = writeln!(text, "before: {}", wording.pin(old));
     }
-    for warning in &report.warnings {
-        let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
-    }
-    text
+    text + &render_warnings(&report.warnings, screen)
 }
 
 pub(crate) fn unpin(args: UnpinArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_operations::context::Context;
-pub(crate) use groundswell_operations::release::review::Signers;
-use groundswell_operations::release::review::{Emphasis, Inspection, paint_reviews};
+
+use groundswell_operations::release::review::{Emphasis, Inspection, Signers, paint_reviews};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
@@ -28,14 +28,14 @@ pub struct ShowArgs {
 pub(super) fn run(args: &ShowArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let set = ReleaseSet::open(&args.release)?;
     let reviews = Inspection::of(&set, context)?.reviews(&set)?;
-    let text = render_reviews(&set, &reviews, Signers::Shown, screen, &context.names());
+    let text = render_reviews(&set, &reviews, screen, &context.names());
     Ok(output(text, &set, &reviews))
 }
 
-pub(crate) fn render_reviews(
+pub(super) fn render_reviews(
     set: &ReleaseSet,
     reviews: &[Review],
-    signers: Signers,
+
     screen: Screen,
     names: &Admitted,
 ) -> String {
@@ -44,5 +44,5 @@ pub(crate) fn render_reviews(
         Emphasis::Good => screen.good(text),
         Emphasis::Warning => screen.warn(text),
     };
-    paint_reviews(set, reviews, signers, &paint, names)
+    paint_reviews(set, reviews, Signers::Shown, &paint, names)
 }

@@ -10,7 +10,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::output;
-use super::review::{Signers, render_reviews};
+use super::review::render_reviews;
 use crate::operate::{self, Command, Consent};
 use crate::options::next;
 
@@ -49,7 +49,7 @@ impl Command for Sign {
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { operation, facts, outcome, .. } = finished;
         let reviews: Vec<_> = outcome.iter().map(|signed| signed.review.clone()).collect();
-        let mut text = render_reviews(&facts.set, &reviews, Signers::Shown, screen, &context.names());
+        let mut text = render_reviews(&facts.set, &reviews, screen, &context.names());
         text += &match outcome.iter().find(|signed| !signed.enough) {
             None => next(&format!("release publish {}", path_word(&operation.release)), context, screen),
             Some(lacking) => format!(

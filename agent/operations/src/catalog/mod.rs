@@ -2,6 +2,7 @@
 //!
 //! Building, publishing and rolling back all ask here. Nothing in this module changes the fleet.
 
+pub mod archive;
 pub mod audience;
 pub mod claims;
 pub mod envelopes;
@@ -23,6 +24,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
 
+use self::released_files::Holders;
 use crate::daemon::Daemon;
 
 /// An agent that can be asked, with the status that it has reported.
@@ -36,6 +38,11 @@ impl<'a> Agent<'a> {
     /// Pairs the two for a command that also works without an agent.
     pub fn if_any(daemon: Option<&'a Daemon>, node: Option<&'a Status>) -> Option<Self> {
         Some(Self { daemon: daemon?, node: node? })
+    }
+
+    /// Returns the members as the only places where the files of a release may be.
+    pub fn holders(self) -> Holders<'a> {
+        Holders { local: &[], agent: Some(self) }
     }
 }
 
@@ -79,6 +86,12 @@ pub fn rollouts_of<'a>(
 
 pub fn is_under_way_or_done(rollout: &RolloutStatus) -> bool {
     matches!(rollout.ending, None | Some(Ending::Done))
+}
+
+/// Whether the agent takes `application`, but would not take `accessory`, since its agent.toml lists only the former.
+pub fn lists_only(node: &Status, application: &ComponentName, accessory: &ComponentName) -> bool {
+    let lists = |name: &ComponentName| node.components.iter().any(|local| local.component == *name);
+    !node.takes_all && lists(application) && !lists(accessory)
 }
 
 /// Returns the newer of the fleet directory's documents and the agent's.

@@ -5,10 +5,10 @@ use groundswell_explain::model::releases::stage_of;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::rollback::PastRelease;
 use groundswell_state::copies::RESTORING_RING;
 
 use super::Agent;
+use super::archive::signed_release;
 
 /// Fetches and verifies the manifest of each rollout in the agent's status.
 pub fn read(agent: Agent<'_>) -> Result<Fleet, Problem> {
@@ -42,13 +42,14 @@ pub fn read_some(agent: Agent<'_>, is_wanted: impl Fn(&ComponentName) -> bool) -
     let bundle = agent.daemon.bundle()?;
     let mut releases = Vec::new();
     for rollout in agent.node.rollouts.iter().filter(|rollout| is_wanted(&rollout.component)) {
-        let facts = match agent.daemon.request(async |client| client.release(rollout.rollout).await) {
+        match signed_release(rollout.rollout, agent.daemon, &bundle) {
+            Ok(Some(release)) => {
+                releases.push(Release::new(release.rollout, release.manifest, stage_of(rollout)));
+            }
+            Ok(None) => {}
             // The agent has retired it since it reported its status.
-            Err(error) if error.kind == ProblemKind::NotFound => continue,
-            facts => facts?,
-        };
-        if let Some(release) = facts.into_iter().find_map(|fact| PastRelease::of(fact, &bundle)) {
-            releases.push(Release::new(release.rollout, release.manifest, stage_of(rollout)));
+            Err(error) if error.kind == ProblemKind::NotFound => {}
+            Err(error) => return Err(error),
         }
     }
     let members = agent.node.members.iter().map(|member| &member.enrolment);

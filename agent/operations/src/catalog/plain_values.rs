@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 use data_encoding::BASE64;
 use groundswell_api::calls::plain_values::{PlainKey, ReplyKey};
 use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
-use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Envelope, Header};
@@ -214,6 +217,20 @@ impl<'a> Opener<'a> {
 pub fn first_closed(variables: &Variables) -> Option<&str> {
     let closed = variables.iter().find(|(_, value)| matches!(value, Value::SealedPlain(_)));
     closed.map(|(name, _)| name.as_str())
+}
+
+/// Returns the members that values are sealed for. `what` says what is not done without any.
+pub fn census_of<'a>(fleet: &'a FleetBundle, what: &str) -> Result<&'a Census, Problem> {
+    let Some(census) = fleet.census() else {
+        return Err(Problem::not_found(what, "no machine is known", "run `swell fleet sync`"));
+    };
+    Ok(census)
+}
+
+/// Returns the keys that may release `component` in the environments of `audience`, and so may read its plain values.
+pub fn deployers(fleet: &FleetBundle, audience: &Select, component: &ComponentName) -> Vec<PublicKey> {
+    let subject = Subject::new(&audience.rings, Some(component));
+    fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys
 }
 
 /// Returns the operators' key that plain values are sealed for too, if one is known. `folder` has the new release's

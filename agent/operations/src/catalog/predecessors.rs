@@ -14,10 +14,11 @@ use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_release::losses::{self, Loss};
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_release::rollback::{Past, PastRelease};
+use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_release::users::UnaskedChange;
 
+use super::archive::{archived, signed_release};
 use super::released_files::Holders;
 use super::{Agent, is_under_way_or_done, rollouts_of, title_of, tracked_rollout};
 use crate::risks::Risk;
@@ -108,7 +109,7 @@ impl<'a> Predecessors<'a> {
 
     /// Finds them at the agent alone.
     pub fn at(agent: Agent<'a>, component: &ComponentName, select: &Select, fleet: &FleetBundle) -> Self {
-        Self::find(component, select, fleet, Holders { local: &[], agent: Some(agent) }, &[])
+        Self::find(component, select, fleet, agent.holders(), &[])
     }
 
     /// Returns every release of a component that the agent knows, even from before a removal.
@@ -298,14 +299,10 @@ fn definition_in(folder: &Path) -> Option<EarlierDefinition> {
 
 fn candidates_at(agent: Agent<'_>, component: &ComponentName, fleet: &FleetBundle) -> Vec<Candidate> {
     let Agent { daemon, node } = agent;
-    let archived = daemon.run(async |client| client.releases(component).await).unwrap_or_default();
-    let mut releases = Past::verify(component, &archived, fleet).releases;
-
-    // The archive is written in the background, so it may lack the newest.
+    let mut releases = archived(component, daemon, fleet).map(|past| past.releases).unwrap_or_default();
     for rollout in rollouts_of(node, component) {
         if releases.iter().all(|release| release.rollout != rollout.rollout) {
-            let facts = daemon.run(async |client| client.release(rollout.rollout).await).unwrap_or_default();
-            releases.extend(facts.into_iter().find_map(|fact| PastRelease::of(fact, fleet)));
+            releases.extend(signed_release(rollout.rollout, daemon, fleet).unwrap_or_default());
         }
     }
 

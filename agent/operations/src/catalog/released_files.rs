@@ -23,6 +23,8 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_release::rollback::PastRelease;
+use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_settings::folder::{self, Folder};
 use groundswell_settings::variables::application_of;
 
 use super::Agent;
@@ -217,6 +219,18 @@ pub fn digest_of(chunk: &ChunkRef) -> Digest {
     Digest(*chunk.digest.as_bytes())
 }
 
+/// Puts a folder of settings together from the chunks that `read` joins.
+pub fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> Option<Folder> {
+    let mut folder = Folder::default();
+    for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
+        if let EntryKind::File { executable, chunks, .. } = &entry.kind {
+            let origin = entry.path.as_str().to_owned();
+            folder.insert(folder::File { origin, bytes: read(chunks)?, is_executable: *executable }).ok()?;
+        }
+    }
+    Some(folder)
+}
+
 impl ReleasedFiles<'_> {
     pub fn is_encrypted(&self) -> bool {
         self.chunks(KEYS_FILE).is_some()
@@ -303,6 +317,11 @@ impl ReleasedFiles<'_> {
 
     pub fn read(&self, path: &str) -> Option<Vec<u8>> {
         self.read_chunks(self.chunks(path)?)
+    }
+
+    /// Fetches all files of a release of settings that is not encrypted.
+    pub fn folder(&self) -> Option<Folder> {
+        folder_of(&self.tree, |chunks| self.read_chunks(chunks))
     }
 
     pub fn read_chunks(&self, chunks: &[ChunkRef]) -> Option<Vec<u8>> {

@@ -16,12 +16,12 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::parent;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_release::rollback::{Past, PastRelease};
+use groundswell_release::rollback::PastRelease;
 use groundswell_settings::variables::read_by;
 
 use super::audience::{describe_missing_delta, is_overtaken};
 use super::released_files::Holders;
-use super::{Agent, definition_of, rollouts_of};
+use super::{Agent, archive, definition_of, rollouts_of};
 
 /// How many entries of a folder are looked at.
 const ENTRIES_MAX: usize = 4_096;
@@ -67,8 +67,7 @@ impl<'a> Surroundings<'a> {
     /// Returns the releases in the agent's archive.
     fn archived(&self, component: &ComponentName) -> Vec<PastRelease> {
         let Some(agent) = self.agent else { return Vec::new() };
-        let archived = agent.daemon.run(async |client| client.releases(component).await).unwrap_or_default();
-        Past::verify(component, &archived, self.fleet).releases
+        archive::archived(component, agent.daemon, self.fleet).map(|past| past.releases).unwrap_or_default()
     }
 
     fn rollouts(&self) -> impl Iterator<Item = &RolloutStatus> {

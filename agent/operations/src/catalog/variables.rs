@@ -7,13 +7,13 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Definition;
-use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::rollback::{Past, PastRelease};
-use groundswell_settings::folder::{File, Folder};
+use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
+use groundswell_settings::folder::Folder;
 use groundswell_settings::variables::{Variables, from_released, read_by};
 
+use super::archive::{archived, signed_release};
 use super::plain_values::Opener;
-use super::released_files::Holders;
 use super::{Agent, is_removal, rollouts_of, title_of};
 use crate::risks::Risk;
 
@@ -26,21 +26,15 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// Fails if the agent does not answer: whoever took that for "none" would remove them all.
     pub fn read(component: &ComponentName, agent: Agent<'a>, fleet: &FleetBundle) -> Result<Self, Problem> {
-        let archived = match agent.daemon.request(async |client| client.releases(component).await) {
-            Err(error) if error.kind == ProblemKind::NotFound => Vec::new(),
-            archived => archived?,
-        };
-        let mut releases = Past::verify(component, &archived, fleet).releases;
+        let mut releases = archived(component, agent.daemon, fleet)?.releases;
         releases.retain(|release| release.completed);
 
-        // The archive is written in the background, so it may lack the newest.
         for rollout in rollouts_of(agent.node, component) {
             let is_archived = releases.iter().any(|release| release.rollout == rollout.rollout);
             if is_archived || rollout.ending != Some(Ending::Done) {
                 continue;
             }
-            let facts = agent.daemon.request(async |client| client.release(rollout.rollout).await)?;
-            let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, fleet));
+            let release = signed_release(rollout.rollout, agent.daemon, fleet)?;
             releases.push(release.ok_or_else(|| unavailable(component.as_str()))?);
         }
         Ok(Self { agent, releases })
@@ -97,15 +91,7 @@ impl<'a> Record<'a> {
 
 /// Fetches all files of a release of settings from its machines.
 pub fn fetch_folder(release: &PastRelease, agent: Agent<'_>) -> Option<Folder> {
-    let files = Holders { local: &[], agent: Some(agent) }.open(release)?;
-    let mut folder = Folder::default();
-    for entry in files.tree.entries() {
-        if let groundswell_delta::EntryKind::File { chunks, .. } = &entry.kind {
-            let origin = entry.path.as_str().to_owned();
-            folder.insert(File { origin, bytes: files.read_chunks(chunks)?, is_executable: false }).ok()?;
-        }
-    }
-    Some(folder)
+    agent.holders().open(release)?.folder()
 }
 
 fn unavailable(title: &str) -> Problem {

@@ -10,7 +10,6 @@ use groundswell_application::certificates::{
 };
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::source::KeySource;
@@ -27,6 +26,7 @@ use super::UNDEPLOYED;
 use super::hosts::claims_of;
 use super::parts::Parts;
 use super::values::write_file;
+use crate::catalog::lists_only;
 use crate::catalog::predecessors::Predecessors;
 use crate::certificates::root::{RootFiles, id_of};
 use crate::certificates::secret::{CertificateSecret, missing};
@@ -90,12 +90,12 @@ impl Parts<'_> {
     /// Refuses if the agent that is asked would front the name, and not take its certificate. Other fronts report that.
     fn refuse_unlisted(&self, wanted: &Wanted) -> Result<(), Problem> {
         let node = &self.session.node;
-        if self.options.force || node.takes_all {
+        if self.options.force {
             return Ok(());
         }
-        let lists = |name: &ComponentName| node.components.iter().any(|local| local.component == *name);
+
         let is_front = audiences::members(node, &wanted.fronts).any(|member| member.node == node.node);
-        if is_front && lists(&wanted.application) && !lists(&wanted.component) {
+        if is_front && lists_only(node, &wanted.application, &wanted.component) {
             let why = "the agent takes only the components that its agent.toml lists";
             let todo = format!("list {} on each front of {}", wanted.component, wanted.name);
             return Err(Problem::refused(UNDEPLOYED, why, todo));

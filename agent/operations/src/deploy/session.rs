@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Platform, request};
@@ -20,9 +19,7 @@ use groundswell_release::audiences::{self, describe};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
-use groundswell_release::unfinished;
 use groundswell_units::formatting::truncated_list;
-use tempfile::TempDir;
 
 use super::{Options, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
@@ -31,6 +28,7 @@ use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::machines_to_ask;
 use crate::publishing::signers::check_any_covered;
+use crate::release::scratch::Scratch;
 
 const FLEET_VARIABLE: &str = "SWELL_FLEET";
 const LABELS_SHOWN: usize = 8;
@@ -57,12 +55,6 @@ pub(super) enum ScratchLocation {
     Cache,
 }
 
-struct Scratch {
-    folder: TempDir,
-    /// Without this lock, another command would remove the folder as abandoned.
-    _in_use: Option<File>,
-}
-
 pub fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
     let id = text.trim().to_lowercase().parse();
     id.map(FleetId).map_err(|_| "a fleet's id is 64 hexadecimal digits, as `swell fleet show` prints them")
@@ -76,7 +68,13 @@ impl Session {
         scratch: ScratchLocation,
         context: &Context,
     ) -> Result<Self, Problem> {
-        let scratch = Scratch::create(scratch)?;
+        let scratch = match scratch {
+            ScratchLocation::Temporary => Scratch::temporary()?,
+            ScratchLocation::Cache => {
+                let parent = cache::folder()?;
+                Scratch::inside(&parent).map_err(|error| Problem::writing(&parent, &error))?
+            }
+        };
         let id = named_fleet(fleet)?;
         // A fleet that is named by its id may be another than that of a parent directory.
         let mut context = if id.is_some() {
@@ -100,7 +98,7 @@ impl Session {
         }
         if !context.has_directory() {
             // The id is the digest of the first policy, from which all later documents are verified.
-            context = context.with_directory(FleetDirectory::at(scratch.folder.path()));
+            context = context.with_directory(FleetDirectory::at(scratch.path()));
             agent_documents.write(&context.directory.bundle_path())?;
         }
 
@@ -132,7 +130,7 @@ impl Session {
 
     /// Returns a path in the scratch folder.
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.scratch.folder.path().join(name)
+        self.scratch.path().join(name)
     }
 
     /// Returns a new path for a copy of the project.
@@ -145,7 +143,7 @@ impl Session {
 
     /// Whether the fleet directory is only a copy for this run.
     pub(super) fn has_no_directory(&self) -> bool {
-        self.context.directory.bundle_path().starts_with(self.scratch.folder.path())
+        self.context.directory.bundle_path().starts_with(self.scratch.path())
     }
 
     /// Names the project in the place of its copies, which are gone by the time that anybody reads the text.
@@ -298,24 +296,6 @@ impl Session {
             }
         }
         Ok(Targets { machines: machines.into_iter().collect(), platforms })
-    }
-}
-
-impl Scratch {
-    fn create(location: ScratchLocation) -> Result<Self, Problem> {
-        match location {
-            ScratchLocation::Temporary => {
-                let folder = tempfile::Builder::new().prefix("swell-deploy-").tempdir();
-                let folder = folder.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-                Ok(Self { folder, _in_use: None })
-            }
-            ScratchLocation::Cache => {
-                let parent = cache::folder()?;
-                let (folder, lock) =
-                    unfinished::folder(&parent).map_err(|error| Problem::writing(&parent, &error))?;
-                Ok(Self { folder, _in_use: Some(lock) })
-            }
-        }
     }
 }
 

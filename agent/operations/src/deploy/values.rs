@@ -16,8 +16,6 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::policy::RoleName;
-use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::disk::parent;
 use groundswell_release::encryption::source::{FileSource, KeySource};
 use groundswell_release::keys;
@@ -47,8 +45,7 @@ impl Parts<'_> {
     ) -> Result<String, Problem> {
         let session = self.session;
         let before = session.predecessors(component, &self.audience);
-        let subject = Subject::new(&self.audience.rings, Some(component));
-        let deployers = session.fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys;
+        let deployers = plain_values::deployers(&session.fleet, &self.audience, component);
         let parts_before = self.contents.built.len();
         let folder = session.path(&format!("{component}.values"));
         let build_key = if values.values().all(|value| value.is_plain) {
@@ -104,10 +101,9 @@ impl Parts<'_> {
             return Ok(None);
         }
 
-        let no_census = || Problem::not_found(UNDEPLOYED, "no machine is known", "run `swell fleet sync`");
         let sealer = Sealer {
             fleet: session.fleet.fleet(),
-            census: session.fleet.census().ok_or_else(no_census)?,
+            census: plain_values::census_of(&session.fleet, UNDEPLOYED)?,
             component,
             boundary: &self.audience,
             readers: &Readers::all_of(&self.audience),

@@ -15,7 +15,6 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::plan_file::Fleet;
 use groundswell_release::plan_file::estimate::{Estimate, estimate};
 use groundswell_release::problem::Problem;
-use groundswell_release::rollback::PastRelease;
 use groundswell_units::clock::unix_seconds;
 
 pub use self::progress::Naming;
@@ -23,6 +22,7 @@ use self::progress::Progress;
 pub use self::report::{Followed, MACHINES_SHOWN};
 pub use self::verdict::{Outcome, has_only_failed, is_failing};
 use self::verdict::{Verdict, has_ended, has_version_before, judge};
+use crate::catalog::archive::signed_release;
 use crate::catalog::{Agent, application_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -70,8 +70,7 @@ struct Expectation {
 
 fn expectation(daemon: &Daemon, rollout: RolloutId) -> Option<Expectation> {
     let fleet = daemon.bundle().ok()?;
-    let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
-    let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet))?;
+    let release = signed_release(rollout, daemon, &fleet).ok()??;
     Some(Expectation {
         estimate: estimate_for(&release.manifest, &fleet, unix_seconds()),
         is_further_process: application_of(&release.manifest).is_some(),

@@ -16,16 +16,17 @@ use groundswell_explain::{Wording, unpin_command};
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::pin::{Keeps, Pin};
-use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
+use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
 pub use self::scope::Scope;
 use self::submit::{PinSigner, of_same_scope};
 use crate::agent_trust::AgentTrust;
+use crate::catalog::archive::{archived, signed_release};
+use crate::catalog::rollouts_of;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::operation::{Operation, Plan};
@@ -200,23 +201,12 @@ fn releases_of(
     status: &Status,
     bundle: &FleetBundle,
 ) -> Result<Vec<PastRelease>, Problem> {
-    let mut archived = match daemon.request(async |client| client.releases(component).await) {
-        Err(error) if error.kind == ProblemKind::NotFound => Vec::new(),
-        archived => archived?,
-    };
-
-    // The archive is written in the background, and may lack what was just published.
-    for rollout in &status.rollouts {
-        if rollout.component != *component || rollout.ending.is_some() {
-            continue;
-        }
-        let documents = daemon.request(async |client| client.release(rollout.rollout).await)?;
-        if let Some(manifest) = documents.first() {
-            let signed = codec::encode(manifest);
-            archived.push(ArchivedRelease { signed, completed: false, has_files: false });
-        }
+    let mut releases = archived(component, daemon, bundle)?.releases;
+    for rollout in rollouts_of(status, component).filter(|rollout| rollout.ending.is_none()) {
+        releases.extend(signed_release(rollout.rollout, daemon, bundle)?);
     }
-    Ok(Past::verify(component, &archived, bundle).releases)
+    releases.sort_by_key(|release| std::cmp::Reverse(release.manifest.order));
+    Ok(releases)
 }
 
 pub struct LiftPlan {

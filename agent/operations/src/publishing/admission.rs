@@ -12,7 +12,7 @@ use groundswell_release::problem::Problem;
 
 use super::UNPUBLISHED;
 use super::checks::Checker;
-use super::component_checks::{check_component, check_written, is_named_by};
+use super::component_checks::check_released;
 use crate::catalog::audience::{check_bound, twin};
 use crate::catalog::definition_of;
 use crate::catalog::envelopes::{Seal, seals_of};
@@ -37,11 +37,7 @@ pub(super) fn check(
     }
     reject_departed_recipient(release, fleet, &names)?;
 
-    let is_name_meant = force || is_named_by(definition_of(manifest).as_ref(), &manifest.component, node);
-    let mut warnings = Vec::new();
-    warnings.extend(check_component(node, &manifest.component, UNPUBLISHED, is_name_meant)?);
-    warnings.extend(check_written(status, &manifest.component));
-    Ok(warnings)
+    check_released(status, &manifest.component, definition_of(manifest).as_ref(), UNPUBLISHED, force)
 }
 
 /// Refuses an agent that is too old for the release, since it could not forward it.

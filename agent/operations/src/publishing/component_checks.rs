@@ -1,7 +1,6 @@
 //! Checks a release's component and requirements against what an agent knows, mainly to catch typos.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::node::Status;
@@ -12,94 +11,87 @@ use groundswell_release::problem::Problem;
 
 use crate::status::describe_written_files;
 
-/// Rejects an unknown component that looks like a typo, unless `force` is set. Other unknown components yield a
-/// warning, since they may be configured on other machines.
-pub fn check_component(
+/// Refuses the name of a release that looks like a typo, unless `force` is set. Returns warnings.
+pub fn check_released(
+    status: &AgentStatus,
+    component: &ComponentName,
+    definition: Option<&Definition>,
+    what: &str,
+    force: bool,
+) -> Result<Vec<String>, Problem> {
+    let is_meant = force || is_named_by(definition, component, &status.node);
+    let mut warnings = Vec::from_iter(check_component(&status.node, component, what, is_meant)?);
+    // The new release will not see the files that the component writes into its version's folder.
+    if let Some(written) = status.written.iter().find(|written| written.component == *component) {
+        warnings.push(describe_written_files(written, &status.node));
+    }
+    Ok(warnings)
+}
+
+/// An unknown component that is no typo yields a warning, since it may be configured on other machines.
+fn check_component(
     node: &Status,
     component: &ComponentName,
     what: &str,
     force: bool,
 ) -> Result<Option<String>, Problem> {
-    let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(None) };
-    if !force && let Some(near) = &unknown.near {
+    let known = components(node);
+    if known.contains(component) || known.is_empty() {
+        return Ok(None);
+    }
+    if !force && let Some(near) = likely_meant(node, component) {
         let todo = format!("use --component {near}, or --force if {component} is a new one");
-        return Err(unknown.refuse(what, todo));
+        return Err(refuse_typo(component, near, what, todo));
     }
     if node.takes_all {
         return Ok(None);
     }
-    Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml")))
+    Ok(Some(format!(
+        "agent {} knows no component {component}, only {}: the release goes to machines that have it in their agent.toml",
+        node.node.short(),
+        Vec::from_iter(known.into_iter().map(ComponentName::as_str)).join(", ")
+    )))
 }
 
 /// Whether the name comes from a file or a folder of settings, and so was not mistyped just now.
-pub fn is_named_by(definition: Option<&Definition>, component: &ComponentName, node: &Status) -> bool {
+fn is_named_by(definition: Option<&Definition>, component: &ComponentName, node: &Status) -> bool {
     let Some(definition) = definition else { return false };
     node.takes_all && (definition.name.as_ref() == Some(component) || definition.is_settings())
 }
 
 /// Rejects a requirement on an unknown component that looks like a typo.
 pub fn check_required(node: &Status, component: &ComponentName, what: &str) -> Result<(), Problem> {
-    let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(()) };
-    let Some(near) = &unknown.near else { return Ok(()) };
+    let Some(near) = likely_meant(node, component) else { return Ok(()) };
     let todo = format!("write {near} in --requires, or use --force if {component} is a new one");
-    Err(unknown.refuse(what, todo))
+    Err(refuse_typo(component, near, what, todo))
 }
 
 /// Warns of a need on an unknown component that looks like a typo.
 pub fn check_needed(node: &Status, component: &ComponentName) -> Option<String> {
-    let near = UnknownComponent::of(node, component)?.near?;
+    let near = likely_meant(node, component)?;
     Some(format!("the definition needs {component}, which the agent does not know; did you mean {near}?"))
 }
 
-struct UnknownComponent<'a> {
-    agent: String,
-    component: &'a ComponentName,
-    known: String,
-    /// The known name that was probably meant.
-    near: Option<String>,
+/// Returns the known name that was probably meant, if the agent does not know this one.
+fn likely_meant<'a>(node: &'a Status, component: &ComponentName) -> Option<&'a str> {
+    let names = Vec::from_iter(components(node).into_iter().map(ComponentName::as_str));
+    if names.contains(&component.as_str()) {
+        return None;
+    }
+    nearest(component.as_str(), &names).filter(|near| !differ_in_number(near, component.as_str()))
 }
 
-impl fmt::Display for UnknownComponent<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "agent {} knows no component {}, only {}", self.agent, self.component, self.known)
-    }
-}
-
-impl<'a> UnknownComponent<'a> {
-    /// Returns `None` if the agent knows this component, or knows none at all.
-    fn of(node: &Status, component: &'a ComponentName) -> Option<Self> {
-        let known = components(node);
-        if known.contains(component) || known.is_empty() {
-            return None;
-        }
-        let names: Vec<&str> = known.iter().map(ComponentName::as_str).collect();
-        let near = nearest(component.as_str(), &names);
-        let near = near.filter(|near| !differ_in_number(near, component.as_str())).map(ToOwned::to_owned);
-        Some(Self { agent: node.node.short(), component, known: names.join(", "), near })
-    }
-
-    fn refuse(&self, what: &str, todo: String) -> Problem {
-        let component = self.component;
-        let near = self.near.as_deref().unwrap_or("another one");
-        let why =
-            format!("no machine that the agent knows of has a component {component}; did you mean {near}?");
-        Problem::refused(what, why, todo)
-    }
-}
-
-/// Warns if the component writes into its version's folder on the agent's machine. The new release will not see those
-/// files.
-pub fn check_written(status: &AgentStatus, component: &ComponentName) -> Option<String> {
-    let written = status.written.iter().find(|written| written.component == *component)?;
-    Some(describe_written_files(written, &status.node))
+fn refuse_typo(component: &ComponentName, near: &str, what: &str, todo: String) -> Problem {
+    let why = format!("no machine that the agent knows of has a component {component}; did you mean {near}?");
+    Problem::refused(what, why, todo)
 }
 
 /// Returns the components that are configured on the node or have had a release.
-fn components(node: &Status) -> BTreeSet<ComponentName> {
+fn components(node: &Status) -> BTreeSet<&ComponentName> {
     let here = node.components.iter().map(|component| &component.component);
     let released = node.rollouts.iter().map(|rollout| &rollout.component);
     let ended = node.ended.iter().map(|ended| &ended.component);
-    here.chain(released).chain(ended).cloned().collect()
+    here.chain(released).chain(ended).collect()
 }
 
 /// Whether two names differ only in their digits: `web-2` is not a typo of `web-1`.

@@ -8,6 +8,7 @@ pub mod import;
 pub mod overlays;
 pub mod plan;
 pub mod review;
+pub mod scratch;
 pub mod sign;
 
 use groundswell_release::bundle::FleetBundle;

@@ -11,7 +11,6 @@ use groundswell_release::audiences;
 use groundswell_release::rollback::PastRelease;
 
 use super::{Fleet, Rollback};
-use crate::catalog::released_files::Holders;
 use crate::catalog::{Agent, definition_of, is_removal, rollouts_of};
 
 #[derive(Clone)]
@@ -68,7 +67,7 @@ impl Component<'_> {
     /// Asks the machines that the target was for, since the agent's own may be in another environment.
     fn is_kept_elsewhere(&self, target: &PastRelease) -> bool {
         let Ok(daemon) = self.fleet.context.daemon() else { return false };
-        let holders = Holders { local: &[], agent: Some(Agent { daemon: &daemon, node: self.node }) };
+        let holders = Agent { daemon: &daemon, node: self.node }.holders();
         let Some(files) = holders.open(target) else { return false };
         // A machine keeps a version's index as long as its files. Only settings are small enough to make sure.
         if !definition_of(&target.manifest).unwrap_or_default().is_settings() {

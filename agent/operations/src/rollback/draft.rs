@@ -11,7 +11,6 @@ use groundswell_release::problem::Problem;
 use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::{Review, review};
 use groundswell_release::rollback::PastRelease;
-use tempfile::TempDir;
 
 use super::choice::{Basis, Choice};
 use super::processes::draft_ending;
@@ -19,6 +18,7 @@ use super::variables;
 use crate::catalog::Agent;
 use crate::catalog::predecessors::Predecessors;
 use crate::publishing::{Origin, Publication, Terms};
+use crate::release::scratch::Scratch;
 
 pub(super) struct Draft {
     pub(super) publication: Publication,
@@ -28,13 +28,13 @@ pub(super) struct Draft {
     pub(super) warnings: Vec<String>,
     pub(super) basis: Basis,
     pub(super) keys: Vec<AnySigner>,
-    _scratch: TempDir,
+    _scratch: Scratch,
 }
 
 impl Draft {
     pub(super) fn write(choice: &Choice<'_>, keys: Vec<AnySigner>) -> Result<Self, Problem> {
         let fleet = choice.fleet;
-        let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        let scratch = Scratch::temporary()?;
         let mut warnings = Vec::new();
         let set = write_set(choice, scratch.path(), &mut warnings)?;
         let reviews = set.releases().iter().map(|release| review(release, &fleet.bundle, fleet.now));

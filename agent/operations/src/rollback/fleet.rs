@@ -9,11 +9,11 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::parent;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::rollback::Past;
+use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_seconds;
 
 use super::Rollback;
+use crate::catalog::archive::archived;
 use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -67,18 +67,11 @@ impl Fleet {
 
 /// Fetches the past releases of a component, and of those that may go back with it.
 fn read_archive(name: &ComponentName, daemon: &Daemon, bundle: &FleetBundle) -> Result<Archive, Problem> {
-    let read = |name: &ComponentName| -> Result<Past, Problem> {
-        let archived = match daemon.request(async |client| client.releases(name).await) {
-            Err(error) if error.kind == ProblemKind::NotFound => Vec::new(),
-            archived => archived?,
-        };
-        Ok(Past::verify(name, &archived, bundle))
-    };
-    let mut own = read(name)?;
+    let mut own = archived(name, daemon, bundle)?;
     own.add_installed_agent();
     let mut archive = Archive::new();
     for other in rollback::related(&own).iter().filter(|other| *other != name) {
-        archive.insert(other.clone(), read(other)?);
+        archive.insert(other.clone(), archived(other, daemon, bundle)?);
     }
     archive.insert(name.clone(), own);
     Ok(archive)

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use groundswell_application::{SEALED_VALUES_MARK, VALUES_WITHOUT_DIGEST};
-use groundswell_delta::{ChunkRef, EntryKind, Tree};
+use groundswell_delta::Tree;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::Definition;
@@ -20,14 +20,14 @@ use groundswell_release::refill::refill_with_definition;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::check;
-use groundswell_settings::folder::{File, Folder};
+use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets::{carry_over, have_same_values, hidden_names, replaced, unreadable};
 
 use super::component::Component;
 use super::step::Step;
 use super::{Rollback, UNSIGNED};
 use crate::catalog::predecessors::Predecessors;
-use crate::catalog::released_files::{Holders, ReleasedFiles, digest_of};
+use crate::catalog::released_files::{Holders, ReleasedFiles, digest_of, folder_of};
 use crate::catalog::{definition_of, title_of};
 use crate::context::Context;
 
@@ -48,11 +48,7 @@ pub(super) fn keep_newest(
     let manifest = plain.manifest();
     let Some(definition) = settings_of(target) else { return Ok(plain) };
     let Some(census) = fleet.bundle.census() else { return Ok(plain) };
-    let newer: Vec<_> = present
-        .in_force
-        .iter()
-        .filter(|release| settings_of(release).is_some() && release.manifest.tree != manifest.tree)
-        .collect();
+    let newer = other_settings(present, manifest);
     if request.old_secrets {
         warn_of_old_secrets(step, &newer, warnings);
         return Ok(plain);
@@ -92,13 +88,10 @@ pub(super) fn keep_newest(
     check_fit(&folder, &definition, manifest, step)?;
 
     // Make a release of it, which is encrypted if any that was read is.
-    let written = text.as_deref().unwrap_or_default();
-    let mut tree = new_folder(scratch, "files")?;
-    folder.write(&tree)?;
-    write_definition_text(&tree, written)?;
+    let mut tree = write_settings(&folder, text.as_deref(), scratch)?;
     if let Some(source) = reader.source.as_deref() {
         tree = encrypt_tree(&tree, &plain, census, source, scratch)?;
-        write_definition_text(&tree, written)?;
+        write_definition(&tree, text.as_deref())?;
     }
     warn_of_kept(&rotated, warnings);
     refill_with_definition(&plain, text, &tree, &scratch.join("release"))
@@ -172,20 +165,30 @@ pub(super) fn settings_of(release: &PastRelease) -> Option<Definition> {
     definition_of(&release.manifest).filter(Definition::is_settings)
 }
 
-pub fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem> {
+/// Returns the settings in force that have other files than `manifest`, the newest first.
+pub(super) fn other_settings<'a>(present: &'a Predecessors<'_>, manifest: &Manifest) -> Vec<&'a PastRelease> {
+    let settings = present.in_force.iter().filter(|release| settings_of(release).is_some());
+    settings.filter(|release| release.manifest.tree != manifest.tree).collect()
+}
+
+fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem> {
     let path = scratch.join(name);
     std::fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
     Ok(path)
 }
 
-pub fn write_definition(tree: &Path, release: &PastRelease) -> Result<(), Problem> {
-    write_definition_text(tree, release.manifest.definition.as_deref().unwrap_or_default())
+/// Writes settings with their definition into a new folder inside `scratch`, and returns that.
+pub fn write_settings(folder: &Folder, definition: Option<&str>, scratch: &Path) -> Result<PathBuf, Problem> {
+    let tree = new_folder(scratch, "files")?;
+    folder.write(&tree)?;
+    write_definition(&tree, definition)?;
+    Ok(tree)
 }
 
-pub(super) fn write_definition_text(tree: &Path, text: &str) -> Result<(), Problem> {
+fn write_definition(tree: &Path, text: Option<&str>) -> Result<(), Problem> {
     let path = tree.join(DEFINITION_FILE);
     let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-    std::fs::write(&path, text).map_err(|error| Problem::writing(&path, &error))?;
+    std::fs::write(&path, text.unwrap_or_default()).map_err(|error| Problem::writing(&path, &error))?;
     std::fs::set_permissions(&path, readable).map_err(|error| Problem::writing(&path, &error))
 }
 
@@ -241,7 +244,7 @@ impl<'a> Reader<'a> {
         };
         let files = self.holders.open(release).ok_or_else(missing)?;
         if !files.is_encrypted() {
-            return folder_of(&files.tree, |chunks| files.read_chunks(chunks)).ok_or_else(missing);
+            return files.folder().ok_or_else(missing);
         }
 
         let keys = files.read(KEYS_FILE).ok_or_else(missing)?;
@@ -272,15 +275,4 @@ fn decrypt_folder(files: &ReleasedFiles<'_>, envelope: &Envelope<'_>, key: DataK
         }
         Some(content)
     })
-}
-
-pub fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> Option<Folder> {
-    let mut folder = Folder::default();
-    for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
-        if let EntryKind::File { executable, chunks, .. } = &entry.kind {
-            let origin = entry.path.as_str().to_owned();
-            folder.insert(File { origin, bytes: read(chunks)?, is_executable: *executable }).ok()?;
-        }
-    }
-    Some(folder)
 }

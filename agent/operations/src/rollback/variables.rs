@@ -9,8 +9,6 @@ use groundswell_application::Role;
 use groundswell_application::plan::rollback::UNSIGNED;
 use groundswell_application::variables::present_readers;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
-use groundswell_protocol::trust::policy::RoleName;
-use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::refill::refill_with_definition;
@@ -22,11 +20,11 @@ use groundswell_settings::variables::{self, Readers, Value, Variables, are_varia
 
 use super::component::Component;
 use super::secrets::{
-    Reader, check_fit, keep_newest, new_folder, refuse_unchanged, removed_since, settings_of, warn_of_kept,
-    warn_of_old_secrets, write_definition_text,
+    Reader, check_fit, keep_newest, other_settings, refuse_unchanged, removed_since, settings_of,
+    warn_of_kept, warn_of_old_secrets, write_settings,
 };
 use super::step::Step;
-use crate::catalog::plain_values::{Opener, first_closed, keeper};
+use crate::catalog::plain_values::{Opener, census_of, deployers, first_closed, keeper};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, title_of};
 
@@ -51,8 +49,7 @@ pub(super) fn revise(
         return keep_newest(unchanged, step, present, scratch, warnings);
     }
 
-    let mut newer = Vec::from_iter(&present.in_force);
-    newer.retain(|release| settings_of(release).is_some() && release.manifest.tree != manifest.tree);
+    let newer = other_settings(present, manifest);
     let mut folder = old.clone();
     // The secrets in `folder` are sealed for the readers of this release.
     let mut source = &step.target;
@@ -96,9 +93,7 @@ pub(super) fn revise(
         return Ok(unchanged);
     }
     check_fit(&folder, &definition, manifest, step)?;
-    let tree = new_folder(scratch, "files")?;
-    folder.write(&tree)?;
-    write_definition_text(&tree, &text)?;
+    let tree = write_settings(&folder, Some(&text), scratch)?;
     refill_with_definition(&unchanged, Some(text), &tree, &scratch.join("release"))
 }
 
@@ -141,18 +136,14 @@ fn seal_values(
     step: &Step<'_>,
 ) -> Result<(), Problem> {
     let Component { request, fleet, .. } = step.component;
-    let census = fleet.bundle.census();
-    let census = census
-        .ok_or_else(|| Problem::not_found(UNSIGNED, "no machine is known", "run `swell fleet sync`"))?;
-    let subject = Subject::new(&release.select.rings, Some(&release.component));
-    let deployers = fleet.bundle.newest_policy().role_for(RoleName::Release, subject);
+    let census = census_of(&fleet.bundle, UNSIGNED)?;
     let sealer = Sealer {
         fleet: fleet.bundle.fleet(),
         census,
         component: &release.component,
         boundary: &Select { rings: release.select.rings.clone(), ..Select::default() },
         readers,
-        deployers: &deployers.keys,
+        deployers: &deployers(&fleet.bundle, &release.select, &release.component),
         awaits_deployment: false,
     };
 

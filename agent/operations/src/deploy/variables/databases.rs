@@ -4,13 +4,12 @@ use groundswell_application::variables::{Change, Wanted};
 use groundswell_project::postgres;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::problem::Problem;
-use groundswell_release::rollback::PastRelease;
 use groundswell_settings::database_url::{DatabaseUrl, Tls};
 use groundswell_settings::variables::Variables;
 
 use super::UNCHANGED;
 use super::targets::Target;
-use crate::catalog::released_files::Holders;
+use crate::catalog::archive::signed_release;
 use crate::catalog::variables::Record;
 use crate::deploy::session::Session;
 use crate::risks::Risk;
@@ -63,9 +62,8 @@ fn refuse_old_script(database: &Target, session: &Session) -> Result<(), Problem
         if postgres::client_of(&release.definition).is_none() {
             continue;
         }
-        let facts = session.daemon.request(async |agent| agent.release(release.rollout).await)?;
-        let signed = facts.into_iter().find_map(|fact| PastRelease::of(fact, &session.fleet));
-        let holders = Holders { local: &[], agent: Some(session.agent()) };
+        let signed = signed_release(release.rollout, &session.daemon, &session.fleet)?;
+        let holders = session.agent().holders();
         // The script of an encrypted release cannot be read. Its clients then fail their trial.
         let script = signed.and_then(|signed| holders.open(&signed)?.read(postgres::SCRIPT));
         let offers_no_tls = script.is_some_and(|script| postgres::is_script_without_tls(&script));

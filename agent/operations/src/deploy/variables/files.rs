@@ -3,8 +3,6 @@
 //! A value is sealed anew if a key here opens it, and is otherwise carried on unopened.
 
 use groundswell_application::variables::{Plan, Value, Values};
-use groundswell_protocol::trust::policy::RoleName;
-use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences;
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
@@ -41,18 +39,14 @@ impl Files<'_> {
     /// Returns the files for `values`.
     pub(super) fn make(&self, values: &Values, before: Before<'_>) -> Result<Folder, Problem> {
         let fleet = &self.session.fleet;
-        let Some(census) = fleet.census() else {
-            return Err(Problem::not_found(UNCHANGED, "no machine is known", "run `swell fleet sync`"));
-        };
-        let subject = Subject::new(&self.plan.boundary.rings, Some(&self.target.component));
-        let deployers = fleet.newest_policy().role_for(RoleName::Release, subject);
+
         let sealer = Sealer {
             fleet: fleet.fleet(),
-            census,
+            census: plain_values::census_of(fleet, UNCHANGED)?,
             component: &self.target.component,
             boundary: &self.plan.boundary,
             readers: &self.plan.readers,
-            deployers: &deployers.keys,
+            deployers: &plain_values::deployers(fleet, &self.plan.boundary, &self.target.component),
             awaits_deployment: self.plan.awaits_deployment,
         };
 
@@ -169,9 +163,9 @@ impl Files<'_> {
             return Ok(own);
         }
 
-        let subject = Subject::new(&self.target.environment.rings, Some(&self.target.component));
-        let deployers = self.session.fleet.newest_policy().role_for(RoleName::Release, subject);
-        Keepers::new(&deployers.keys, keepers_of_variables(earlier)).choose(
+        let deployers =
+            plain_values::deployers(&self.session.fleet, &self.target.environment, &self.target.component);
+        Keepers::new(&deployers, keepers_of_variables(earlier)).choose(
             self.session,
             self.secrets_key,
             UNCHANGED,

@@ -19,7 +19,7 @@ use super::UNCHANGED;
 use super::targets::Target;
 use crate::catalog::plain_values::{Opener, first_closed};
 use crate::catalog::variables::Record;
-use crate::catalog::{Agent, rollouts_of, tracked_rollout};
+use crate::catalog::{Agent, lists_only, rollouts_of, tracked_rollout};
 use crate::deploy::session::Session;
 use crate::following::{has_only_failed, is_failing};
 use crate::risks::Risk;
@@ -147,8 +147,7 @@ impl Situation {
     /// Refuses a change that would be done although the application has not got it.
     fn refuse_unlisted(&self) -> Result<(), Problem> {
         let Self { target, node, .. } = self;
-        let listed: Vec<_> = node.components.iter().map(|local| &local.component).collect();
-        if !node.takes_all && listed.contains(&&target.application) && !listed.contains(&&target.component) {
+        if lists_only(node, &target.application, &target.component) {
             let why = "the agent takes only the components that its agent.toml lists";
             let todo = format!("list {} wherever {} is listed", target.component, target.application);
             return Err(Problem::refused(UNCHANGED, why, todo));

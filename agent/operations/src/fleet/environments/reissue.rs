@@ -23,17 +23,19 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::rollback::{Past, PastRelease, Reissue, Renaming};
+use groundswell_release::rollback::{PastRelease, Reissue, Renaming};
 use groundswell_units::clock;
 
 use super::Survey;
 use crate::agent_trust::AgentTrust;
+use crate::catalog::archive::{archived, signed_release};
 use crate::catalog::{orders_to_exceed, title_of, tracked_rollout};
 use crate::context::{Context, other_fleet, path_word};
 use crate::daemon::Daemon;
 use crate::following::{Naming, Outcome, Until};
 use crate::publishing::follow::follow;
 use crate::publishing::{self, Origin, Publication, Signatures, Terms};
+use crate::release::scratch::Scratch;
 use crate::replicas::directive::DirectiveRequest;
 use crate::replicas::informed_status;
 use crate::replicas::members::holders_of;
@@ -75,7 +77,7 @@ impl Reissuer<'_> {
         let groups = informed_status(daemon, &Select::default(), what, context)?.placement.groups;
         self.refuse_held_data(steps, &groups)?;
 
-        let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        let scratch = Scratch::temporary()?;
         let mut notes = Vec::new();
         let mut rounds = BTreeMap::<usize, Vec<ReleaseDirectory>>::new();
         for (index, step) in steps.iter().enumerate() {
@@ -149,8 +151,7 @@ impl Reissuer<'_> {
     }
 
     fn signed_release(&self, step: &ReissueStep<'_>, fleet: &FleetBundle) -> Result<PastRelease, Problem> {
-        let facts = self.daemon.request(async |client| client.release(step.release.rollout).await)?;
-        let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, fleet));
+        let release = signed_release(step.release.rollout, self.daemon, fleet)?;
         release.filter(|release| release.rollout == step.release.rollout && !release.withdrawn).ok_or_else(
             || {
                 let why = format!("the keys that signed {} no longer count", step.release.component());
@@ -169,13 +170,10 @@ impl Reissuer<'_> {
         let component = draft.step.release.component();
         orders.extend(orders_to_exceed(&self.survey.node, component, &draft.step.audience));
         orders.extend(self.context.directory.exported(component)?);
-        let archived = match self.daemon.request(async |client| client.releases(component).await) {
-            Err(error) if error.kind == ProblemKind::NotFound => Vec::new(),
-            archived => archived?,
-        };
+
         let reissue = Reissue {
             bundle: draft.fleet,
-            past: &Past::verify(component, &archived, draft.fleet),
+            past: &archived(component, self.daemon, draft.fleet)?,
             release: draft.release,
             audience: &draft.step.audience,
             renaming: self.renaming,

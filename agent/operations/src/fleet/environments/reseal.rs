@@ -21,9 +21,8 @@ use groundswell_settings::variables::{Readers, plain};
 
 use super::reissue::Reissuer;
 use crate::catalog::plain_values::Opener;
-use crate::catalog::released_files::Holders;
 use crate::catalog::{Agent, definition_of};
-use crate::rollback::secrets::{folder_of, new_folder, write_definition};
+use crate::rollback::secrets::write_settings;
 
 impl Reissuer<'_> {
     /// Returns `plain`, which repeats `release`, unless it has secrets that are not for all of its machines.
@@ -37,7 +36,7 @@ impl Reissuer<'_> {
     ) -> Result<ReleaseDirectory, Problem> {
         let manifest = plain.manifest();
         let component = &manifest.component;
-        let holders = Holders { local: &[], agent: Some(self.agent()) };
+        let holders = self.agent().holders();
         if holders.is_encrypted(release) == Some(true) {
             if self.renaming.is_some() {
                 notes.push(format!("{component} is encrypted for the former name: release it again before a further machine joins"));
@@ -49,9 +48,7 @@ impl Reissuer<'_> {
             return Ok(plain);
         }
         let Some(census) = fleet.census() else { return Ok(plain) };
-        let folder = holders
-            .open(release)
-            .and_then(|files| folder_of(&files.tree, |chunks| files.read_chunks(chunks)));
+        let folder = holders.open(release).and_then(|files| files.folder());
         let Some(mut folder) = folder else {
             let why = format!("no machine that answers has the files of {component}");
             return Err(Problem::not_found(self.what, why, "start one, and repeat this command"));
@@ -73,9 +70,7 @@ impl Reissuer<'_> {
 
         let plain_keys = self.open_plain(&folder, release, fleet)?;
         self.seal_for(&mut folder, manifest, census, plain_keys)?;
-        let tree = new_folder(scratch, "files")?;
-        folder.write(&tree)?;
-        write_definition(&tree, release)?;
+        let tree = write_settings(&folder, release.manifest.definition.as_deref(), scratch)?;
         refill(&plain, &tree, &scratch.join("release"))
     }
 

@@ -20,9 +20,7 @@ use crate::catalog::surroundings::Surroundings;
 use crate::catalog::{Agent, file_stem, orders_to_exceed};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::publishing::component_checks::{
-    check_component, check_needed, check_required, check_written, is_named_by,
-};
+use crate::publishing::component_checks::{check_needed, check_released, check_required};
 use crate::release::{fleet_documents, plan};
 
 /// What all steps of one build work from.
@@ -121,9 +119,7 @@ fn check_against_agent(
     definition: Option<&Definition>,
     status: &AgentStatus,
 ) -> Result<Vec<String>, Problem> {
-    let mut warnings = Vec::new();
-    let is_name_meant = draft.force || is_named_by(definition, &draft.component, &status.node);
-    warnings.extend(check_component(&status.node, &draft.component, UNBUILT, is_name_meant)?);
+    let mut warnings = check_released(status, &draft.component, definition, UNBUILT, draft.force)?;
     if !draft.force {
         for required in &draft.requires {
             check_required(&status.node, required.component(), UNBUILT)?;
@@ -132,7 +128,7 @@ fn check_against_agent(
     for need in definition.map(Definition::all_needs).unwrap_or_default() {
         warnings.extend(check_needed(&status.node, &need.component));
     }
-    warnings.extend(check_written(status, &draft.component));
+
     Ok(warnings)
 }
 

@@ -15,14 +15,12 @@ use groundswell_release::encryption::release::{Encryption, encrypt};
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::observer::Meter;
 use groundswell_release::problem::Problem;
-use groundswell_release::unfinished;
 use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets::{self, Sealing};
 use groundswell_settings::variables::sealing::is_sealed;
 use groundswell_settings::variables::{are_variables, plain};
 use groundswell_settings::{overlay, unsealed};
-use tempfile::TempDir;
 
 use super::UNBUILT;
 use super::inputs::Inputs;
@@ -30,25 +28,8 @@ use super::progress::report_progress;
 use crate::catalog::envelopes::encryption_header;
 use crate::catalog::{Agent, model};
 use crate::release::overlays::{name_machines, refuse_findings};
+use crate::release::scratch::Scratch;
 use crate::secret_readers::{Readership, is_directory};
-
-/// A folder that stays out of releases, and that a later command removes if this one is killed.
-struct Scratch {
-    folder: TempDir,
-    _in_use: std::fs::File,
-}
-
-impl Scratch {
-    fn beside(out: &Path) -> Result<Self, Problem> {
-        let (folder, lock) =
-            unfinished::folder(parent(out)).map_err(|error| Problem::writing(out, &error))?;
-        Ok(Self { folder, _in_use: lock })
-    }
-
-    fn path(&self) -> &Path {
-        self.folder.path()
-    }
-}
 
 /// The trees to build from. Those that are copies are deleted with this value.
 pub(super) struct PreparedTrees {
@@ -134,7 +115,7 @@ impl Sealer<'_> {
             self.refuse_strangers(&folder)?;
             self.seal_secrets(&mut folder)?;
         }
-        let copy = Scratch::beside(out)?;
+        let copy = scratch_beside(out)?;
         folder.write(copy.path())?;
         Ok(copy)
     }
@@ -216,7 +197,7 @@ impl Sealer<'_> {
             definition: self.inputs.source.as_ref(),
             withheld: self.withheld,
         };
-        let encrypted = Scratch::beside(out)?;
+        let encrypted = scratch_beside(out)?;
         encrypt(plain, encryption, encrypted.path(), &|at| report_progress(&*self.progress, at))?;
         Ok(encrypted)
     }
@@ -245,6 +226,10 @@ impl Sealer<'_> {
         self.inputs.context.directory.read_bundle()?;
         Ok(())
     }
+}
+
+fn scratch_beside(out: &Path) -> Result<Scratch, Problem> {
+    Scratch::inside(parent(out)).map_err(|error| Problem::writing(out, &error))
 }
 
 fn looks_like_settings(tree: &Path) -> bool {
