@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::deploy::variables::deployment::try_sending_ahead;
-use crate::operation::{Operation, Plan};
+use crate::operation::Operation;
 use crate::publishing::obstacles::blocking_pins;
 use crate::publishing::{Origin, Publication, Terms, UNPUBLISHED};
 use crate::secrets_key::SecretsKey;
@@ -29,14 +29,6 @@ pub struct Deliver {
 pub struct DeliveryFacts {
     pub publication: Publication,
     node: Status,
-}
-
-pub struct DeliveryPlan(Outline);
-
-impl Plan for DeliveryPlan {
-    fn outline(&self) -> Outline {
-        self.0.clone()
-    }
 }
 
 /// What has become of one release.
@@ -57,7 +49,7 @@ pub struct Delivered {
 
 impl Operation for Deliver {
     type Facts = DeliveryFacts;
-    type Plan = DeliveryPlan;
+    type Plan = Outline;
     type Outcome = Vec<Delivered>;
 
     fn gather(&self, context: &Context) -> Result<DeliveryFacts, Problem> {
@@ -77,14 +69,14 @@ impl Operation for Deliver {
         Ok(DeliveryFacts { publication, node: status.node })
     }
 
-    fn plan(&self, facts: &DeliveryFacts) -> Result<DeliveryPlan, Problem> {
+    fn plan(&self, facts: &DeliveryFacts) -> Result<Outline, Problem> {
         let steps = vec![format!("{} is published", facts.publication.set().name())];
-        Ok(DeliveryPlan(Outline { steps, signs: Vec::new(), ..facts.publication.outline() }))
+        Ok(Outline { steps, signs: Vec::new(), ..facts.publication.outline() })
     }
 
     fn apply(
         &self,
-        _: &DeliveryPlan,
+        _: &Outline,
         facts: &mut DeliveryFacts,
         context: &Context,
     ) -> Result<Vec<Delivered>, Problem> {

@@ -38,6 +38,13 @@ pub trait Plan {
     fn outline(&self) -> Outline;
 }
 
+/// The plan of an operation that has nothing to decide beyond what it shows.
+impl Plan for Outline {
+    fn outline(&self) -> Outline {
+        self.clone()
+    }
+}
+
 /// An operation with its plan, which waits for consent.
 pub struct Proposal<O: Operation> {
     operation: O,

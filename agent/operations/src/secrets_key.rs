@@ -18,7 +18,7 @@ const VARIABLE: &str = "SWELL_SECRETS_KEY";
 #[derive(Clone, Debug, Default)]
 pub struct SecretsKey {
     secrets_key: Option<String>,
-    /// A dry run keeps a new key here, and writes it nowhere.
+    /// A new key stays here until [`Self::save`].
     unsaved: Option<Arc<OnceLock<KeyPair>>>,
     handover: Option<Arc<Handover>>,
 }
@@ -79,9 +79,20 @@ pub fn usual_file(context: &Context) -> Option<PathBuf> {
 
 /// Generates a new key, and writes it to `path`.
 pub fn make(path: &Path, context: &Context) -> Result<(), Problem> {
-    keys::write(path, &keys::generate()?)?;
+    write(path, &keys::generate()?, context)
+}
+
+fn write(path: &Path, key: &KeyPair, context: &Context) -> Result<(), Problem> {
+    keys::write(path, key)?;
     context.observer.alert(&format!("made the key {}: keep a copy, outside version control", path.display()));
     Ok(())
+}
+
+fn write_into_directory(key: &KeyPair, context: &Context) -> Result<(), Problem> {
+    let folder = context.directory.keys_path();
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+    made.map_err(|error| Problem::writing(&folder, &error))?;
+    write(&context.directory.secrets_key_path(), key, context)
 }
 
 impl SecretsKey {
@@ -90,9 +101,15 @@ impl SecretsKey {
         Self { secrets_key: written, ..Self::default() }
     }
 
-    /// Returns the option for one run of a command that has `--dry-run`.
-    pub fn for_run(&self, is_dry: bool) -> Self {
-        Self { unsaved: is_dry.then(Arc::default), ..self.clone() }
+    /// Returns the option for building what the operator has yet to agree to. It and its clones write no new key.
+    pub fn deferred(&self) -> Self {
+        Self { unsaved: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// Writes the key that was made since [`Self::deferred`], if any. Nothing that it protects may be published before.
+    pub fn save(&self, context: &Context) -> Result<(), Problem> {
+        let Some(key) = self.unsaved.as_ref().and_then(|unsaved| unsaved.get()) else { return Ok(()) };
+        write_into_directory(key, context)
     }
 
     /// Opens the key that the option or the variable names, else that of the fleet directory, if there is one.
@@ -134,17 +151,14 @@ impl SecretsKey {
         if let Some(source) = self.existing(context)? {
             return Ok(source);
         }
-        if let Some(unsaved) = &self.unsaved {
-            let key = keys::generate()?;
-            unsaved.get_or_init(|| key);
-            return self.needed(context);
-        }
         // No key must be made in a folder that only happens to have a fleet directory's name.
         context.directory.read_bundle()?;
-        let folder = context.directory.keys_path();
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        made.map_err(|error| Problem::writing(&folder, &error))?;
-        make(&context.directory.secrets_key_path(), context)?;
+        let key = keys::generate()?;
+        if let Some(unsaved) = &self.unsaved {
+            unsaved.get_or_init(|| key);
+        } else {
+            write_into_directory(&key, context)?;
+        }
         self.needed(context)
     }
 }

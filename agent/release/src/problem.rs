@@ -38,6 +38,8 @@ pub struct Problem {
     /// What to do about it.
     pub todo: String,
     pub kind: ProblemKind,
+    /// Its remedy is a line in a release's definition, which not every command reads from the project.
+    pub is_in_definition: bool,
 }
 
 impl Problem {
@@ -47,7 +49,12 @@ impl Problem {
         why: impl Display,
         todo: impl Into<String>,
     ) -> Self {
-        Self { what: what.into(), why: why.to_string(), todo: todo.into(), kind }
+        Self { what: what.into(), why: why.to_string(), todo: todo.into(), kind, is_in_definition: false }
+    }
+
+    /// Marks the remedy as a line in a release's definition.
+    pub fn in_definition(self) -> Self {
+        Self { is_in_definition: true, ..self }
     }
 
     pub fn usage(what: impl Into<String>, why: impl Display, todo: impl Into<String>) -> Self {

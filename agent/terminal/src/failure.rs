@@ -32,7 +32,7 @@ struct ErrorFields {
 }
 
 pub(crate) fn to_json(problem: &Problem) -> String {
-    let Problem { what, why, todo, kind } = problem.clone();
+    let Problem { what, why, todo, kind, .. } = problem.clone();
     let error = ErrorFields { what, why, todo, code: exit_code(kind) };
     serde_json::to_string(&ErrorLine { error }).expect("BUG: text must serialise to JSON")
 }

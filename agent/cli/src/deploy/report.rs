@@ -6,10 +6,11 @@ use std::path::PathBuf;
 
 use groundswell_operations::context::Context;
 use groundswell_operations::deploy::plan::Plan;
-use groundswell_operations::deploy::{Address, Outcome, Part, Shipment};
+use groundswell_operations::deploy::{Address, Outcome, Part};
 use groundswell_operations::following::{Followed, MACHINES_SHOWN};
 use groundswell_operations::ingress::endpoints::Endpoint;
 use groundswell_operations::members::describe_members;
+use groundswell_operations::publishing::Shipment;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;

@@ -7,9 +7,10 @@ use groundswell_operations::context::Context;
 use groundswell_operations::deploy::upgrade::{
     Gap, Outcome, Plan, UNCHANGED, UpgradeMachines, Wanted, Work, remedy,
 };
-use groundswell_operations::deploy::{Options, Shipment, parse_fleet};
+use groundswell_operations::deploy::{Options, parse_fleet};
 use groundswell_operations::following::Followed;
 use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::publishing::Shipment;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::definition::Upgrade;

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use groundswell_application::variables::{Change, SECRET, StepKind};
 use groundswell_operations::context::Context;
+use groundswell_operations::deploy::Options;
 use groundswell_operations::deploy::variables::{
     self, ChangeVariables, Changed, Input, Listed, Scope, Target, UNCHANGED,
 };
-use groundswell_operations::deploy::{Options, Shipment};
 use groundswell_operations::operation::{Finished, Plan as _, Proposal};
+use groundswell_operations::publishing::Shipment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;

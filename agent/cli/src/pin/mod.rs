@@ -8,7 +8,7 @@ use clap::Args;
 use groundswell_explain::Wording;
 use groundswell_explain::describe::gates::describe_pin;
 use groundswell_operations::context::Context;
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::pin::{Blocked, LiftPins, Lifted, PINS_SHOWN, Pinned, Scope, SetPin};
 use groundswell_protocol::trust::names::is_note;
 use groundswell_release::problem::Problem;
@@ -111,9 +111,7 @@ pub(crate) fn pin(args: PinArgs, context: &Context, screen: Screen) -> Result<Co
 
 impl Command for SetPin {
     /// The report has all of the plan.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, _: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { facts, outcome, .. } = finished;
@@ -136,9 +134,7 @@ pub(crate) fn unpin(args: UnpinArgs, context: &Context, screen: Screen) -> Resul
 
 impl Command for LiftPins {
     /// The report has all of the plan.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, _: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { facts, outcome, .. } = finished;

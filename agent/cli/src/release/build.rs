@@ -278,7 +278,7 @@ fn parse_tree(text: &str) -> Result<PlatformTree, BadValue> {
         && !Path::new(text).exists()
     {
         return Ok(PlatformTree {
-            platform: platforms::parse(platform).map_err(BadValue)?,
+            platform: platforms::parse(platform).map_err(BadValue::of)?,
             path: path.into(),
         });
     }
@@ -297,7 +297,7 @@ fn parse_requirement(text: &str) -> Result<Required, BadValue> {
     const FORMS: &str = "write 'database >= 1.4' for a version, in quotes, or database=7 for a sequence";
     let is_comparison = text.contains(['>', '<', '≥']);
     if !is_comparison && let Some((component, sequence)) = text.split_once('=') {
-        let component = ComponentName::new(component.trim()).map_err(|error| BadValue(error.to_string()))?;
+        let component = ComponentName::new(component.trim()).map_err(BadValue::of)?;
         let Ok(min_sequence) = sequence.trim().parse() else {
             return Err(BadValue(format!("{sequence:?} is not a sequence number: {FORMS}")));
         };

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_operations::context::Context;
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::release::export::Export;
 use groundswell_release::export::EXTENSION;
 use groundswell_release::platforms;
@@ -58,9 +58,7 @@ pub(super) fn run(args: ExportArgs, context: &Context, screen: Screen) -> Result
 
 impl Command for Export {
     /// The report says all that there is to say.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, _: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { operation, plan, outcome: size, .. } = finished;

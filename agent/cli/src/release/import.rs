@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_operations::context::Context;
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::release::import::{Entry, Import};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -33,9 +33,7 @@ pub(super) fn run(args: ImportArgs, context: &Context, screen: Screen) -> Result
 
 impl Command for Import {
     /// The report says all that there is to say.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let imported = finished.outcome;

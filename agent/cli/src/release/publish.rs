@@ -6,7 +6,7 @@ use clap::Args;
 use groundswell_operations::catalog::title_of;
 use groundswell_operations::context::Context;
 use groundswell_operations::delivery::{Deliver, Delivered};
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_protocol::transfer::egress::{PERMILLE_MAX, PERMILLE_MIN};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::problem::Problem;
@@ -66,9 +66,7 @@ pub(super) fn run(args: PublishArgs, context: &Context, screen: Screen) -> Resul
 
 impl Command for Deliver {
     /// The report says all that there is to say.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let set = finished.facts.publication.set();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_operations::context::{Context, path_word};
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::release::sign::Sign;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -42,9 +42,7 @@ pub(super) fn run(args: SignArgs, context: &Context, screen: Screen) -> Result<C
 
 impl Command for Sign {
     /// The report says all that there is to say.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { operation, facts, outcome, .. } = finished;

@@ -145,6 +145,9 @@ struct CommandReport {
 }
 
 impl Command for Steer {
+    /// The question and the report have all of the plan.
+    const ANNOUNCES: bool = false;
+
     fn question(proposal: &Proposal<Self>) -> Option<Question> {
         if !matches!(proposal.operation().order, Order::Promote(_) | Order::Abort) {
             return None;
@@ -157,11 +160,6 @@ impl Command for Steer {
             text: format!("{heading}{}{paused}: {}\nDo it?", decision.title, decision.effect),
             otherwise: "nothing was signed".to_owned(),
         })
-    }
-
-    /// The question and the report have all of the plan.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
     }
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {

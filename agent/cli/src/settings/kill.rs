@@ -2,7 +2,7 @@
 
 use clap::Args;
 use groundswell_operations::context::Context;
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::settings::kill::KillFlag;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
@@ -48,9 +48,7 @@ pub(super) fn run(args: KillArgs, context: &Context, screen: Screen) -> Result<C
 
 impl Command for KillFlag {
     /// The report has all of the plan.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, _: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { plan, outcome: kill, .. } = finished;

@@ -143,13 +143,14 @@ impl SaveArgs {
             return Ok(CommandOutput::new(text, &json));
         }
 
-        let (warnings, report) = edit.publish(&mut settings, &self.how.options())?;
+        let (warnings, outline, report) = edit.publish(&mut settings, &self.how.options())?;
         published::print_exceptions(&report, screen);
         text += &published::render(&report, &settings.context, screen);
         if report.was_stopped() {
             text += &format!("{}\n", edit.state_after_failure());
         }
-        let json = json!({ "changes": edit.lines, "warnings": warnings, "published": report });
+        let json =
+            json!({ "changes": edit.lines, "warnings": warnings, "published": report, "outline": outline });
         Ok(CommandOutput::new(text, &json).with_failure(report.failure()))
     }
 }

@@ -2,7 +2,7 @@
 
 use groundswell_operations::context::{Context, path_word};
 use groundswell_operations::following::{MACHINES_SHOWN, Outcome};
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::settings::publish::{PublishReport, PublishSettings, Published};
 use groundswell_protocol::node::record::Ending;
 use groundswell_release::audiences;
@@ -18,9 +18,7 @@ use crate::release::render_unwatched;
 
 impl Command for PublishSettings<'_> {
     /// The report has all of the plan.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let report = finished.outcome;

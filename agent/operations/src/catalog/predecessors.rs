@@ -225,7 +225,7 @@ impl<'a> Predecessors<'a> {
     pub fn check_user(&self, definition: &str, what: &str) -> Result<(), Problem> {
         for PastRelease { manifest, .. } in &self.in_force {
             if let Some(change) = UnaskedChange::between(manifest.definition.as_deref(), definition) {
-                return Err(change.refusal(what, &title_of(manifest)));
+                return Err(change.refusal(what, &title_of(manifest)).in_definition());
             }
         }
         Ok(())

@@ -73,8 +73,7 @@ impl RootFiles {
 
     /// Makes a root, and writes nothing.
     pub fn generate(&self, key: &dyn KeySource) -> Result<Stored, Problem> {
-        let pem =
-            own_root::make(&self.scope, unix_seconds()).map_err(|error| self.unusable(error.to_string()))?;
+        let pem = own_root::make(&self.scope, unix_seconds()).map_err(|error| self.unusable(error))?;
         Stored::new(pem.into_bytes(), about(None, false)?, key)
     }
 
@@ -93,10 +92,10 @@ impl RootFiles {
 
     /// Returns a new certificate for `name` with its key, in PEM.
     pub fn issue(&self, root: &Certified, name: &str, now: u64) -> Result<String, Problem> {
-        own_root::issue(root, &self.scope, name, now).map_err(|error| self.unusable(error.to_string()))
+        own_root::issue(root, &self.scope, name, now).map_err(|error| self.unusable(error))
     }
 
-    fn unusable(&self, why: String) -> Problem {
+    fn unusable(&self, why: impl std::fmt::Display) -> Problem {
         let what = format!("cannot use the root {}", self.private.display());
         Problem::bad_input(what, why, "restore it from the copy of your keys")
     }

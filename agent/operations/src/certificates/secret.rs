@@ -7,7 +7,7 @@ use groundswell_release::definition::Definition;
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_settings::certificates::Certified;
+use groundswell_settings::certificates::{CertificateError, Certified};
 use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::secrets::{self, Stored};
@@ -56,7 +56,7 @@ impl CertificateSecret {
 
     /// Decrypts it, and checks that it can serve `host`.
     pub fn open(&self, host: &str, key: &dyn KeySource) -> Result<Certified, Problem> {
-        let refuse = |why: String| unusable(&self.name, why, how_to_set(&self.name, &self.folder));
+        let refuse = |why: CertificateError| unusable(&self.name, why, how_to_set(&self.name, &self.folder));
         let certified = Certified::parse(&self.stored.value(&self.origin, key)?).map_err(refuse)?;
         certified.check(host, unix_seconds()).map_err(refuse)?;
         Ok(certified)

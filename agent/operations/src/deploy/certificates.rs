@@ -131,7 +131,7 @@ impl Parts<'_> {
             return Ok(());
         }
 
-        let key = self.secrets_key.needed(&session.context)?;
+        let key = self.contents.secrets_key.needed(&session.context)?;
         let certified = found.open(name, key.as_ref())?;
         if certified.lacks_issuer() {
             self.contents.warnings.push(format!(
@@ -188,9 +188,9 @@ impl Parts<'_> {
         }
 
         let key = if files.private.exists() || files.public.exists() {
-            self.secrets_key.needed(&session.context)?
+            self.contents.secrets_key.needed(&session.context)?
         } else {
-            self.secrets_key.existing_or_new(&session.context)?
+            self.contents.secrets_key.existing_or_new(&session.context)?
         };
         let is_new = known_root.is_none();
         let stored_root = self.check_or_make_root(wanted, &files, known_root, key.as_ref())?;
@@ -240,7 +240,7 @@ impl Parts<'_> {
         if roots.is_empty() {
             return Ok(None);
         }
-        let Some(key) = self.secrets_key.existing(&session.context)? else { return Ok(None) };
+        let Some(key) = self.contents.secrets_key.existing(&session.context)? else { return Ok(None) };
         Ok(roots.into_iter().find(|root| key.can_unwrap() && root.key.by == key.id()))
     }
 

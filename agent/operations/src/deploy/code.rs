@@ -120,7 +120,7 @@ impl<'a> Parts<'a> {
         let session = self.session;
         if project.definition.is_settings() {
             let settings = SettingsFolder::at(&request.folder, Some(name.clone())).open(&session.context)?;
-            return self.add_settings(&settings, self.secrets_key.clone());
+            return self.add_settings(&settings, self.contents.secrets_key.clone());
         }
 
         self.refuse_taken(name, &project.definition)?;

@@ -10,14 +10,14 @@ use groundswell_release::release_set::{ReleaseSet, combine};
 use super::hosts::{self, Address};
 use super::parts::{Contents, unpublished};
 use super::plan::{Facts, Plan};
+use super::same_as::with_way_through;
 use super::session::Session;
-use super::shipment::Shipment;
 use super::variables::deployment::{send_ahead, set_for, withdraw};
-use super::{Options, UNDEPLOYED, Wish, code, compose, ingress, passed, removal, same_as};
+use super::{Options, UNDEPLOYED, Wish, code, compose, ingress, passed, removal};
 use crate::context::Context;
 use crate::ingress::Concern;
 use crate::operation::Operation;
-use crate::publishing::{self, Origin, Publication, Terms};
+use crate::publishing::{self, Origin, Publication, Shipment, Terms};
 use crate::settings::publish::Published;
 
 pub struct Deploy {
@@ -31,13 +31,11 @@ impl Operation for Deploy {
     type Outcome = Outcome;
 
     fn gather(&self, context: &Context) -> Result<Deployment, Problem> {
-        let Wish::Project(request) = &self.wish else { return self.build(context) };
-        let Some(environment) = &request.same_as else { return self.build(context) };
-        if self.options.audience.rings.is_empty() {
+        if self.promoted_from().is_some() && self.options.audience.rings.is_empty() {
             let why = "--same-as does not say where it should go";
             return Err(Problem::usage(UNDEPLOYED, why, "name that with --ring"));
         }
-        self.build(context).map_err(|error| same_as::with_way_through(error, environment))
+        self.build(context).map_err(|error| with_way_through(error, self.promoted_from()))
     }
 
     fn plan(&self, deployment: &Deployment) -> Result<Plan, Problem> {
@@ -45,7 +43,7 @@ impl Operation for Deploy {
     }
 
     fn apply(&self, plan: &Plan, deployment: &mut Deployment, _: &Context) -> Result<Outcome, Problem> {
-        deployment.apply(plan, &self.options)
+        deployment.apply(plan, &self.options).map_err(|error| with_way_through(error, self.promoted_from()))
     }
 
     fn refresh(&self, deployment: &mut Deployment, _: &Context) -> Result<(), Problem> {
@@ -54,6 +52,12 @@ impl Operation for Deploy {
 }
 
 impl Deploy {
+    /// Returns the environment of `--same-as`.
+    fn promoted_from(&self) -> Option<&str> {
+        let Wish::Project(request) = &self.wish else { return None };
+        request.same_as.as_deref()
+    }
+
     fn build(&self, context: &Context) -> Result<Deployment, Problem> {
         let options = &self.options;
         let (session, mut contents) = match &self.wish {
@@ -170,7 +174,8 @@ impl Deployment {
         let context = &session.context;
 
         // A key that may not sign this must be refused before anything is changed.
-        let signatures = publication.sign(&publishing::keys(&session.fleet, context)?)?;
+        publication.sign(&publishing::keys(&session.fleet, context)?)?;
+        contents.secrets_key.save(context)?;
         for root in &contents.unsaved_roots {
             root.save(&*context.observer)?;
         }
@@ -178,7 +183,7 @@ impl Deployment {
         let model = contents.missing_keys.generate(&options.secrets_key, session)?;
         send_ahead(publication.set(), &model, &options.secrets_key, session)?;
 
-        let shipment = Shipment::begin(publication, signatures, context)?;
+        let shipment = publication.ship(context)?;
         if matches!(shipment, Shipment::UnderWay(_)) {
             note_published_settings(publication.set(), contents);
         }

@@ -157,7 +157,7 @@ impl Parts<'_> {
             Refusal::Diverges => {
                 let todo = "for one machine, write replicas = 1 or choose it with an option like --label; \
                     if each is to have its own, write replicas = \"all\"";
-                Problem::refused(UNDEPLOYED, self.describe_divergence(component), todo)
+                Problem::refused(UNDEPLOYED, self.describe_divergence(component), todo).in_definition()
             }
         }
     }

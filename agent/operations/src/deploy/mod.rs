@@ -7,10 +7,9 @@
 //! | all three | `deployment` has the operation; [`upgrade`] adds a survey of the machines before and after it |
 //! | gather | `session` finds the fleet; `code`, `compose` and [`removal`] add to `parts` a release for all that has changed |
 //! | plan | [`plan`] |
-//! | apply | `shipment` publishes and follows; `passed` and `hosts` then ask the machines |
+//! | apply | [`crate::publishing`] publishes and follows; `passed` and `hosts` then ask the machines |
 //!
-//! A change of [`variables`] is a series of releases, each of which needs the one before. So it has a plan of its own, and
-//! shares `shipment`.
+//! A change of [`variables`] is a series of releases, each of which needs the one before. So it has a plan of its own.
 
 mod certificates;
 mod changes;
@@ -32,7 +31,7 @@ mod same_as;
 mod session;
 mod settings;
 mod shared_volumes;
-mod shipment;
+
 mod takeover;
 pub mod upgrade;
 mod values;
@@ -46,5 +45,5 @@ pub use self::hosts::Address;
 pub use self::parts::{Part, SetVariables};
 pub use self::request::{Options, ProjectRequest, Wish};
 pub use self::session::parse_fleet;
-pub use self::shipment::Shipment;
+
 pub use self::takeover::TakeoverChoice;

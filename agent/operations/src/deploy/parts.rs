@@ -112,13 +112,15 @@ pub(super) struct Contents {
     pub(super) takeover: Takeover,
     pub(super) missing_keys: MissingKeys,
     pub(super) unsaved_roots: Vec<UnsavedRoot>,
+    /// The parts are sealed with this. If it is new, it is saved once they are signed.
+    pub(super) secrets_key: SecretsKey,
 }
 
 /// Builds the parts of a deployment, one after the other.
 pub(super) struct Parts<'a> {
     pub(super) session: &'a Session,
     pub(super) options: &'a Options,
-    pub(super) secrets_key: SecretsKey,
+
     /// The next part is for these machines.
     pub(super) audience: Select,
     /// Where the services of a Compose project run, which is decided for all of them together.
@@ -131,8 +133,13 @@ impl<'a> Parts<'a> {
         Self {
             session,
             options,
-            secrets_key: options.secrets_key.for_run(options.dry_run),
-            contents: Contents { name: name.to_owned(), audience: audience.clone(), ..Contents::default() },
+
+            contents: Contents {
+                name: name.to_owned(),
+                audience: audience.clone(),
+                secrets_key: options.secrets_key.deferred(),
+                ..Contents::default()
+            },
             audience,
             homes: BTreeMap::new(),
         }
@@ -201,7 +208,7 @@ impl<'a> Parts<'a> {
             force: self.options.force,
             allow_refusals: self.options.allow_refusals,
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
-            secrets_key: self.secrets_key.clone(),
+            secrets_key: self.contents.secrets_key.clone(),
             purpose: Purpose::Deploy { is_first: self.runs_nowhere(component, before) },
             ..Draft::new(component.clone(), version, tree.to_owned())
         }

@@ -29,6 +29,7 @@ use crate::following::estimate_for;
 use crate::ingress::Concern;
 use crate::ingress::endpoints::{self, Endpoint};
 use crate::operation;
+use crate::publishing::distinct;
 
 pub(super) struct Facts<'a> {
     pub(super) contents: &'a Contents,
@@ -105,8 +106,6 @@ impl Plan {
             warnings.push(format!("{what}: {remedy}"));
         }
         warnings.extend(facts.checked.risks.iter().chain(&facts.checked.warnings).cloned());
-        let mut seen = BTreeSet::new();
-        warnings.retain(|warning| seen.insert(warning.clone()));
 
         let mut plan = Self {
             name: contents.name.clone(),
@@ -116,7 +115,7 @@ impl Plan {
             unchanged: contents.unchanged.clone(),
             under_way: contents.under_way.clone(),
             endpoints: endpoints::list(&outlook.releases),
-            warnings,
+            warnings: distinct(warnings),
             cautions: Vec::new(),
             unwatched: Vec::new(),
             proposes_takeover: contents.takeover.is_undecided(),

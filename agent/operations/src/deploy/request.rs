@@ -34,7 +34,7 @@ pub struct Options {
     pub lane: Option<Lane>,
     pub note: Option<String>,
     pub allow_refusals: bool,
-    /// The plan will only be shown, so it needs no key to sign with, and no key is made.
+    /// The plan will only be shown, so it needs no key to sign with.
     pub dry_run: bool,
     /// The rollout is not followed.
     pub detach: bool,

@@ -15,7 +15,7 @@ use groundswell_release::audiences;
 use groundswell_release::build::PlatformTree;
 use groundswell_release::contents::credentials::unasked;
 use groundswell_release::definition::{Definition, ImageSource, keep_closed};
-use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_release::problem::Problem;
 use groundswell_settings::variables::component_of;
 use groundswell_units::formatting::truncated_list;
 
@@ -248,8 +248,10 @@ fn refuse_credentials(
 }
 
 /// Completes a remedy that shows a line of a definition. A promotion does not read the project's.
-pub(super) fn with_way_through(mut error: Problem, environment: &str) -> Problem {
-    if error.kind == ProblemKind::Refused && error.todo.contains(" = ") {
+pub(super) fn with_way_through(mut error: Problem, promoted_from: Option<&str>) -> Problem {
+    if error.is_in_definition
+        && let Some(environment) = promoted_from
+    {
         error.todo +=
             &format!("; --same-as takes the definition of {environment}, so deploy a change there first");
     }
@@ -274,4 +276,18 @@ fn no_original(reason: NoOriginal, component: &ComponentName, there: &Select, en
 
 fn refused(why: String, todo: &str) -> Problem {
     Problem::refused(UNDEPLOYED, why, todo)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_remedy_in_the_definition_leads_through_the_other_environment() {
+        let hints = |problem, from| with_way_through(problem, from).todo.contains("definition of staging");
+        let replicas = refused(String::new(), "write replicas = 1").in_definition();
+        assert!(hints(replicas.clone(), Some("staging")));
+        assert!(!hints(replicas, None));
+        assert!(!hints(refused(String::new(), "write recovery_key = KEY in agent.toml"), Some("staging")));
+    }
 }

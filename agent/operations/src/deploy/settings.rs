@@ -46,7 +46,7 @@ impl Parts<'_> {
             }
 
             let parts_before = self.contents.built.len();
-            self.add_settings(&settings, self.secrets_key.clone())?;
+            self.add_settings(&settings, self.contents.secrets_key.clone())?;
             let has_changed = self.contents.built.len() > parts_before;
             if has_changed && let Some(environment) = &request.same_as {
                 let version = version_of(&settings);
@@ -84,7 +84,8 @@ impl Parts<'_> {
             let base = Published::read(&settings.published_path())?;
             check_base(
                 base.as_ref(),
-                session.agent(),
+                &session.node,
+                &session.model,
                 &component,
                 &self.audience,
                 &Risk::LostSettings.to_string(),

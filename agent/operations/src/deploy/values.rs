@@ -84,7 +84,8 @@ impl Parts<'_> {
             wanted.insert(name.clone(), Value::Plain(String::from_utf8_lossy(&sealed.value).into_owned()));
         }
 
-        let opener = Opener::new(session.agent(), &session.fleet, &self.secrets_key, &session.context)?;
+        let opener =
+            Opener::new(session.agent(), &session.fleet, &self.contents.secrets_key, &session.context)?;
         let mut same_trees = Vec::new();
         let mut earlier = Folder::default();
         for release in before.in_force.iter().rev() {
@@ -111,7 +112,7 @@ impl Parts<'_> {
             awaits_deployment: false,
         };
         let mut files = Folder::default();
-        let keeper = plain_values::keeper(&files, &earlier, &self.secrets_key, &session.context)?;
+        let keeper = plain_values::keeper(&files, &earlier, &self.contents.secrets_key, &session.context)?;
         for (name, sealed) in values {
             let text = String::from_utf8_lossy(&sealed.value);
             sealer.seal_plain(&mut files, name, &text, None, keeper.as_deref())?;
@@ -119,7 +120,7 @@ impl Parts<'_> {
 
         write_file(&folder.join(DEFINITION_FILE), VALUES_WITHOUT_DIGEST.as_bytes())?;
         files.write(folder)?;
-        Ok(Some(self.secrets_key.clone()))
+        Ok(Some(self.contents.secrets_key.clone()))
     }
 
     /// Works like [`Self::write_plain_values`].
@@ -165,7 +166,7 @@ impl Parts<'_> {
             return Ok(Some(Handover { temporary, keeper }.into()));
         }
         write_secrets(folder, values, keeper.as_ref())?;
-        Ok(Some(self.secrets_key.clone()))
+        Ok(Some(self.contents.secrets_key.clone()))
     }
 
     /// Returns the operators' key, of which the public half may be all that is known.
@@ -175,14 +176,14 @@ impl Parts<'_> {
         deployers: &[PublicKey],
     ) -> Result<Box<dyn KeySource>, Problem> {
         let session = self.session;
-        if let Some(own) = self.secrets_key.existing(&session.context)? {
+        if let Some(own) = self.contents.secrets_key.existing(&session.context)? {
             return Ok(own);
         }
         let mut keepers = Keepers::new(deployers, BTreeSet::new());
         for release in before {
             keepers.add(release, keeper_of(&release.manifest));
         }
-        keepers.choose(session, &self.secrets_key, UNDEPLOYED)
+        keepers.choose(session, &self.contents.secrets_key, UNDEPLOYED)
     }
 }
 

@@ -261,11 +261,6 @@ impl Followed {
         }
     }
 
-    /// Leaves out that rules had no data, for a release that serves no requests.
-    pub fn without_rules(self) -> Self {
-        Self { unwatched: None, ..self }
-    }
-
     /// Returns the kind of problem that the outcome is, unless it is a success.
     pub fn failure(&self) -> Option<ProblemKind> {
         match self.outcome {

@@ -56,7 +56,17 @@ impl Publication {
         let known = set.manifests().flat_map(|manifest| known_releases(&status.node, &manifest.component));
         let known = known.map(|(_, rollout)| rollout).collect();
         let fleet = fleet.clone();
-        Ok(Self { set, terms, fleet, known, findings, measured, egress_permille: None, outcome: None })
+        Ok(Self {
+            set,
+            terms,
+            fleet,
+            known,
+            findings,
+            measured,
+            egress_permille: None,
+            lacking: None,
+            outcome: None,
+        })
     }
 
     /// Checks it against the fleet as that is now.

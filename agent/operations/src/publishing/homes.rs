@@ -58,5 +58,5 @@ fn check_unplaced(manifest: &Manifest, search: Search<'_>, what: &str) -> Result
     }
     let why = format!("{component} stays with its state, and this release would start it on every machine");
     let todo = "build it again with --agent; or write replicas = \"all\" if that is meant";
-    Err(Problem::refused(what, why, todo))
+    Err(Problem::refused(what, why, todo).in_definition())
 }

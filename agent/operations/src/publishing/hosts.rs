@@ -33,7 +33,9 @@ pub(super) fn check(set: &ReleaseSet, checker: &mut Checker<'_>) -> Result<Vec<S
     let is_repeated = set.manifests().any(|manifest| checker.is_repeated(manifest));
     for objection in &found.objections {
         let why = objection.to_string();
-        let refusal = Problem::refused(checker.what, &why, remedy(objection));
+        let mut refusal = Problem::refused(checker.what, &why, remedy(objection));
+        refusal.is_in_definition =
+            matches!(objection, Objection::PrivateName(..) | Objection::OtherEnvironment { .. });
         match risk_of(objection) {
             _ if is_repeated => {}
             Some(risk) => checker.require_consent(risk, refusal)?,

@@ -3,7 +3,8 @@
 //! 1. [`Publication::check`], in `checks.rs`, checks a release or bundle. It is the only way to a [`Publication`].
 //! 2. [`Publication::outline`] is its part of the plan that the operator agrees to.
 //! 3. [`Publication::sign`] signs it with the [`keys`].
-//! 4. [`Publication::publish`] hands it to an agent, unless another release has come first.
+//! 4. [`Publication::publish`] hands it to an agent, unless another release has come first. [`Publication::ship`] does
+//!    that too, or leaves it for further signers.
 
 mod acceptance;
 mod admission;
@@ -11,17 +12,17 @@ mod checks;
 pub mod component_checks;
 pub mod environments;
 mod failover;
-pub mod follow;
+
 mod homes;
 mod hosts;
 pub mod obstacles;
 mod ports;
+mod shipment;
 pub mod signers;
 mod space;
 pub mod state;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::AgentStatus;
@@ -41,8 +42,9 @@ use groundswell_release::review::SignatureReview;
 use groundswell_release::sign::{SignOutcome, sign};
 
 use self::checks::Findings;
+pub use self::shipment::{Shipment, follow};
 use crate::catalog::audience::{is_overtaken_since, twin};
-use crate::catalog::{file_stem, title_of, tracked_rollout};
+use crate::catalog::{title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 
@@ -80,14 +82,10 @@ pub struct Publication {
     /// Each release has here the warnings that quote a measurement. They are made once, since they would differ each time.
     measured: Vec<Vec<String>>,
     egress_permille: Option<u32>,
+    /// This describes the first part that more people must sign.
+    lacking: Option<SignatureReview>,
     /// This is set once the agent has the release.
     outcome: Option<Result<Vec<PublishSummary>, Problem>>,
-}
-
-pub enum Signatures {
-    Enough,
-    /// More people must sign. This describes the first part that lacks signatures.
-    Lacking(SignatureReview),
 }
 
 pub enum PublishError {
@@ -121,9 +119,7 @@ impl Publication {
 
     /// Returns all warnings, each once.
     pub fn warnings(&self) -> Vec<String> {
-        let mut seen = BTreeSet::new();
-        let all = (0..self.set.releases().len()).flat_map(|index| self.warnings_of(index));
-        all.filter(|warning| seen.insert(warning.clone())).collect()
+        distinct((0..self.set.releases().len()).flat_map(|index| self.warnings_of(index)))
     }
 
     /// Returns what gets signed, the risks and the warnings. The command adds its steps.
@@ -140,18 +136,16 @@ impl Publication {
         self.egress_permille = Some(permille);
     }
 
-    pub fn sign(&mut self, keys: &[AnySigner]) -> Result<Signatures, Problem> {
+    pub fn sign(&mut self, keys: &[AnySigner]) -> Result<(), Problem> {
         let outcomes = sign_set(&mut self.set, keys, &self.fleet, &self.terms.what)?;
-        let lacking = outcomes.into_iter().find(|outcome| !outcome.signatures.is_enough());
-        Ok(lacking.map_or(Signatures::Enough, |outcome| Signatures::Lacking(outcome.signatures)))
+        self.lacking =
+            outcomes.into_iter().map(|outcome| outcome.signatures).find(|signed| !signed.is_enough());
+        Ok(())
     }
 
-    /// Copies it into the working directory for the other signers, and returns its path there.
-    pub fn leave_for_signers(&self) -> Result<PathBuf, Problem> {
-        let stem = self.set.manifests().last().map(|last| file_stem(&last.component, &last.version));
-        let path = unused_path(&stem.unwrap_or_default());
-        self.set.copy_to(&path)?;
-        Ok(path)
+    /// Whether more people must sign than have in [`Self::sign`].
+    pub fn lacks_signatures(&self) -> bool {
+        self.lacking.is_some()
     }
 
     /// Hands the signed releases to the agent, and returns a summary for each. Once the agent has them, every further call
@@ -225,20 +219,17 @@ pub fn sign_set(
     Ok(outcomes)
 }
 
+/// Returns each warning once, in their order.
+pub fn distinct(warnings: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    warnings.into_iter().filter(|warning| seen.insert(warning.clone())).collect()
+}
+
 /// Names a release in the list of what gets signed.
 pub fn describe_signed(manifest: &Manifest) -> String {
     let kind = if manifest.rolls_back { "rollback to" } else { "release" };
     let audience = audiences::suffix(&manifest.select);
     format!("the {kind} {}{audience}, with sequence {}", title_of(manifest), manifest.order.sequence)
-}
-
-/// Returns `STEM.release`, or `STEM-2.release` and so on if that exists.
-fn unused_path(stem: &str) -> PathBuf {
-    let names = (1..=1_000).map(|number| match number {
-        1 => format!("{stem}.release"),
-        _ => format!("{stem}-{number}.release"),
-    });
-    names.map(PathBuf::from).find(|path| !path.exists()).unwrap_or_default()
 }
 
 /// Fails if another agent has taken a release with the same sequence at the same moment.

@@ -55,7 +55,7 @@ fn refuse(concerns: &BTreeSet<Concern>, what: &str) -> Result<(), Problem> {
     let reasons: Vec<&str> = concerns.iter().map(|concern| concern.what.as_str()).collect();
     let mut remedies: Vec<&str> = concerns.iter().map(|concern| concern.remedy.as_str()).collect();
     remedies.dedup();
-    Err(Problem::refused(what, reasons.join("\n  "), remedies.join("\n  ")))
+    Err(Problem::refused(what, reasons.join("\n  "), remedies.join("\n  ")).in_definition())
 }
 
 struct Review<'a> {

@@ -79,9 +79,7 @@ fn check(key: &PublicKey, manifest: &Manifest, policy: &Policy, what: &str) -> R
         Overreach::User { own } => format!("write user = \"{own}\" in its definition"),
         _ => "take that out, or sign with a key that is not limited to applications".to_owned(),
     };
-    Err(Problem::refused(
-        what,
-        format!("{}, and {overreach}", describe_limit(policy, key, &limit.scope)),
-        todo,
-    ))
+    let why = format!("{}, and {overreach}", describe_limit(policy, key, &limit.scope));
+    let is_in_definition = matches!(overreach, Overreach::User { .. });
+    Err(Problem { is_in_definition, ..Problem::refused(what, why, todo) })
 }

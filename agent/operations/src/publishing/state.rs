@@ -55,7 +55,7 @@ pub fn check_declared(
     let why =
         format!("{component} has files in $STATE_DIRECTORY on {machines}, and no backup would have them");
     let todo = StateTable::of(component, definition.application.as_ref()).choices();
-    Err(Problem::refused(what, why, todo))
+    Err(Problem::refused(what, why, todo).in_definition())
 }
 
 /// Makes [`check_declared`] for a release that may have been built without an agent.

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::review::Inspection;
 use crate::catalog::surroundings::refuse_fatal;
 use crate::context::Context;
-use crate::operation::{Operation, Plan};
+use crate::operation::Operation;
 use crate::publishing::{self, describe_signed, sign_set};
 
 const UNSIGNED: &str = "the release was not signed";
@@ -29,14 +29,6 @@ pub struct SignFacts {
     inspection: Inspection,
 }
 
-pub struct SignPlan(Outline);
-
-impl Plan for SignPlan {
-    fn outline(&self) -> Outline {
-        self.0.clone()
-    }
-}
-
 /// One release after signing.
 #[derive(Serialize)]
 pub struct Signed {
@@ -47,7 +39,7 @@ pub struct Signed {
 
 impl Operation for Sign {
     type Facts = SignFacts;
-    type Plan = SignPlan;
+    type Plan = Outline;
     type Outcome = Vec<Signed>;
 
     fn gather(&self, context: &Context) -> Result<SignFacts, Problem> {
@@ -62,17 +54,17 @@ impl Operation for Sign {
         Ok(SignFacts { set, inspection })
     }
 
-    fn plan(&self, facts: &SignFacts) -> Result<SignPlan, Problem> {
+    fn plan(&self, facts: &SignFacts) -> Result<Outline, Problem> {
         let findings = &facts.inspection.findings;
         refuse_fatal(findings, UNSIGNED, self.force)?;
-        Ok(SignPlan(Outline {
+        Ok(Outline {
             signs: facts.set.manifests().map(describe_signed).collect(),
             warnings: findings.iter().map(ToString::to_string).collect(),
             ..Outline::default()
-        }))
+        })
     }
 
-    fn apply(&self, _: &SignPlan, facts: &mut SignFacts, context: &Context) -> Result<Vec<Signed>, Problem> {
+    fn apply(&self, _: &Outline, facts: &mut SignFacts, context: &Context) -> Result<Vec<Signed>, Problem> {
         let SignFacts { set, inspection } = facts;
         let keys = publishing::keys(&inspection.fleet, context)?;
         let outcomes = sign_set(set, &keys, &inspection.fleet, UNSIGNED)?;

@@ -18,7 +18,7 @@ pub(super) fn check(
     audience: &Select,
     census: &Census,
 ) -> Result<Option<String>, Problem> {
-    let unbound = || refusal("it is not bound to exactly one machine", "write replicas = 1");
+    let unbound = || refusal("it is not bound to exactly one machine", "write replicas = 1").in_definition();
     let placement = placement.ok_or_else(unbound)?;
     let home = home_of(placement, census).ok_or_else(unbound)?;
     let Err(why) = possible_standbys(home, audience, &placement.replicas, census) else { return Ok(None) };

@@ -19,6 +19,7 @@ use crate::catalog::Agent;
 use crate::catalog::predecessors::Predecessors;
 use crate::publishing::{Origin, Publication, Terms};
 use crate::release::scratch::Scratch;
+use crate::secrets_key::SecretsKey;
 
 pub(super) struct Draft {
     pub(super) publication: Publication,
@@ -28,6 +29,8 @@ pub(super) struct Draft {
     pub(super) warnings: Vec<String>,
     pub(super) basis: Basis,
     pub(super) keys: Vec<AnySigner>,
+    /// If it is new, it is saved once the releases are signed.
+    pub(super) secrets_key: SecretsKey,
     _scratch: Scratch,
 }
 
@@ -36,19 +39,33 @@ impl Draft {
         let fleet = choice.fleet;
         let scratch = Scratch::temporary()?;
         let mut warnings = Vec::new();
-        let set = write_set(choice, scratch.path(), &mut warnings)?;
+        let secrets_key = choice.request.secrets_key.deferred();
+        let set = write_set(choice, &secrets_key, scratch.path(), &mut warnings)?;
         let reviews = set.releases().iter().map(|release| review(release, &fleet.bundle, fleet.now));
         let reviews = reviews.collect::<Result<_, _>>()?;
 
         let what = format!("the rollback to {} was not published", set.name());
         let terms = Terms { origin: Origin::Repeated, force: choice.request.force, what };
         let publication = Publication::check(set, terms, &fleet.bundle, &fleet.status, &fleet.context)?;
-        Ok(Self { publication, reviews, warnings, basis: choice.basis(), keys, _scratch: scratch })
+        Ok(Self {
+            publication,
+            reviews,
+            warnings,
+            basis: choice.basis(),
+            keys,
+            secrets_key,
+            _scratch: scratch,
+        })
     }
 }
 
 /// Writes the releases into `scratch`, as a bundle if there are several.
-fn write_set(choice: &Choice<'_>, scratch: &Path, warnings: &mut Vec<String>) -> Result<ReleaseSet, Problem> {
+fn write_set(
+    choice: &Choice<'_>,
+    secrets_key: &SecretsKey,
+    scratch: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<ReleaseSet, Problem> {
     let Choice { fleet, named, steps, processes, .. } = choice;
     let daemon = fleet.context.daemon()?;
     let agent = Agent { daemon: &daemon, node: &fleet.status.node };
@@ -68,7 +85,7 @@ fn write_set(choice: &Choice<'_>, scratch: &Path, warnings: &mut Vec<String>) ->
     }
 
     for process in &processes.ending {
-        releases.push(draft_ending(process, named, &daemon, scratch)?);
+        releases.push(draft_ending(process, named, secrets_key, &daemon, scratch)?);
     }
     // A process that was renamed ends before it returns under its old name.
     releases.sort_by_key(|release| processes.returning.contains(&release.manifest().component));

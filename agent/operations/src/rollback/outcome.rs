@@ -14,7 +14,7 @@ use super::{Fleet, Rollback, RollbackPlan, data};
 use crate::context::{Context, path_word};
 use crate::deploy::variables::deployment::try_sending_ahead;
 use crate::following::Followed;
-use crate::publishing::{PublishError, Signatures};
+use crate::publishing::PublishError;
 use crate::rollout::find::RolloutSelector;
 use crate::rollout::steer::listen_for_jurors;
 use crate::saving::Saved;
@@ -95,14 +95,15 @@ pub(super) fn release(
 ) -> Result<RolledBack, Problem> {
     let context = &fleet.context;
     let publication = &mut draft.publication;
-    let signatures = publication.sign(&draft.keys)?;
+    publication.sign(&draft.keys)?;
+    draft.secrets_key.save(context)?;
     let review = Box::new(review_signed(plan, publication.set(), fleet)?);
     let rollouts = publication.rollouts();
     let first = rollouts[0];
 
     let usual = format!("{}-rollback-{}.release", request.component, first.0.short());
     let directory = request.out.clone().unwrap_or_else(|| usual.into());
-    if request.out.is_some() || matches!(signatures, Signatures::Lacking(_)) {
+    if request.out.is_some() || publication.lacks_signatures() {
         publication.set().copy_to(&directory)?;
         return Ok(RolledBack::Saved { review, directory, was_asked_for: request.out.is_some() });
     }

@@ -11,6 +11,7 @@ use groundswell_units::formatting::count;
 use super::choice::{Choice, OtherPart};
 use super::draft::Draft;
 use crate::operation::Plan;
+use crate::publishing::distinct;
 use crate::release::review::{Signers, render_reviews};
 
 pub struct RollbackPlan {
@@ -75,12 +76,12 @@ impl RollbackPlan {
         let index =
             reviews.iter().position(|review| review.manifest.component == request.component).unwrap_or(0);
         let general =
-            choice.warnings.iter().chain(&draft.warnings).cloned().chain(draft.publication.warnings());
-        add_new(&mut reviews[index].warnings, general);
+            [choice.warnings.clone(), draft.warnings.clone(), draft.publication.warnings()].concat();
+        reviews[index].warnings = distinct(reviews[index].warnings.iter().cloned().chain(general));
 
-        let mut outline = Outline { warnings: Vec::new(), ..draft.publication.outline() };
+        let warnings = distinct(reviews.iter().flat_map(|review| review.warnings.clone()));
+        let mut outline = Outline { warnings, ..draft.publication.outline() };
         add_effects(choice, &reviews, &mut outline);
-        add_new(&mut outline.warnings, reviews.iter().flat_map(|review| review.warnings.iter().cloned()));
         outline.warnings.retain(|warning| !outline.risks.contains(warning));
 
         let restoring = steps.iter().filter(|step| step.restoring().is_some());
@@ -101,14 +102,6 @@ impl RollbackPlan {
             restored,
             named_warnings: reviews.swap_remove(index).warnings,
             outline,
-        }
-    }
-}
-
-fn add_new(known: &mut Vec<String>, warnings: impl Iterator<Item = String>) {
-    for warning in warnings {
-        if !known.contains(&warning) {
-            known.push(warning);
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::daemon::Daemon;
 use crate::deploy::removal::prepare;
 use crate::release::build::Draft;
+use crate::secrets_key::SecretsKey;
 
 const NAMES_SHOWN: usize = 12;
 
@@ -59,10 +60,11 @@ impl<'a> Processes<'a> {
 pub(super) fn draft_ending(
     process: &ComponentName,
     main: &Step<'_>,
+    secrets_key: &SecretsKey,
     daemon: &Daemon,
     scratch: &Path,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { request, fleet, node, .. } = main.component;
+    let Component { fleet, node, .. } = main.component;
     let mut context = fleet.context.clone();
     if !fleet.has_local_bundle {
         // A fleet directory that happens to be here is not this fleet's.
@@ -75,7 +77,7 @@ pub(super) fn draft_ending(
         lane: Some(Lane::High),
         out: Some(scratch.join(format!("{process}.release"))),
         encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
-        secrets_key: request.secrets_key.clone(),
+        secrets_key: secrets_key.clone(),
         ..Draft::new(process.clone(), String::new(), scratch.join(format!("{process}.tree")))
     };
     Ok(prepare(&removal, build)?.build(Some(daemon), &context)?.output.release)

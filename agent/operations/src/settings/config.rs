@@ -1,5 +1,6 @@
 //! Compares a folder of settings, shows what a machine gets of it, and changes one value.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use data_encoding::BASE64;
@@ -162,22 +163,22 @@ impl SetValue<'_> {
     pub fn edit(self, settings: &Settings) -> Result<Edit, Problem> {
         let Self { key, value, file, is_new, overlay } = self;
         let folder = &settings.folder;
-        let refused = |why: String| {
+        let refused = |why: &dyn Display| {
             let todo = "`swell config show` has the files and their keys";
             Problem::bad_input(format!("cannot set {key}"), why, todo)
         };
 
         let name = match file {
             Some(name) => name.trim_start_matches("./").to_owned(),
-            None => set::file_with(folder, key, is_new).map_err(refused)?,
+            None => set::file_with(folder, key, is_new).map_err(|why| refused(&why))?,
         };
         if !is_file_of_settings(&name) {
             let why =
                 "--file is a file's name inside the directory; choose an overlay with --ring and the like";
-            return Err(refused(why.to_owned()));
+            return Err(refused(&why));
         }
-        let value = set::read_value(folder, &name, key, value, is_new).map_err(refused)?;
-        let change = set::set(folder, &overlay, &name, key, &value).map_err(refused)?;
+        let value = set::read_value(folder, &name, key, value, is_new).map_err(|why| refused(&why))?;
+        let change = set::set(folder, &overlay, &name, key, &value).map_err(|why| refused(&why))?;
 
         let line = format!(
             "{}: {key}: {} → {}",

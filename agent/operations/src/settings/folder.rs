@@ -1,5 +1,6 @@
 //! Finds and reads the folder of settings that a command means.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -91,18 +92,18 @@ pub fn read(path: &Path) -> Result<Folder, Problem> {
     let release = ReleaseDirectory::open(path)?;
     let mut folder = Folder::default();
     let tree = release.read_tree()?;
-    let unusable = |why: String| {
+    let unusable = |why: &dyn Display| {
         Problem::bad_input(format!("cannot read {}", path.display()), why, "name a settings directory")
     };
 
     for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
         let origin = entry.path.as_str().to_owned();
         if origin == KEYS_FILE {
-            return Err(unusable("it is encrypted".to_owned()));
+            return Err(unusable(&"it is encrypted"));
         }
         let is_executable = matches!(entry.kind, groundswell_delta::EntryKind::File { executable: true, .. });
         if let Some(bytes) = release.read_file(&tree, &origin)? {
-            folder.insert(folder::File { origin, bytes, is_executable }).map_err(unusable)?;
+            folder.insert(folder::File { origin, bytes, is_executable }).map_err(|why| unusable(&why))?;
         }
     }
     Ok(folder)

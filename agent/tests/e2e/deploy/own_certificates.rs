@@ -89,6 +89,19 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
 }
 
 #[test]
+fn no_key_for_secrets_is_made_before_the_operator_has_agreed() {
+    let fleet = named_project(1, "https.authority = 'own'");
+    let key = fleet.directory().secrets_key_path();
+    fs::remove_file(&key).unwrap();
+    fleet.says("deploy web --plan quick.toml", 2, &["--yes"]);
+    assert!(!key.exists());
+
+    fleet.says(DEPLOY, 0, &["made the key"]);
+    // The root is opened with the key that was saved.
+    fleet.exits(&format!("{DEPLOY} --force"), 0);
+}
+
+#[test]
 fn a_wildcard_is_checked_and_reaches_only_the_fronts_and_those_that_come_later() {
     let fleet = named_project(2, "https = { certificate = 'wildcard', fronts = { role = 'edge' } }");
     let [backend, edge] = [0, 1].map(|machine| fleet.machine(machine).node());

@@ -1,5 +1,6 @@
 //! Tests critical releases, needs, bundles and their rollbacks through the command line, against real agents.
 
+mod consent;
 mod contents;
 mod steps;
 

@@ -30,10 +30,11 @@ pub use self::work::Work;
 use super::parts::Parts;
 use super::session::Session;
 use super::values::write_file;
-use super::{Deployment, Options, Shipment, plan};
+use super::{Deployment, Options, plan};
 use crate::context::Context;
 use crate::operation::{self, Operation};
 use crate::orders::find_member;
+use crate::publishing::Shipment;
 use crate::release::build::Draft;
 use crate::risks::Risk;
 

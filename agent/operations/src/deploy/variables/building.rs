@@ -41,7 +41,8 @@ impl<'a> Source<'a> {
             return Ok(None);
         }
         let record = Record::read(&component, session.agent(), &session.fleet)?;
-        let opener = Opener::new(session.agent(), &session.fleet, &parts.secrets_key, &session.context)?;
+        let opener =
+            Opener::new(session.agent(), &session.fleet, &parts.contents.secrets_key, &session.context)?;
         Ok(Some(Self { record, opener }))
     }
 

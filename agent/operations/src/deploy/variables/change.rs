@@ -1,6 +1,7 @@
 //! What an operator wants changed: from single words, a `.env` file, or values that are read apart.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use groundswell_application::variables::{Change, Wanted};
@@ -75,14 +76,14 @@ fn literal(text: String) -> Expanded {
     Expanded { text, ..Expanded::default() }
 }
 
-fn bad_input(why: impl std::fmt::Display) -> Problem {
+fn bad_input(why: impl Display) -> Problem {
     Problem::bad_input(UNCHANGED, why, "correct it")
 }
 
 fn read_env_file(path: &Path) -> Result<BTreeMap<String, Expanded>, Problem> {
-    let unusable = |why: String| bad_input(format!("{}: {why}", path.display()));
-    let text = decode(&read_bounded(path, FILE_BYTES_MAX)?).map_err(unusable)?;
-    read_variables(&text, check_name, &|name| std::env::var(name).ok()).map_err(unusable)
+    let unusable = |why: &dyn Display| bad_input(format!("{}: {why}", path.display()));
+    let text = decode(&read_bounded(path, FILE_BYTES_MAX)?).map_err(|why| unusable(&why))?;
+    read_variables(&text, check_name, &|name| std::env::var(name).ok()).map_err(|why| unusable(&why))
 }
 
 fn looks_secret(name: &str, value: &str) -> bool {
@@ -104,7 +105,7 @@ mod tests {
         assert_eq!(Vec::from_iter(variables.into_values().map(|value| value.text)), ["x\"\ny", "", "z"]);
 
         for line in [r#"B="{"a":1}""#, r"B='it'\''s'", "B='a'#b'", "B=\"open\nC=\"c\"", "b.c=1"] {
-            let why = read(&format!("A=1\n{line}\n")).unwrap_err();
+            let why = read(&format!("A=1\n{line}\n")).unwrap_err().to_string();
             assert!(why.starts_with("line 2: "), "{line}: {why}");
         }
         assert!(read("# nothing\n").is_err());

@@ -46,6 +46,7 @@ use crate::catalog::plain_values::{Opener, first_closed};
 use crate::catalog::variables::Record;
 use crate::context::Context;
 use crate::operation::{self, Operation};
+use crate::publishing::Shipment;
 use crate::secrets_key::SecretsKey;
 
 pub const UNCHANGED: &str = "the variables were not changed";
@@ -110,7 +111,8 @@ impl Operation for ChangeVariables {
         refuse_unknown(&self.change, &targets, &session)?;
         databases::check(&self.change, &targets, &session)?;
 
-        let releaser = self.releaser(&session);
+        let mut releaser = self.releaser(&session);
+        releaser.options.secrets_key = self.options.secrets_key.deferred();
         let mut situations = Vec::new();
         for target in &targets {
             let situation = releaser.survey(target, self.goal())?;
@@ -175,7 +177,7 @@ fn open_session(context: &Context) -> Result<Session, Problem> {
 /// An error must not hide that some targets have their new values.
 fn with_earlier(mut error: Problem, earlier: &[Changed]) -> Problem {
     for changed in earlier {
-        match changed.last_shipment().map(super::Shipment::directory) {
+        match changed.last_shipment().map(Shipment::directory) {
             Some(Some(path)) => {
                 error.why += &format!("; the change of {} waits in {}", changed.target, path.display());
             }

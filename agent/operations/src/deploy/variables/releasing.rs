@@ -18,8 +18,8 @@ use crate::catalog::orders_to_exceed;
 use crate::context::path_word;
 use crate::deploy::session::Session;
 use crate::deploy::values::write_file;
-use crate::deploy::{Options, Shipment, UNDEPLOYED};
-use crate::publishing::{self, Origin, Publication, Terms};
+use crate::deploy::{Options, UNDEPLOYED};
+use crate::publishing::{self, Origin, Publication, Shipment, Terms, distinct};
 use crate::release::build::{Draft, Purpose};
 use crate::secrets_key::SecretsKey;
 
@@ -115,10 +115,9 @@ impl<'a> Releaser<'a> {
         plan: &TargetPlan,
     ) -> Result<Vec<Folder>, Problem> {
         let Situation { target, values, folder, storage, .. } = situation;
-        let secrets_key = self.options.secrets_key.for_run(self.options.dry_run);
+        let secrets_key = &self.options.secrets_key;
         let plan = &plan.releases;
-        let files =
-            Files { session: self.session, secrets_key: &secrets_key, target, plan, storage: *storage };
+        let files = Files { session: self.session, secrets_key, target, plan, storage: *storage };
         let current = Before { values, folder };
 
         let mut folders = Vec::new();
@@ -221,14 +220,10 @@ impl<'a> Releaser<'a> {
         let terms = Terms { origin: Origin::New, force: self.options.force, what: UNCHANGED.to_owned() };
         let mut publication =
             Publication::check(built.output.release.into(), terms, fleet, &daemon.status()?, context)?;
-        for warning in built.warnings.into_iter().chain(publication.warnings()) {
-            if !warnings.contains(&warning) {
-                warnings.push(warning);
-            }
-        }
+        *warnings = distinct([std::mem::take(warnings), built.warnings, publication.warnings()].concat());
 
-        let signatures = publication.sign(&publishing::keys(fleet, context)?)?;
-        let mut shipment = Shipment::begin(&mut publication, signatures, context)?;
+        publication.sign(&publishing::keys(fleet, context)?)?;
+        let mut shipment = publication.ship(context)?;
         shipment.follow(matches!(draft.purpose, Purpose::UnreadSettings), context)?;
         Ok(shipment)
     }

@@ -33,8 +33,7 @@ use crate::catalog::{orders_to_exceed, title_of, tracked_rollout};
 use crate::context::{Context, other_fleet, path_word};
 use crate::daemon::Daemon;
 use crate::following::{Naming, Outcome, Until};
-use crate::publishing::follow::follow;
-use crate::publishing::{self, Origin, Publication, Signatures, Terms};
+use crate::publishing::{self, Origin, Publication, Terms, follow};
 use crate::release::scratch::Scratch;
 use crate::replicas::directive::DirectiveRequest;
 use crate::replicas::informed_status;
@@ -253,12 +252,11 @@ impl Reissuer<'_> {
             let (rollout, component) = (release.rollout(), release.manifest().component.clone());
             let terms = Terms { origin: Origin::Repeated, force: false, what: self.what.to_owned() };
             let mut publication = Publication::check(release.into(), terms, fleet, &status, self.context)?;
-            if let Signatures::Lacking(_) = publication.sign(keys)? {
-                saved.push(path_word(publication.leave_for_signers()?));
-                continue;
+            publication.sign(keys)?;
+            match publication.ship(self.context)?.directory() {
+                Some(directory) => saved.push(path_word(directory)),
+                None => published.push((rollout, component)),
             }
-            publication.publish(self.context)?;
-            published.push((rollout, component));
         }
         if !saved.is_empty() {
             let why = format!("more people must sign {}", saved.join(" "));

@@ -1,9 +1,9 @@
 //! Keeps track of the release that a folder of settings is based on, so that publishing it undoes nobody's change.
 
 use std::path::Path;
-use std::sync::Arc;
 
-use groundswell_protocol::facts::{Fact, RolloutId, Statement};
+use groundswell_application::Fleet;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
@@ -16,7 +16,7 @@ use groundswell_settings::formats::decode;
 use serde::{Deserialize, Serialize};
 
 use super::UNPUBLISHED;
-use crate::catalog::{Agent, known_releases, rollouts_of, tracked_rollout};
+use crate::catalog::{known_releases, rollouts_of, tracked_rollout};
 
 const RECORD_MAX: usize = 4_096;
 
@@ -72,10 +72,10 @@ impl Published {
     }
 
     /// Returns the noted audience, or the one that has taken its place when an environment was renamed.
-    pub(super) fn audience_now(&self, agent: Agent<'_>) -> Select {
-        let done =
-            rollouts_of(agent.node, &self.component).filter(|rollout| rollout.ending == Some(Ending::Done));
-        let mut manifests = done.rev().filter_map(|rollout| manifest_of(agent, rollout.rollout));
+    pub(super) fn audience_now(&self, node: &Status, model: &Fleet) -> Select {
+        let done = rollouts_of(node, &self.component).filter(|rollout| rollout.ending == Some(Ending::Done));
+        let mut manifests =
+            done.rev().filter_map(|rollout| manifest_of(model, &self.component, rollout.rollout));
         let reissue = manifests.find(|manifest| self.is_reissued_as(manifest));
         reissue.map_or_else(|| self.select.clone(), |manifest| manifest.select.clone())
     }
@@ -102,33 +102,35 @@ pub(super) fn newest_release(
     known_releases(node, component).filter(|(_, id)| counts(id)).max()
 }
 
-pub(super) fn manifest_of(agent: Agent<'_>, rollout: RolloutId) -> Option<Arc<Manifest>> {
-    let facts = agent.daemon.request(async |client| client.release(rollout).await).ok()?;
-    facts.iter().find_map(|fact| match Fact::read_body(&fact.body, Some(agent.node.fleet)) {
-        Ok((_, Statement::Manifest(manifest))) => Some(manifest),
-        _ => None,
-    })
+pub(super) fn manifest_of<'a>(
+    model: &'a Fleet,
+    component: &ComponentName,
+    rollout: RolloutId,
+) -> Option<&'a Manifest> {
+    let release = model.releases(component).iter().find(|release| release.rollout == rollout)?;
+    Some(&release.manifest)
 }
 
 /// Refuses a folder that is not based on the fleet's newest release, since it would silently undo somebody's change.
 /// `override_option` is the option with which the running command goes on all the same.
 pub fn check_base(
     base: Option<&Published>,
-    agent: Agent<'_>,
+    node: &Status,
+    model: &Fleet,
     component: &ComponentName,
     audience: &Select,
     override_option: &str,
 ) -> Result<(), Problem> {
-    let Some((order, rollout)) = newest_release(agent.node, component, audience) else { return Ok(()) };
+    let Some((order, rollout)) = newest_release(node, component, audience) else { return Ok(()) };
     if base.is_some_and(|base| base.rollout == rollout || base.order > order) {
         return Ok(());
     }
-    let manifest = manifest_of(agent, rollout);
-    if base.zip(manifest.as_ref()).is_some_and(|(base, manifest)| base.is_reissued_as(manifest)) {
+    let manifest = manifest_of(model, component, rollout);
+    if base.zip(manifest).is_some_and(|(base, manifest)| base.is_reissued_as(manifest)) {
         return Ok(());
     }
 
-    let name = match tracked_rollout(agent.node, rollout) {
+    let name = match tracked_rollout(node, rollout) {
         Some(newest) => newest.version.clone(),
         None => format!("sequence {}", order.sequence),
     };

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use groundswell_explain::outline::Outline;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::audiences;
 use groundswell_release::disk::{parent, write_atomic};
@@ -57,12 +58,12 @@ impl Edit {
         self.write(&findings, settings, force)
     }
 
-    /// Saves the edit and publishes the folder. Returns the folder's warnings, and what became of the release.
+    /// Saves the edit and publishes the folder. Returns the folder's warnings, the plan, and what became of the release.
     pub fn publish(
         &self,
         settings: &mut Settings,
         options: &PublishOptions,
-    ) -> Result<(Vec<String>, PublishReport), Problem> {
+    ) -> Result<(Vec<String>, Outline, PublishReport), Problem> {
         let backups = self.apply_in_memory(settings);
         let warnings = self.write(&settings.check(), settings, options.force)?;
 
@@ -83,7 +84,7 @@ impl Edit {
             }
         }
         match result {
-            Ok(finished) => Ok((warnings, finished.outcome)),
+            Ok(finished) => Ok((warnings, finished.plan, finished.outcome)),
             Err(error) => {
                 Err(Problem { todo: format!("{}; {}", error.todo, self.state_after_failure()), ..error })
             }

@@ -10,13 +10,15 @@ use std::path::PathBuf;
 use groundswell_explain::outline::Outline;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::audiences::describe;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
-use tempfile::TempDir;
+use groundswell_release::signers::choose_signers;
 
 pub use self::base::{Published, check_base};
-use self::drafting::Drafter;
+use self::drafting::Basis;
 pub use self::edit::Edit;
 pub(super) use self::edit::{EditedFile, exceptions};
 pub use self::report::PublishReport;
@@ -24,10 +26,10 @@ use super::folder::Settings;
 use crate::catalog::{Agent, newest_documents};
 use crate::context::Context;
 use crate::following::{Naming, Until};
-use crate::operation::{Operation, Plan};
-use crate::publishing::follow::follow;
-use crate::publishing::{self, Origin, Publication, Signatures, Terms};
+use crate::operation::Operation;
+use crate::publishing::{self, Origin, Publication, Terms, distinct, follow};
 use crate::release::build::Draft;
+use crate::release::scratch::Scratch;
 use crate::secrets_key::SecretsKey;
 
 const UNPUBLISHED: &str = "the settings were not published";
@@ -61,25 +63,25 @@ pub struct PublishSettings<'a> {
 }
 
 pub struct Facts {
+    basis: Basis,
+    /// Nothing is built if the plan is going to refuse it.
+    built: Option<Built>,
+}
+
+struct Built {
     publication: Publication,
     fleet: FleetBundle,
     note: Published,
     /// These came up while it was built.
     warnings: Vec<String>,
-    _scratch: TempDir,
-}
-
-pub struct SettingsPlan(Outline);
-
-impl Plan for SettingsPlan {
-    fn outline(&self) -> Outline {
-        self.0.clone()
-    }
+    /// If it is new, it is saved once the release is signed.
+    secrets_key: SecretsKey,
+    _scratch: Scratch,
 }
 
 impl Operation for PublishSettings<'_> {
     type Facts = Facts;
-    type Plan = SettingsPlan;
+    type Plan = Outline;
     type Outcome = PublishReport;
 
     fn gather(&self, _: &Context) -> Result<Facts, Problem> {
@@ -91,41 +93,57 @@ impl Operation for PublishSettings<'_> {
         let status = daemon.status()?;
 
         let agent = Agent { daemon: &daemon, node: &status.node };
-        let drafter = Drafter { options, settings, component: &component, fleet: &fleet, agent };
-        let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-        let draft = Draft { out: Some(scratch.path().join("release")), ..drafter.draft(edit)? };
+        let basis = Basis::read(component, self, agent)?;
+        let Ok(audience) = basis.audience(options, edit) else { return Ok(Facts { basis, built: None }) };
+
+        let scratch = Scratch::temporary()?;
+        let draft = Draft {
+            out: Some(scratch.path().join("release")),
+            ..basis.draft(self, audience, &fleet, agent)?
+        };
         let built = draft.build(Some(&daemon), context)?;
         let release = built.output.release;
         let note = Published { everywhere: draft.everywhere, ..Published::of(&release, draft.encrypt) };
 
         let terms = Terms { origin: Origin::New, force: options.force, what: UNPUBLISHED.to_owned() };
         let publication = Publication::check(release.into(), terms, &fleet, &status, context)?;
-        Ok(Facts { publication, fleet, note, warnings: built.warnings, _scratch: scratch })
+        let built = Built {
+            publication,
+            fleet,
+            note,
+            warnings: built.warnings,
+            secrets_key: draft.secrets_key,
+            _scratch: scratch,
+        };
+        Ok(Facts { basis, built: Some(built) })
     }
 
-    fn plan(&self, facts: &Facts) -> Result<SettingsPlan, Problem> {
-        let Published { component, version, select, .. } = &facts.note;
-        let mut outline = facts.publication.outline();
-        outline.steps.push(format!("{component} {version} is rolled out to {}", describe(select)));
-        outline.warnings.retain(|warning| !facts.warnings.contains(warning));
-        outline.warnings.splice(..0, facts.warnings.iter().cloned());
+    fn plan(&self, facts: &Facts) -> Result<Outline, Problem> {
+        let audience = facts.basis.audience(self.options, self.edit)?;
+        let Built { publication, note, warnings, .. } =
+            facts.built.as_ref().expect("BUG: it was not refused");
+        let mut outline = publication.outline();
+        outline.steps.push(format!(
+            "{} {} is rolled out to {}",
+            note.component,
+            note.version,
+            describe(&audience)
+        ));
+        outline.warnings = distinct(warnings.iter().cloned().chain(outline.warnings));
         outline.warnings.retain(|warning| !outline.risks.contains(warning));
-        outline.warnings.dedup();
-        Ok(SettingsPlan(outline))
+        Ok(outline)
     }
 
-    fn apply(&self, plan: &SettingsPlan, facts: &mut Facts, _: &Context) -> Result<PublishReport, Problem> {
+    fn apply(&self, plan: &Outline, facts: &mut Facts, _: &Context) -> Result<PublishReport, Problem> {
         let context = &self.settings.context;
-        let Facts { publication, fleet, note, .. } = facts;
-        let warnings = [plan.0.warnings.as_slice(), &plan.0.risks].concat();
+        let Built { publication, fleet, note, secrets_key, .. } =
+            facts.built.as_mut().expect("BUG: it has a plan");
+        let warnings = [plan.warnings.as_slice(), &plan.risks].concat();
         let mut report =
             PublishReport::new(note.clone(), publication.set().releases()[0].manifest(), warnings);
-        match publication.sign(&publishing::keys(fleet, context)?)? {
-            Signatures::Enough => {
-                publication.publish(context)?;
-            }
-            Signatures::Lacking(_) => report.unsigned = Some(publication.leave_for_signers()?),
-        }
+        publication.sign(&signing_keys(fleet, context)?)?;
+        secrets_key.save(context)?;
+        report.unsigned = publication.ship(context)?.directory().cloned();
         if let Err(Problem { what, why, .. }) = note.write(&self.settings.published_path()) {
             report.warnings.push(format!("the next publication will need --replace: {what}: {why}"));
         }
@@ -135,8 +153,19 @@ impl Operation for PublishSettings<'_> {
         }
         Ok(report)
     }
+}
 
-    fn refresh(&self, facts: &mut Facts, _: &Context) -> Result<(), Problem> {
-        facts.publication.recheck(&self.settings.context)
+/// Opens no more of the fleet directory's keys than must sign, and refuses too few. Settings are often published by a timer,
+/// which can neither unlock a further key nor fetch another signer.
+fn signing_keys(fleet: &FleetBundle, context: &Context) -> Result<Vec<AnySigner>, Problem> {
+    let policy = fleet.newest_policy();
+    let mut keys = publishing::keys(fleet, context)?;
+    // Which limited key fits is known only with the release.
+    if context.has_named_keys() || keys.iter().any(|key| policy.limit_of(&key.public()).is_some()) {
+        return Ok(keys);
     }
+    let signers = choose_signers(policy, RoleName::Release, &keys, "cannot sign the settings")?;
+    let chosen = Vec::from_iter(signers.iter().map(|key| key.public()));
+    keys.retain(|key| chosen.contains(&key.public()));
+    Ok(keys)
 }

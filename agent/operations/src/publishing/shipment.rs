@@ -6,10 +6,11 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::review::SignatureReview;
 
+use super::{Publication, PublishError};
+use crate::catalog::file_stem;
 use crate::context::Context;
-use crate::following::{Followed, Naming, Outcome, Until};
-use crate::publishing::follow::follow;
-use crate::publishing::{Publication, PublishError, Signatures};
+use crate::following::{self, Followed, Naming, Outcome, Until};
+use crate::rollout::steer::abort_failed;
 
 /// How far a release or bundle has come.
 pub enum Shipment {
@@ -23,29 +24,39 @@ pub enum Shipment {
     Followed(Box<Followed>),
 }
 
-impl Shipment {
-    /// Publishes the releases, unless they lack signatures.
-    pub(super) fn begin(
-        publication: &mut Publication,
-        signatures: Signatures,
-        context: &Context,
-    ) -> Result<Self, Problem> {
-        if let Signatures::Lacking(signatures) = signatures {
-            return Ok(Self::Unsigned {
-                directory: publication.leave_for_signers()?,
-                signatures: signatures.into(),
-            });
+impl Publication {
+    /// Publishes the releases once they are signed, or leaves them in the working directory if more people must sign.
+    pub fn ship(&mut self, context: &Context) -> Result<Shipment, Problem> {
+        if let Some(signatures) = self.lacking.clone() {
+            let stem = self.set.manifests().last().map(|last| file_stem(&last.component, &last.version));
+            let directory = unused_path(&stem.unwrap_or_default());
+            self.set.copy_to(&directory)?;
+            return Ok(Shipment::Unsigned { directory, signatures: Box::new(signatures) });
         }
-        publication.publish(context).map_err(with_retry_hint)?;
-        Ok(Self::UnderWay(publication.rollouts()))
+        self.publish(context).map_err(with_retry_hint)?;
+        Ok(Shipment::UnderWay(self.rollouts()))
     }
+}
 
+/// Follows rollouts that go live in this order, and stops one that has failed. An earlier run may have published them.
+pub fn follow(
+    rollouts: &[RolloutId],
+    until: Until,
+    naming: Naming,
+    context: &Context,
+) -> Result<Followed, Problem> {
+    let mut followed = following::follow(context.daemon()?, rollouts, until, naming, context)?;
+    followed.stop_if_failed(|rollout| abort_failed(rollout, context));
+    Ok(followed)
+}
+
+impl Shipment {
     /// Waits for the rollouts that are under way. Where no request is served, it is no news that rules had no data.
-    pub(super) fn follow(&mut self, serves_nothing: bool, context: &Context) -> Result<(), Problem> {
+    pub fn follow(&mut self, serves_nothing: bool, context: &Context) -> Result<(), Problem> {
         let Self::UnderWay(rollouts) = self else { return Ok(()) };
         let mut followed = follow(rollouts, Until::Wait, Naming::InBundles, context)?;
         if serves_nothing {
-            followed = followed.without_rules();
+            followed.unwatched = None;
         }
         *self = Self::Followed(Box::new(followed));
         Ok(())
@@ -75,6 +86,15 @@ impl Shipment {
             Self::Followed(_) | Self::UnderWay(_) => None,
         }
     }
+}
+
+/// Returns `STEM.release`, or `STEM-2.release` and so on if that exists.
+fn unused_path(stem: &str) -> PathBuf {
+    let names = (1..=1_000).map(|number| match number {
+        1 => format!("{stem}.release"),
+        _ => format!("{stem}-{number}.release"),
+    });
+    names.map(PathBuf::from).find(|path| !path.exists()).unwrap_or_default()
 }
 
 fn with_retry_hint(error: PublishError) -> Problem {
