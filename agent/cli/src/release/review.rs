@@ -35,7 +35,6 @@ pub(super) fn run(args: &ShowArgs, context: &Context, screen: Screen) -> Result<
 pub(super) fn render_reviews(
     set: &ReleaseSet,
     reviews: &[Review],
-
     screen: Screen,
     names: &Admitted,
 ) -> String {

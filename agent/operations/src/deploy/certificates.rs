@@ -93,7 +93,6 @@ impl Parts<'_> {
         if self.options.force {
             return Ok(());
         }
-
         let is_front = audiences::members(node, &wanted.fronts).any(|member| member.node == node.node);
         if is_front && lists_only(node, &wanted.application, &wanted.component) {
             let why = "the agent takes only the components that its agent.toml lists";

@@ -31,7 +31,6 @@ mod same_as;
 mod session;
 mod settings;
 mod shared_volumes;
-
 mod takeover;
 pub mod upgrade;
 mod values;
@@ -45,5 +44,4 @@ pub use self::hosts::Address;
 pub use self::parts::{Part, SetVariables};
 pub use self::request::{Options, ProjectRequest, Wish};
 pub use self::session::parse_fleet;
-
 pub use self::takeover::TakeoverChoice;

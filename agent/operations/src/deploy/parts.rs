@@ -120,7 +120,6 @@ pub(super) struct Contents {
 pub(super) struct Parts<'a> {
     pub(super) session: &'a Session,
     pub(super) options: &'a Options,
-
     /// The next part is for these machines.
     pub(super) audience: Select,
     /// Where the services of a Compose project run, which is decided for all of them together.
@@ -133,7 +132,6 @@ impl<'a> Parts<'a> {
         Self {
             session,
             options,
-
             contents: Contents {
                 name: name.to_owned(),
                 audience: audience.clone(),

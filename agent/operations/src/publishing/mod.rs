@@ -12,7 +12,6 @@ mod checks;
 pub mod component_checks;
 pub mod environments;
 mod failover;
-
 mod homes;
 mod hosts;
 pub mod obstacles;

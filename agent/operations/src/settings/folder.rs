@@ -172,7 +172,7 @@ impl SettingsFolder {
             let release = ReleaseDirectory::open(&path)?;
             let manifest = release.manifest();
             component.get_or_insert_with(|| manifest.component.clone());
-            manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok())
+            Definition::of(manifest)
         } else if path.is_dir() && !definition_path.exists() {
             None
         } else {

@@ -39,7 +39,6 @@ impl Files<'_> {
     /// Returns the files for `values`.
     pub(super) fn make(&self, values: &Values, before: Before<'_>) -> Result<Folder, Problem> {
         let fleet = &self.session.fleet;
-
         let sealer = Sealer {
             fleet: fleet.fleet(),
             census: plain_values::census_of(fleet, UNCHANGED)?,

@@ -128,7 +128,6 @@ fn check_against_agent(
     for need in definition.map(Definition::all_needs).unwrap_or_default() {
         warnings.extend(check_needed(&status.node, &need.component));
     }
-
     Ok(warnings)
 }
 

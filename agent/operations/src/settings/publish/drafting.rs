@@ -209,12 +209,14 @@ mod tests {
             replace: bool,
         ) {
             let last = noted.map(|sequence| {
-                let RolloutStatus { component, version, order, rollout, select, .. } = sample::rollout("site", sequence);
+                let RolloutStatus { component, version, order, rollout, select, .. } =
+                    sample::rollout("site", sequence);
                 Published { component, version, order, rollout, select, encrypted: None, everywhere: false }
             });
             let rollout = sample::rollout("site", newest);
             let component = rollout.component.clone();
-            let basis = Basis { component, node: sample::status(vec![rollout]), model: Fleet::default(), last };
+            let node = sample::status(vec![rollout]);
+            let basis = Basis { component, node, model: Fleet::default(), last };
             let options = PublishOptions {
                 audience: Select::default(),
                 everywhere: false,
