@@ -1,6 +1,7 @@
 //! A request to a configured URL, usually a POST. Errors name the host alone, since a URL's path may be the secret.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,13 +12,11 @@ use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
-use rustls::pki_types::ServerName;
-use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 use url::Position;
 pub use url::Url;
 
 use crate::client::{self, Answer};
-use crate::secret::Secret;
+use crate::secret::{Secret, SecretError};
 use crate::{Body, Stream, tcp, tls};
 
 /// How long a whole request may take, and likewise a mail or a command.
@@ -27,6 +26,49 @@ const QUOTED_MAX: usize = 160;
 /// A path or a header's word that is shorter than this is not treated as a secret.
 const SECRET_BYTES_MIN: usize = 9;
 const BUFFER_MAX: usize = 64 << 10;
+
+/// Why a text is no usable URL. It does not repeat the text, which may hold a password.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    #[error("the URL must begin with {}", prefixes.join(" or "))]
+    Scheme { prefixes: Vec<String> },
+    #[error("the URL cannot be read: {0}; in a password, `/`, `?` and `#` must be written %2F, %3F and %23")]
+    Unreadable(#[from] url::ParseError),
+    #[error("the URL has no host")]
+    NoHost,
+}
+
+/// Why an [`Endpoint`] cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error("the header {name:?} has a letter that HTTP does not allow")]
+    Header { name: String },
+    #[error("proxy: {0}")]
+    Proxy(Box<EndpointError>),
+}
+
+/// Why a request got no answer, or a proxy opened no tunnel.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error(transparent)]
+    Malformed(#[from] hyper::http::Error),
+    #[error("no connection: {0}")]
+    NoConnection(#[source] io::Error),
+    #[error("no connection to the proxy: {0}")]
+    NoProxy(#[source] io::Error),
+    #[error("the proxy answered {status}{advice}")]
+    TunnelRefused { status: StatusCode, advice: &'static str },
+    #[error(transparent)]
+    TunnelBroken(hyper::Error),
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error("no HTTP answer: {0}")]
+    NoAnswer(#[source] io::Error),
+}
 
 /// Why a message was not delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,17 +93,15 @@ pub struct Endpoint {
     pub proxy: Option<Secret>,
 }
 
-/// Parses a URL that has a host and one of `schemes`. The error does not repeat the text.
-pub fn parse_url(text: &str, schemes: &[&str]) -> Result<Url, String> {
+/// Parses a URL that has a host and one of `schemes`.
+pub fn parse_url(text: &str, schemes: &[&str]) -> Result<Url, UrlError> {
     let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
     if !scheme.is_some_and(|scheme| schemes.contains(&scheme.as_str())) {
-        let prefixes: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
-        return Err(format!("the URL must begin with {}", prefixes.join(" or ")));
+        let prefixes = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
+        return Err(UrlError::Scheme { prefixes });
     }
-    let url = Url::parse(text).map_err(|error| {
-        format!("the URL cannot be read: {error}; in a password, `/`, `?` and `#` must be written %2F, %3F and %23")
-    })?;
-    if url.has_host() { Ok(url) } else { Err("the URL has no host".to_owned()) }
+    let url = Url::parse(text)?;
+    if url.has_host() { Ok(url) } else { Err(UrlError::NoHost) }
 }
 
 /// Returns the host, without the brackets of an IPv6 address.
@@ -90,19 +130,23 @@ pub struct Target {
 
 impl Endpoint {
     /// Reads the secrets, and checks the URLs and headers in them.
-    pub fn read(&self) -> Result<Target, String> {
+    pub fn read(&self) -> Result<Target, EndpointError> {
         let header = |(name, value): (&String, &Secret)| {
             let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value.read()?).ok());
-            header.ok_or_else(|| format!("the header {name:?} has a letter that HTTP does not allow"))
+            header.ok_or_else(|| EndpointError::Header { name: name.clone() })
         };
-        let proxy = self.proxy.as_ref().map(|proxy| parse_url(&proxy.read()?, &["http"])).transpose();
+        let proxy = self.proxy.as_ref().map(|proxy| read_url(proxy, &["http"])).transpose();
         Ok(Target {
-            url: parse_url(&self.url.read()?, &["https", "http"])?,
-            headers: self.headers.iter().map(header).collect::<Result<_, String>>()?,
-            proxy: proxy.map_err(|why| format!("proxy: {why}"))?,
+            url: read_url(&self.url, &["https", "http"])?,
+            headers: self.headers.iter().map(header).collect::<Result<_, EndpointError>>()?,
+            proxy: proxy.map_err(|error| EndpointError::Proxy(Box::new(error)))?,
             authorities: tls::file_of_environment(),
         })
     }
+}
+
+fn read_url(secret: &Secret, schemes: &[&str]) -> Result<Url, EndpointError> {
+    Ok(parse_url(&secret.read()?, schemes)?)
 }
 
 impl Target {
@@ -121,7 +165,7 @@ impl Target {
         method: Method,
         default_header: (HeaderName, &'static str),
         body: Vec<u8>,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, RequestError> {
         let url = &self.url;
         let host = &url[Position::BeforeHost..Position::AfterPort];
         let path = &url[Position::BeforePath..Position::AfterQuery];
@@ -138,7 +182,7 @@ impl Target {
         request = request.method(method).header(HOST, host).header(name, value);
         request = request.header(USER_AGENT, concat!("groundswell/", env!("CARGO_PKG_VERSION")));
         request = with_login(request, AUTHORIZATION, url);
-        let mut request = request.body(body.into()).map_err(|error| error.to_string())?;
+        let mut request = request.body(body.into())?;
         for (name, value) in &self.headers {
             request.headers_mut().insert(name, value.clone());
         }
@@ -158,7 +202,8 @@ impl Target {
     }
 
     async fn send(&self, content_type: &'static str, body: Vec<u8>) -> Result<(), SendError> {
-        let mut answer = self.ask(Method::POST, (CONTENT_TYPE, content_type), body).await?;
+        let answer = self.ask(Method::POST, (CONTENT_TYPE, content_type), body).await;
+        let mut answer = answer.map_err(|error| error.to_string())?;
         let status = answer.status();
         if status.is_success() {
             return Ok(());
@@ -194,13 +239,12 @@ impl Target {
     }
 
     /// Connects to the server or the proxy. For HTTPS, it then tunnels through the proxy and starts TLS.
-    async fn connect(&self) -> Result<Box<dyn Stream>, String> {
+    async fn connect(&self) -> Result<Box<dyn Stream>, RequestError> {
         let first_hop = self.proxy.as_ref().unwrap_or(&self.url);
-        let to = if self.proxy.is_some() { " to the proxy" } else { "" };
+        let failed = if self.proxy.is_some() { RequestError::NoProxy } else { RequestError::NoConnection };
         let connected =
             tcp::connect(host_of(first_hop), first_hop.port_or_known_default().unwrap_or_default()).await;
-        let mut stream: Box<dyn Stream> =
-            Box::new(connected.map_err(|error| format!("no connection{to}: {error}"))?);
+        let mut stream: Box<dyn Stream> = Box::new(connected.map_err(failed)?);
         if self.url.scheme() == "http" {
             return Ok(stream);
         }
@@ -208,16 +252,9 @@ impl Target {
         if let Some(proxy) = &self.proxy {
             let port = self.url.port_or_known_default().unwrap_or_default();
             let destination = format!("{}:{port}", self.url.host_str().unwrap_or_default());
-            stream = tunnel(stream, proxy, &destination).await.map_err(|error| error.why)?;
+            stream = tunnel(stream, proxy, &destination).await?;
         }
-
-        let name = ServerName::try_from(host_of(&self.url).to_owned()).map_err(|error| error.to_string())?;
-        let authorities = self.authorities.clone();
-        let connector = tokio::task::spawn_blocking(|| tls::connector(authorities)).await;
-        let connector = connector.map_err(|error| error.to_string())??;
-        let secured = connector.connect(name, stream.compat()).await;
-        let secured = secured.map_err(|error| tls::describe_failure(&error.to_string()))?;
-        Ok(Box::new(secured.compat()))
+        Ok(tls::wrap(stream, host_of(&self.url), self.authorities.clone()).await?)
     }
 }
 
@@ -230,40 +267,27 @@ fn retry_after(text: &str) -> Option<Duration> {
     date.duration_since(jiff::Timestamp::now()).try_into().ok()
 }
 
-/// Why a proxy opened no tunnel.
-pub(crate) struct TunnelError {
-    /// The proxy's status, if it gave one.
-    pub status: Option<StatusCode>,
-    pub why: String,
-}
-
-impl From<String> for TunnelError {
-    fn from(why: String) -> Self {
-        Self { status: None, why }
-    }
-}
-
 /// Asks the proxy at the other end of `stream` for a tunnel to `destination`, which is `HOST:PORT`.
 pub(crate) async fn tunnel(
     stream: Box<dyn Stream>,
     proxy: &Url,
     destination: &str,
-) -> Result<Box<dyn Stream>, TunnelError> {
+) -> Result<Box<dyn Stream>, RequestError> {
     let request = Request::connect(destination).header(HOST, destination);
     let request = with_login(request, PROXY_AUTHORIZATION, proxy);
-    let request = request.body(Body::empty()).map_err(|error| error.to_string())?;
+    let request = request.body(Body::empty())?;
 
     let answer = exchange(stream, request).await?;
     let status = answer.status();
     if !status.is_success() {
-        return Err(TunnelError { status: Some(status), why: format!("the proxy answered {status}") });
+        return Err(RequestError::TunnelRefused { status, advice: "" });
     }
-    let tunnel = hyper::upgrade::on(answer.into_response()).await.map_err(|error| error.to_string())?;
+    let tunnel = hyper::upgrade::on(answer.into_response()).await.map_err(RequestError::TunnelBroken)?;
     Ok(Box::new(TokioIo::new(tunnel)))
 }
 
-async fn exchange(stream: Box<dyn Stream>, request: Request<Body>) -> Result<Answer, String> {
-    client::send(stream, request, BUFFER_MAX).await.map_err(|error| format!("no HTTP answer: {error}"))
+async fn exchange(stream: Box<dyn Stream>, request: Request<Body>) -> Result<Answer, RequestError> {
+    client::send(stream, request, BUFFER_MAX).await.map_err(RequestError::NoAnswer)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use url::{Position, Url};
 
 use crate::Stream;
-use crate::post::{TunnelError, host_of, parse_url, tunnel};
+use crate::post::{RequestError, UrlError, host_of, parse_url, tunnel};
 
 /// The characters that would end a URL's host part, and so must be escaped in a login.
 const ENDS_HOST: &AsciiSet = &CONTROLS.add(b'\\').add(b'/').add(b'?').add(b'#');
@@ -26,9 +26,8 @@ pub fn of_environment() -> Option<(String, String)> {
 }
 
 impl Proxy {
-    /// Parses the values of `HTTPS_PROXY` and `NO_PROXY`. The error does not repeat the URL, which may hold a
-    /// password.
-    pub fn new(url: &str, exceptions: &str) -> Result<Self, String> {
+    /// Parses the values of `HTTPS_PROXY` and `NO_PROXY`.
+    pub fn new(url: &str, exceptions: &str) -> Result<Self, UrlError> {
         let (scheme, rest) = url.trim().split_once("://").unwrap_or(("http", url.trim()));
         // A proxy's URL has no path, so all before the last `@` is a user and a password: `DOMAIN\user`, say.
         let (user, host) = rest.split_at(rest.rfind('@').unwrap_or(0));
@@ -59,22 +58,27 @@ impl Proxy {
         stream: Box<dyn Stream>,
         host: &str,
         port: u16,
-    ) -> Result<Box<dyn Stream>, String> {
-        tunnel(stream, &self.url, &format!("{host}:{port}")).await.map_err(|TunnelError { status, why }| {
-            let advice = match status {
-                Some(StatusCode::PROXY_AUTHENTICATION_REQUIRED) => {
-                    ", so HTTPS_PROXY needs a right user and password: http://USER:PASSWORD@HOST:PORT"
-                }
-                Some(StatusCode::FORBIDDEN) if port != 443 => {
-                    ", as many do for any port but 443: reach the fleet at a wss:// address"
-                }
-                Some(
-                    StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT,
-                ) => ", so it cannot reach that address: check that an agent listens there",
-                _ => "",
-            };
-            format!("{why}{advice}")
-        })
+    ) -> Result<Box<dyn Stream>, RequestError> {
+        let mut opened = tunnel(stream, &self.url, &format!("{host}:{port}")).await;
+        if let Err(RequestError::TunnelRefused { status, advice }) = &mut opened {
+            *advice = advice_for(*status, port);
+        }
+        opened
+    }
+}
+
+fn advice_for(status: StatusCode, port: u16) -> &'static str {
+    match status {
+        StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+            ", so HTTPS_PROXY needs a right user and password: http://USER:PASSWORD@HOST:PORT"
+        }
+        StatusCode::FORBIDDEN if port != 443 => {
+            ", as many do for any port but 443: reach the fleet at a wss:// address"
+        }
+        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
+            ", so it cannot reach that address: check that an agent listens there"
+        }
+        _ => "",
     }
 }
 
@@ -112,6 +116,9 @@ mod tests {
             assert!(!proxy.is_for(excepted), "{excepted}");
         }
         assert!(proxy.is_for("fleet.example") && proxy.is_for("192.0.2.1"));
-        assert!(Proxy::new("socks5://user:secret@proxy", "").is_err_and(|why| !why.contains("secret")));
+        assert!(
+            Proxy::new("socks5://user:secret@proxy", "")
+                .is_err_and(|error| !error.to_string().contains("secret"))
+        );
     }
 }

@@ -4,9 +4,23 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::disk::read_bounded;
-use groundswell_units::text;
+use groundswell_release::problem::Problem;
+use groundswell_units::text::{self, EncodingError};
 
 const FILE_BYTES_MAX: usize = 64 << 10;
+
+/// Why a secret's file gave no value. It never quotes the file.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error("{}: {}", .0.what, .0.why)]
+    Unreadable(#[from] Problem),
+    #[error("{}: {source}", path.display())]
+    NotText { path: PathBuf, source: EncodingError },
+    #[error("{} is empty", .0.display())]
+    Empty(PathBuf),
+    #[error("{} has more than one line", .0.display())]
+    SeveralLines(PathBuf),
+}
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Secret {
@@ -24,17 +38,17 @@ impl Secret {
     }
 
     /// Returns the value. A file is read each time, so that it can be replaced while the agent runs.
-    pub fn read(&self) -> Result<String, String> {
+    pub fn read(&self) -> Result<String, SecretError> {
         let path = match self {
             Self::Text(text) => return Ok(text.clone()),
             Self::File(path) => path,
         };
-        let bytes = read_bounded(path, FILE_BYTES_MAX)
-            .map_err(|problem| format!("{}: {}", problem.what, problem.why))?;
-        let text = text::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+        let bytes = read_bounded(path, FILE_BYTES_MAX)?;
+        let text =
+            text::decode(&bytes).map_err(|source| SecretError::NotText { path: path.clone(), source })?;
         match text.trim() {
-            "" => Err(format!("{} is empty", path.display())),
-            text if text.contains('\n') => Err(format!("{} has more than one line", path.display())),
+            "" => Err(SecretError::Empty(path.clone())),
+            text if text.contains('\n') => Err(SecretError::SeveralLines(path.clone())),
             text => Ok(text.to_owned()),
         }
     }

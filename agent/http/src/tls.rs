@@ -1,17 +1,36 @@
 //! The certificate authorities that this machine trusts, and TLS for streams that need none.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use futures_rustls::TlsConnector;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use crate::Stream;
+
+/// Why a connection could not be secured.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    #[error("{place} holds no certificates; install ca-certificates, or set SSL_CERT_FILE")]
+    NoAuthorities { place: String },
+    #[error("TLS cannot be set up: {0}")]
+    Setup(#[from] rustls::Error),
+    #[error(transparent)]
+    Name(#[from] InvalidDnsNameError),
+    #[error(transparent)]
+    Interrupted(#[from] tokio::task::JoinError),
+    #[error("{}", describe_failure(&.0.to_string()))]
+    Handshake(#[source] io::Error),
+    /// No certificate was checked, so none is to blame.
+    #[error("TLS failed ({0})")]
+    UnverifiedHandshake(#[source] io::Error),
+}
 
 /// Returns the file of authorities that `SSL_CERT_FILE` names.
 pub fn file_of_environment() -> Option<PathBuf> {
@@ -19,7 +38,7 @@ pub fn file_of_environment() -> Option<PathBuf> {
 }
 
 /// Reads the authorities in `file`, or else the system's. Files are not cached, so a new authority needs no restart.
-pub fn authorities(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn authorities(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     // A distribution's bundle is one file, where its whole store is hundreds.
     let file = file.or_else(|| openssl_probe::probe().cert_file);
     let mut certificates = match &file {
@@ -30,7 +49,7 @@ pub fn authorities(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>
     certificates.retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
     if certificates.is_empty() {
         let place = file.map_or_else(|| "the system's store".to_owned(), |file| file.display().to_string());
-        return Err(format!("{place} holds no certificates; install ca-certificates, or set SSL_CERT_FILE"));
+        return Err(TlsError::NoAuthorities { place });
     }
     Ok(certificates)
 }
@@ -44,19 +63,29 @@ fn platform_store() -> Vec<CertificateDer<'static>> {
     load_native_certs().certs
 }
 
-/// Returns a TLS client that trusts the [`authorities`] of `file`.
-pub(crate) fn connector(file: Option<PathBuf>) -> Result<TlsConnector, String> {
+/// Starts TLS on `stream`, and trusts the [`authorities`] of `file`.
+pub(crate) async fn wrap(
+    stream: Box<dyn Stream>,
+    host: &str,
+    file: Option<PathBuf>,
+) -> Result<Box<dyn Stream>, TlsError> {
+    let name = ServerName::try_from(host.to_owned())?;
+    let config = tokio::task::spawn_blocking(|| trusting(file)).await??;
+    let secured = TlsConnector::from(Arc::new(config)).connect(name, stream.compat()).await;
+    Ok(Box::new(secured.map_err(TlsError::Handshake)?.compat()))
+}
+
+fn trusting(file: Option<PathBuf>) -> Result<ClientConfig, TlsError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(authorities(file)?);
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| format!("TLS cannot be set up: {error}"))?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
 /// Starts TLS on `stream`. Takes any certificate, so it protects nothing. It is for a protocol that authenticates and
 /// encrypts by itself, and must pass where only TLS does, whatever inspects it and whatever the clock says.
-pub async fn wrap_unverified(stream: Box<dyn Stream>, host: &str) -> Result<Box<dyn Stream>, String> {
+pub async fn wrap_unverified(stream: Box<dyn Stream>, host: &str) -> Result<Box<dyn Stream>, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     // A post-quantum share would add 2 kB to each handshake.
     provider.kx_groups =
@@ -64,15 +93,13 @@ pub async fn wrap_unverified(stream: Box<dyn Stream>, host: &str) -> Result<Box<
 
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms.supported_schemes()));
     let builder =
-        ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| format!("TLS cannot be set up: {error}"))?;
+        ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions()?;
     let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
 
-    let name =
-        ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|error| error.to_string())?;
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
     let secured = TlsConnector::from(Arc::new(config)).connect(name, stream.compat()).await;
-    Ok(Box::new(secured.map_err(|error| format!("TLS failed ({error})"))?.compat()))
+    Ok(Box::new(secured.map_err(TlsError::UnverifiedHandshake)?.compat()))
 }
 
 #[derive(Debug)]

@@ -202,7 +202,7 @@ pub(super) async fn read_gpus() -> Findings {
                 let highest = gpus.iter().filter_map(value).max();
                 highest.ok_or_else(|| failure(Missing::NotExposed, "no GPU here reports it"))
             }
-            Err(why) => Err(failure(Missing::CommandFailed, why)),
+            Err(error) => Err(failure(Missing::CommandFailed, error.to_string())),
         };
         (named(name), outcome.map(Sample::Level))
     };

@@ -71,7 +71,7 @@ impl Usage {
                 Some((_, first)) => first,
                 None => match image::container_pid(program, *pid).await {
                     Ok(first) => first,
-                    Err(why) => return (self, no_process(&why)),
+                    Err(error) => return (self, no_process(&error.to_string())),
                 },
             };
             self.container = Some((*pid, first));

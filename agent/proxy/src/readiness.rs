@@ -28,6 +28,19 @@ const CLOSED_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const LOADING_MAX: Duration = Duration::from_secs(15);
 const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Why a program that listens may not get clients yet.
+#[derive(Debug, thiserror::Error)]
+pub enum NotReady {
+    #[error("it listens, and has not answered within {:?}", TIMEOUT)]
+    Silent,
+    #[error("GET {path} is answered with {status}")]
+    Status { path: String, status: StatusCode },
+    #[error(
+        "it listens, and GET {path} fails: {source}; if it speaks no plain HTTP, give the port protocol = \"tcp\""
+    )]
+    NoHttp { path: String, source: io::Error },
+}
+
 /// How far a program has come when it gets clients.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Start {
@@ -80,7 +93,7 @@ pub(crate) async fn wait(
         if Instant::now() >= explain_at {
             explain_at = Instant::now() + EXPLAIN_EVERY;
             let why = match (fault, variable) {
-                (Some(why), _) => why,
+                (Some(fault), _) => fault.to_string(),
                 (None, Some(variable)) => why_not_listening(target.address, variable),
                 (None, None) => {
                     format!("the machine cannot connect to it at {}: see its firewall", target.address)
@@ -123,7 +136,7 @@ async fn check_start(
     upstream: &Upstream,
     check: ReadyCheck<'_>,
     began: Instant,
-) -> Result<Start, String> {
+) -> Result<Start, NotReady> {
     let asking = check_in_time(upstream, check);
     let ReadyCheck::Answers(headers) = check else {
         return asking.await.map(|()| Start::Complete);
@@ -190,16 +203,15 @@ async fn find_listener(target: Target) -> Option<Upstream> {
 }
 
 /// Sends `GET /` to the proxy at `address`, which does not count it. Says why if that fails, or gets a server error.
-pub async fn ask_front_page(address: SocketAddr, headers: &[(String, String)]) -> Result<(), String> {
+pub async fn ask_front_page(address: SocketAddr, headers: &[(String, String)]) -> Result<(), NotReady> {
     check_in_time(&Upstream::new(address, None), ReadyCheck::Answers(headers)).await
 }
 
-async fn check_in_time(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), String> {
-    let asked = timeout(TIMEOUT, run_check(upstream, check)).await;
-    asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
+async fn check_in_time(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), NotReady> {
+    timeout(TIMEOUT, run_check(upstream, check)).await.unwrap_or(Err(NotReady::Silent))
 }
 
-async fn run_check(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), String> {
+async fn run_check(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), NotReady> {
     let (path, headers, first_failing_status) = match check {
         ReadyCheck::Listens => return Ok(()),
         ReadyCheck::Answers(headers) => ("/", headers, 500),
@@ -213,10 +225,8 @@ async fn run_check(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), Str
             Ok(())
         }
         Ok(status) if status.as_u16() < first_failing_status => Ok(()),
-        Ok(status) => Err(format!("GET {path} is answered with {status}")),
-        Err(error) => Err(format!(
-            "it listens, and GET {path} fails: {error}; if it speaks no plain HTTP, give the port protocol = \"tcp\""
-        )),
+        Ok(status) => Err(NotReady::Status { path: path.to_owned(), status }),
+        Err(source) => Err(NotReady::NoHttp { path: path.to_owned(), source }),
     }
 }
 

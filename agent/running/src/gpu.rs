@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use crate::directory::readable_entries;
-use crate::service::tool;
+use crate::service::tool::{self, ToolError};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const NVIDIA_TOOL: &str = "nvidia-smi";
@@ -42,7 +42,7 @@ pub fn may_exist() -> bool {
 }
 
 /// Measures all GPUs. A failure of `nvidia-smi` is an error only if there is no GPU of AMD.
-pub async fn all() -> Result<Vec<Gpu>, String> {
+pub async fn all() -> Result<Vec<Gpu>, ToolError> {
     let mut found = read_amd(Path::new(DRM));
     if let Some(program) = tool::find(NVIDIA_TOOL) {
         let query = ["--query-gpu=memory.used,memory.total,temperature.gpu", "--format=csv,noheader,nounits"];

@@ -38,6 +38,7 @@ use reader::Reader;
 use responders::Responders;
 use samples::Reading;
 use selector::Selector;
+pub use selector::SelectorError;
 pub use server::query;
 
 /// The most bytes in [`Failure::why`].
@@ -74,7 +75,7 @@ impl Failure {
 #[derive(Clone, Default)]
 pub struct Scraper {
     /// The parsed selectors, cached by their text so that a regular expression is compiled once.
-    selectors: BTreeMap<String, Result<Arc<Selector>, String>>,
+    selectors: BTreeMap<String, Result<Arc<Selector>, SelectorError>>,
     responders: Responders,
 }
 
@@ -127,9 +128,9 @@ impl Scraper {
         let earlier = self.responders.record(page, process, pids);
         let mut sample = |metric: &Metric| {
             if let Metric::Exposed { selector, .. } = metric
-                && let Some(Err(why)) = self.selectors.get(selector)
+                && let Some(Err(error)) = self.selectors.get(selector)
             {
-                return Err(Failure::new(Missing::Malformed, why));
+                return Err(Failure::new(Missing::Malformed, error.to_string()));
             }
             Ok(match samples::compute(metric, page, earlier.as_deref())? {
                 Reading::Sample(sample) => sample,
@@ -142,10 +143,7 @@ impl Scraper {
 }
 
 /// Checks the selector of a [`Metric::Exposed`], so that a plan can be refused before any machine measures by it.
-///
-/// # Errors
-/// A sentence that says what is wrong with it.
-pub fn check_selector(text: &str) -> Result<(), String> {
+pub fn check_selector(text: &str) -> Result<(), SelectorError> {
     Selector::parse(text).map(drop)
 }
 

@@ -2,11 +2,29 @@
 
 use regex::{Regex, RegexBuilder};
 
-use crate::line::{self, Label, Operator};
+use crate::line::{self, Label, Operator, SyntaxError};
 use crate::quote;
 
 /// The most memory that one compiled regular expression may take.
 const REGEX_BYTES_MAX: usize = 1 << 20;
+
+/// Why a text is no selector.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("`{}` is not a selector: {fault}. Write name or name{{label=\"value\"}}", quote(text))]
+pub struct SelectorError {
+    text: String,
+    fault: Fault,
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+enum Fault {
+    #[error(transparent)]
+    Syntax(SyntaxError),
+    #[error("functions and arithmetic need `query` and a Prometheus server")]
+    Expression,
+    #[error("its regular expression is refused ({})", cause_of(.0))]
+    Regex(regex::Error),
+}
 
 pub(super) struct Selector {
     pub(super) text: String,
@@ -37,25 +55,23 @@ impl Matcher {
 }
 
 impl Selector {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let refuse = |why: &str| {
-            format!("`{}` is not a selector: {why}. Write name or name{{label=\"value\"}}", quote(text))
-        };
-        let head = line::head(text).map_err(|error| refuse(&error.to_string()))?;
+    pub(super) fn parse(text: &str) -> Result<Self, SelectorError> {
+        let refuse = |fault| SelectorError { text: text.to_owned(), fault };
+        let head = line::head(text).map_err(|error| refuse(Fault::Syntax(error)))?;
         if !head.rest.trim().is_empty() {
-            return Err(refuse("functions and arithmetic need `query` and a Prometheus server"));
+            return Err(refuse(Fault::Expression));
         }
         let matchers = head.labels.into_iter().map(|(operator, (label, value))| {
             let pattern = match operator {
                 Operator::Equal | Operator::NotEqual => Pattern::Text(value.into_owned()),
                 Operator::Matches | Operator::MatchesNot => {
-                    Pattern::Regex(anchored(&value).map_err(|why| refuse(&why))?)
+                    Pattern::Regex(anchored(&value).map_err(|error| refuse(Fault::Regex(error)))?)
                 }
             };
             let is_negated = matches!(operator, Operator::NotEqual | Operator::MatchesNot);
             Ok(Matcher { label: label.into_owned(), pattern, is_negated })
         });
-        let matchers = matchers.collect::<Result<_, String>>()?;
+        let matchers = matchers.collect::<Result<_, SelectorError>>()?;
         Ok(Self { text: text.to_owned(), name: head.name.into_owned(), matchers })
     }
 
@@ -79,11 +95,13 @@ impl Selector {
 }
 
 /// Compiles a pattern that must match the whole value, as in PromQL.
-fn anchored(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(&format!("^(?s:{pattern})$")).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
-        // The lines before the last one draw the position.
-        let error = error.to_string();
-        let cause = error.lines().next_back().unwrap_or_default().trim_start_matches("error: ");
-        format!("its regular expression is refused ({})", cause.trim_end_matches('.'))
-    })
+fn anchored(pattern: &str) -> Result<Regex, regex::Error> {
+    RegexBuilder::new(&format!("^(?s:{pattern})$")).size_limit(REGEX_BYTES_MAX).build()
+}
+
+fn cause_of(error: &regex::Error) -> String {
+    // The lines before the last one draw the position.
+    let error = error.to_string();
+    let cause = error.lines().next_back().unwrap_or_default();
+    cause.trim_start_matches("error: ").trim_end_matches('.').to_owned()
 }

@@ -1,11 +1,12 @@
 //! Asks a Prometheus server for one number.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use groundswell_config::prometheus::PrometheusServer;
 use groundswell_http::client::Answer;
-use groundswell_http::post::{Endpoint, Target};
+use groundswell_http::post::{Endpoint, EndpointError, Target};
 use groundswell_http::secret::Secret;
 use groundswell_http::tls;
 use groundswell_protocol::measure::{Missing, Value};
@@ -42,9 +43,9 @@ pub(crate) async fn query_trusting(
     url.query_pairs_mut().append_pair("query", promql).append_pair("timeout", &seconds);
 
     let ask = async {
-        let target = target(server, &url, authorities).map_err(|why| misconfigured(&why))?;
+        let target = target(server, &url, authorities).map_err(misconfigured)?;
         let asked = target.ask(Method::GET, (ACCEPT, "application/json"), Vec::new()).await;
-        read(asked.map_err(|why| misconfigured(&why))?, &target).await
+        read(asked.map_err(misconfigured)?, &target).await
     };
     let result = tokio::time::timeout(timeout, ask).await.unwrap_or_else(|_| {
         let why = format!("no answer within {timeout:?}; check the server, or make the query cheaper");
@@ -56,7 +57,11 @@ pub(crate) async fn query_trusting(
 }
 
 /// Resolves the request's headers, token and proxy. It reads their files anew, since tokens expire.
-fn target(server: &PrometheusServer, url: &Url, authorities: Option<PathBuf>) -> Result<Target, String> {
+fn target(
+    server: &PrometheusServer,
+    url: &Url,
+    authorities: Option<PathBuf>,
+) -> Result<Target, EndpointError> {
     let mut headers = server.headers.clone();
     if let Some(token) = server.token.as_ref().map(Secret::read).transpose()? {
         let bare = token.split_once(' ').filter(|(word, _)| word.eq_ignore_ascii_case("bearer"));
@@ -73,7 +78,7 @@ fn failed(why: &str) -> Failure {
     Failure::new(Missing::QueryFailed, why)
 }
 
-fn misconfigured(cause: &str) -> Failure {
+fn misconfigured(cause: impl Display) -> Failure {
     failed(&format!("{cause}; check `prometheus` in agent.toml"))
 }
 
@@ -116,7 +121,7 @@ async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
             let error = quote_safely(json["error"].as_str().unwrap_or_default());
             Err(failed(&format!("the query failed: {error}; correct it in the plan")))
         }
-        _ => Err(misconfigured(&format!("it answered {status}, and not as Prometheus does"))),
+        _ => Err(misconfigured(format!("it answered {status}, and not as Prometheus does"))),
     }
 }
 

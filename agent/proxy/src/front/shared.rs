@@ -228,8 +228,8 @@ impl Routing {
                 Ok(parsed) => {
                     certificates.insert(name.clone(), parsed);
                 }
-                Err(why) => {
-                    self.bad_certificates.insert(name.clone(), why);
+                Err(error) => {
+                    self.bad_certificates.insert(name.clone(), error.to_string());
                 }
             }
         }

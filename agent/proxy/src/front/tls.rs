@@ -38,13 +38,23 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// Reads a certificate, and checks that the key is its own. The error quotes neither.
-pub(super) fn parse(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
+/// Why a certificate cannot be used. It quotes neither that nor its key.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadCertificate {
+    #[error("the certificate is not PEM")]
+    Chain,
+    #[error("the key is not PEM")]
+    Key,
+    #[error("the certificate and its key cannot be used: {0}")]
+    Unusable(#[from] Error),
+}
+
+/// Reads a certificate, and checks that the key is its own.
+pub(super) fn parse(certificate: &Certificate) -> Result<Arc<CertifiedKey>, BadCertificate> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).collect();
-    let chain = chain.map_err(|_| "the certificate is not PEM")?;
-    let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes()).map_err(|_| "the key is not PEM")?;
-    let certified = CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider());
-    certified.map(Arc::new).map_err(|error| format!("the certificate and its key cannot be used: {error}"))
+    let chain = chain.map_err(|_| BadCertificate::Chain)?;
+    let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes()).map_err(|_| BadCertificate::Key)?;
+    Ok(Arc::new(CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())?))
 }
 
 /// Returns the settings for clients, as yet without certificates.

@@ -1,6 +1,6 @@
 //! The HTTP and TCP probes. They connect only to this machine and bound what they read.
 
-use super::endpoint::ProbeEndpoint;
+use super::endpoint::{ProbeEndpoint, Unreachable};
 use super::note::{non_blank_lines, shorten};
 use groundswell_api::output::WithOutput;
 use groundswell_http::Body;
@@ -28,7 +28,7 @@ const REDIRECTS_MAX: usize = 10;
 const LINE_MAX: usize = 120;
 
 /// Connects to the first candidate address that accepts.
-pub(super) async fn connect(endpoint: ProbeEndpoint) -> Result<TcpStream, String> {
+pub(super) async fn connect(endpoint: ProbeEndpoint) -> Result<TcpStream, Unreachable> {
     let mut refused = None;
     for address in endpoint.candidates() {
         match TcpStream::connect(address).await {
@@ -36,8 +36,8 @@ pub(super) async fn connect(endpoint: ProbeEndpoint) -> Result<TcpStream, String
             Err(error) => refused = refused.or(Some(error)),
         }
     }
-    let error = refused.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into());
-    Err(format!("no connection to {endpoint}: {error}"))
+    let source = refused.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into());
+    Err(Unreachable::Refused { endpoint, source })
 }
 
 /// A response that does not fail the probe.
@@ -56,7 +56,7 @@ pub(super) async fn get(
     headers: &[(String, String)],
 ) -> Result<Option<String>, WithOutput> {
     let mut stream = connect(endpoint).await?;
-    let mut peer = stream.peer_addr().map_err(|error| format!("no connection to {endpoint}: {error}"))?;
+    let mut peer = stream.peer_addr().map_err(|source| Unreachable::Refused { endpoint, source })?;
     // Drop the IPv6 scope, which a URL cannot hold.
     let address = SocketAddr::new(peer.ip(), peer.port()).to_string();
     let host = headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host")).map(|(_, host)| host);

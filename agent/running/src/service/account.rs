@@ -20,7 +20,7 @@ use rustix::process::{Gid, Uid, getegid, geteuid};
 use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use serde::{Deserialize, Serialize};
 
-use super::error::ServiceError;
+use super::error::{AccountError, ServiceError};
 use super::own_user;
 
 /// Passes the account to the shim; removed before exec.
@@ -82,12 +82,13 @@ impl RunAs {
     pub async fn look_up(&self) -> Result<Account, ServiceError> {
         let wanted = self.clone();
         let found = tokio::task::spawn_blocking(move || wanted.look_up_blocking());
-        let found = tokio::time::timeout(LOOKUP_TIMEOUT, found).await.unwrap_or_else(|_| {
-            Ok(Err(format!("the user {} was not found within {LOOKUP_TIMEOUT:?}", self.user_name_or_id())))
-        });
-        found
-            .unwrap_or_else(|panic| Err(format!("BUG: {panic}")))
-            .map_err(|what| ServiceError::Account { what })
+        let what = match tokio::time::timeout(LOOKUP_TIMEOUT, found).await {
+            Ok(Ok(Ok(account))) => return Ok(account),
+            Ok(Ok(Err(error))) => error.to_string(),
+            Ok(Err(panic)) => format!("BUG: {panic}"),
+            Err(_) => format!("the user {} was not found within {LOOKUP_TIMEOUT:?}", self.user_name_or_id()),
+        };
+        Err(ServiceError::Account { what })
     }
 
     fn user_name_or_id(&self) -> String {
@@ -95,7 +96,7 @@ impl RunAs {
     }
 
     /// Like [`Self::look_up`], but blocks and has no timeout.
-    pub fn look_up_blocking(&self) -> Result<Account, String> {
+    pub fn look_up_blocking(&self) -> Result<Account, AccountError> {
         let mut wanted = self.user_name_or_id();
         if wanted.starts_with(OWN_USER_PREFIX) {
             if geteuid().is_root() {
@@ -121,25 +122,24 @@ impl RunAs {
             });
         }
 
-        let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
+        let failed = |source| AccountError::Lookup { kind: "user", name: wanted.clone(), source };
         let mut user = User::from_name(&wanted).map_err(failed)?;
         if user.is_none()
             && let Ok(uid) = wanted.parse()
         {
             user = User::from_uid(nix::unistd::Uid::from_raw(uid)).map_err(failed)?;
         }
-        let user =
-            user.ok_or_else(|| format!("this machine has no user {wanted}: create it, or change `user`"))?;
+        let user = user.ok_or_else(|| AccountError::Unknown { kind: "user", name: wanted.clone() })?;
         let group = self.group.as_deref().map(find_group).transpose()?.unwrap_or(user.gid);
 
         let own_user = geteuid().as_raw();
         let own_group = getegid().as_raw();
         let is_own = user.uid.as_raw() == own_user && group.as_raw() == own_group;
         if !is_own && own_user != 0 {
-            return Err(format!("only an agent that runs as root can start programs as {}", user.name));
+            return Err(AccountError::NotRoot { user: user.name });
         }
 
-        let name = CString::new(user.name.as_str()).map_err(|error| error.to_string())?;
+        let name = CString::new(user.name.as_str())?;
         let groups = getgrouplist(&name, group).map_err(failed)?;
         let rights = Rights {
             user: user.uid.as_raw(),
@@ -151,17 +151,15 @@ impl RunAs {
     }
 }
 
-fn find_group(name: &str) -> Result<nix::unistd::Gid, String> {
-    let failed = |error: nix::Error| format!("the group {name} cannot be looked up: {error}");
+fn find_group(name: &str) -> Result<nix::unistd::Gid, AccountError> {
+    let failed = |source| AccountError::Lookup { kind: "group", name: name.to_owned(), source };
     let mut group = Group::from_name(name).map_err(failed)?;
     if group.is_none()
         && let Ok(gid) = name.parse()
     {
         group = Group::from_gid(nix::unistd::Gid::from_raw(gid)).map_err(failed)?;
     }
-    group
-        .map(|group| group.gid)
-        .ok_or_else(|| format!("this machine has no group {name}: create it, or change `group`"))
+    group.map(|group| group.gid).ok_or_else(|| AccountError::Unknown { kind: "group", name: name.to_owned() })
 }
 
 impl Account {
@@ -349,7 +347,7 @@ mod tests {
             (run_as("nobody-of-that-name"), "has no user nobody-of-that-name"),
             (RunAs { group: Some("no-such-group".to_owned()), ..run_as(&own) }, "has no group no-such-group"),
         ] {
-            let why = wanted.look_up_blocking().expect_err(expected);
+            let why = wanted.look_up_blocking().expect_err(expected).to_string();
             assert!(why.contains(expected), "{why}");
         }
     }

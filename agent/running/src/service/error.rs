@@ -1,5 +1,6 @@
 //! Errors of the service supervisor, worded for the operator.
 
+use std::ffi::NulError;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -96,6 +97,29 @@ impl ServiceError {
             _ => self.to_string(),
         }
     }
+}
+
+/// Why a user or group cannot be found, made, used or removed.
+#[derive(Debug, thiserror::Error)]
+pub enum AccountError {
+    #[error("this machine has no {kind} {name}: create it, or change `{kind}`")]
+    Unknown { kind: &'static str, name: String },
+    #[error("the {kind} {name} cannot be looked up: {source}")]
+    Lookup { kind: &'static str, name: String, source: nix::Error },
+    #[error("only an agent that runs as root can start programs as {user}")]
+    NotRoot { user: String },
+    #[error(transparent)]
+    BadName(#[from] NulError),
+    #[error("the user {user} cannot be made ({source}): create it, or change `user`")]
+    NotMade { user: String, source: Box<AccountError> },
+    #[error("there is no {tool}")]
+    NoTool { tool: &'static str },
+    #[error(transparent)]
+    ToolNotStarted(io::Error),
+    #[error("{}", stderr.lines().next().unwrap_or_default())]
+    ToolFailed { stderr: String },
+    #[error("there is no useradd, and adding it to /etc/passwd failed: {0}")]
+    Passwd(#[source] io::Error),
 }
 
 fn describe_exit(exit: &str, last_lines: &[String]) -> WithOutput {

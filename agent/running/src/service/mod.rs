@@ -71,7 +71,7 @@ pub use batches::Batches;
 pub use connection_owner::{front_user, user_of_peer};
 pub use deployment::Service;
 pub use environment::base_environment;
-pub use error::ServiceError;
+pub use error::{AccountError, ServiceError};
 pub use folders::{Folders, check_access, create_writable};
 pub use group::Descendants;
 pub use keeper::KILL_NOW;

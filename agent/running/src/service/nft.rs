@@ -31,8 +31,7 @@ pub fn find_nft() -> Result<PathBuf, FirewallError> {
     if !rustix::process::geteuid().is_root() || !may_administer {
         return Err(FirewallError::NotPermitted);
     }
-    let mut paths = std::env::split_paths(tool::SYSTEM_PATH).map(|folder| folder.join("nft"));
-    paths.find(|path| path.is_file()).ok_or(FirewallError::NotInstalled)
+    tool::find_in_system("nft").ok_or(FirewallError::NotInstalled)
 }
 
 /// Runs a script, and returns its output.
@@ -40,7 +39,8 @@ pub(crate) async fn nft(options: &[&str], script: &str) -> Result<String, Firewa
     let mut command = Command::new(find_nft()?);
     command.args(options).args(["--file", "/dev/stdin"]);
     let input = filled_pipe(script).map_err(|error| FirewallError::Failed(error.to_string()))?;
-    tool::output_for(&mut command, input.into(), NFT_TIMEOUT).await.map_err(FirewallError::Failed)
+    let output = tool::output_for(&mut command, input.into(), NFT_TIMEOUT).await;
+    output.map_err(|error| FirewallError::Failed(error.to_string()))
 }
 
 /// The pipe holds the whole script before `nft` starts, which would apply half of it if the agent were killed. A file

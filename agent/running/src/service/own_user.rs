@@ -3,7 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
@@ -11,7 +11,8 @@ use groundswell_release::definition::OWN_USER_PREFIX;
 use nix::unistd::{Group, User};
 
 use super::ownership::chown_folder;
-use super::{RunAs, proc, tool, user_files};
+use super::tool::find_in_system;
+use super::{AccountError, RunAs, proc, user_files};
 
 /// With the prefix of the name, these two tell a user that an agent has made from an operator's.
 const HOME: &str = "/nonexistent";
@@ -19,25 +20,19 @@ const SHELL: &str = "/bin/false";
 /// Only root can create a file there, so nobody else can hold an agent up.
 const LOCK_FOLDER: &str = "/run";
 
-/// Looks for a system tool in the usual folders, which `PATH` may lack.
-fn find(program: &str) -> Option<PathBuf> {
-    std::env::split_paths(tool::SYSTEM_PATH).map(|folder| folder.join(program)).find(|path| path.is_file())
-}
-
-/// Runs a system tool. The error is the first line of its standard error.
-fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
-    let program = find(program).ok_or_else(|| format!("there is no {program}"))?;
+fn run(tool: &'static str, arguments: &[&str]) -> Result<(), AccountError> {
+    let program = find_in_system(tool).ok_or(AccountError::NoTool { tool })?;
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| error.to_string())?;
+    let output = output.map_err(AccountError::ToolNotStarted)?;
     if output.status.success() {
         return Ok(());
     }
-    Err(String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned())
+    Err(AccountError::ToolFailed { stderr: String::from_utf8_lossy_owned(output.stderr) })
 }
 
 /// Creates the user unless it exists. It gets a group of its own, and neither a home nor a login. It outlasts its
 /// component, since files may belong to it.
-pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
+pub(super) fn make_if_missing(name: &str) -> Result<(), AccountError> {
     // The tools lock the user database, and fail if another has it.
     static LOCK: Mutex<()> = Mutex::new(());
     let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,8 +46,8 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
     let hash = blake3::hash(name.as_bytes()).to_hex();
     let lock = Path::new(LOCK_FOLDER).join(format!("swell-user-{hash:.16}.lock"));
     match make_once(&lock, exists, || make(name)) {
-        Err(why) if !exists() => {
-            Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"))
+        Err(error) if !exists() => {
+            Err(AccountError::NotMade { user: name.to_owned(), source: Box::new(error) })
         }
         _ => Ok(()),
     }
@@ -62,8 +57,8 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
 fn make_once(
     lock: &Path,
     exists: impl Fn() -> bool,
-    make: impl FnOnce() -> Result<(), String>,
-) -> Result<(), String> {
+    make: impl FnOnce() -> Result<(), AccountError>,
+) -> Result<(), AccountError> {
     // An image may lack the folder, and has only one agent.
     let file = OpenOptions::new().append(true).create(true).mode(0o600).open(lock);
     let _held = file.and_then(|file| file.lock().map(|()| file));
@@ -73,12 +68,11 @@ fn make_once(
     made
 }
 
-fn make(name: &str) -> Result<(), String> {
-    if find("useradd").is_some() {
+fn make(name: &str) -> Result<(), AccountError> {
+    if find_in_system("useradd").is_some() {
         run("useradd", &["--system", "--user-group", "-M", "--home-dir", HOME, "--shell", SHELL, name])
-    } else if find("adduser").is_none() {
-        let added = user_files::add(Path::new("/etc"), name, HOME, SHELL);
-        added.map_err(|error| format!("there is no useradd, and adding it to /etc/passwd failed: {error}"))
+    } else if find_in_system("adduser").is_none() {
+        user_files::add(Path::new("/etc"), name, HOME, SHELL).map_err(AccountError::Passwd)
     } else {
         // BusyBox. The group may be left from an earlier attempt.
         let _ = run("addgroup", &["-S", name]);
@@ -120,8 +114,8 @@ impl OwnUser {
     }
 
     /// Removes the user and its own group, and none of its files.
-    pub fn remove(&self) -> Result<(), String> {
-        let is_busybox = find("userdel").is_none();
+    pub fn remove(&self) -> Result<(), AccountError> {
+        let is_busybox = find_in_system("userdel").is_none();
         run(if is_busybox { "deluser" } else { "userdel" }, &[&self.name])?;
         // Whether the group has gone with it depends on the machine's settings.
         let group = Group::from_name(&self.name).ok().flatten();

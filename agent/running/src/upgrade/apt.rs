@@ -68,8 +68,9 @@ impl Apt {
             return Err(UpgradeError::NoApt);
         }
         let lists = TURN.lock().await;
-        let mut untouchable =
-            BTreeSet::from_iter(package::names_in(released).await.map_err(UpgradeError::Tool)?);
+        let mut untouchable = BTreeSet::from_iter(
+            package::names_in(released).await.map_err(|error| UpgradeError::Tool(error.to_string()))?,
+        );
         untouchable.extend(run(&["apt-mark", "showhold"], &[], QUICK).await?.lines().map(str::to_owned));
         Ok(Self { lists, untouchable })
     }

@@ -77,5 +77,6 @@ fn command(words: &[&str], operands: &[String]) -> Command {
 
 /// Runs such a command, and returns its output.
 async fn run(words: &[&str], operands: &[String], limit: Duration) -> Result<String, UpgradeError> {
-    tool::output(&mut command(words, operands), limit).await.map_err(UpgradeError::Tool)
+    let output = tool::output(&mut command(words, operands), limit).await;
+    output.map_err(|error| UpgradeError::Tool(error.to_string()))
 }

@@ -198,7 +198,7 @@ fn a_bad_selector_is_explained() {
         (r#"a{b=~"(\w{99}){99}"}"#, "size limit"),
     ];
     for (selector, words) in cases {
-        let why = check_selector(selector).expect_err(selector);
+        let why = check_selector(selector).expect_err(selector).to_string();
         assert!(why.contains(words), "{why}");
     }
 }

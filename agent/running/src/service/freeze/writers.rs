@@ -27,7 +27,12 @@ pub struct Writers {
 
 impl Writers {
     /// Adds a component. Fails if its engine does not say what runs.
-    pub async fn add(&mut self, component: &str, definition: &Definition, data: &Path) -> Result<(), String> {
+    pub async fn add(
+        &mut self,
+        component: &str,
+        definition: &Definition,
+        data: &Path,
+    ) -> Result<(), image::EngineError> {
         // An engine's client is left alone, since it would pass SIGCONT on as an order to the engine.
         if definition.image().is_some() {
             let first = image::first_processes(component, data).await?;

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::engine::{ContainerInfo, Engine, RENAMED_LABEL};
+use super::error::EngineError;
 use super::gate::Gate;
 use super::kept::{Kept, Place};
 use super::links::LinkTable;
@@ -134,7 +135,7 @@ pub(super) fn exact_arguments<const N: usize>(words: &[OsString]) -> io::Result<
     texts.try_into().map_err(|_| io::Error::other(format!("exec-service: expected {N} arguments")))
 }
 
-pub(super) fn warn_if_not_removed(removed: Result<(), String>) {
+pub(super) fn warn_if_not_removed(removed: Result<(), EngineError>) {
     if let Err(why) = removed {
         print_error(&format_args!("a container may be left until the next start: {why}"));
     }
@@ -187,17 +188,18 @@ impl Container {
         Ok(code)
     }
 
-    async fn remove_or_keep(&self, place: Option<&Place>) -> Result<(), String> {
+    async fn remove_or_keep(&self, place: Option<&Place>) -> Result<(), EngineError> {
         let Some(place) = place else { return self.engine.remove(self.id()).await };
         let is_kept = place.kept().is_some_and(|kept| kept.id == self.id());
         let removed = if is_kept { Ok(()) } else { self.engine.remove(self.id()).await };
-        place.leave(&self.engine).await.map_err(|error| error.to_string()).and(removed)
+        place.leave(&self.engine).await?;
+        removed
     }
 
     /// Waits until the engine answers. Its outage is no fault of the release, so it must not use up the restarts.
     async fn wait_for_engine(&self) {
         let mut has_reported = false;
-        while let Err(why) = self.engine.check().await {
+        while let Err(why) = self.engine.diagnose().await {
             if !has_reported {
                 has_reported = true;
                 print_error(&why);

@@ -8,6 +8,7 @@ use groundswell_release::definition::Network;
 use serde::{Deserialize, Serialize};
 
 use super::engine::{ContainerInfo, Engine};
+use super::error::EngineError;
 use crate::service::identity::is_alive;
 use crate::service::proc;
 
@@ -24,7 +25,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Lists those of a component. The engine is not asked again about the addresses of those that are `known`.
-    pub async fn list(component: &str, data: &Path, known: &[Self]) -> Result<Vec<Self>, String> {
+    pub async fn list(component: &str, data: &Path, known: &[Self]) -> Result<Vec<Self>, EngineError> {
         let engine = Engine::of(component, data);
         let mut all = Vec::new();
         for listed in engine.containers(&[]).await? {

@@ -12,11 +12,12 @@ use rustix::process::Pid;
 use serde_json::Value;
 use tokio::process::Command;
 
+use super::error::EngineError;
 use super::kept::{PLACE_LABEL, Place};
 use super::links;
 use crate::service::base_environment;
 use crate::service::identity::is_alive;
-use crate::service::tool::{self, QUICK};
+use crate::service::tool::{self, QUICK, ToolError};
 
 /// Variables of the agent that say where the engine and its settings are.
 const SETTING_VARIABLES: [&str; 6] = [
@@ -145,11 +146,6 @@ impl Engine {
     }
 
     /// Says why no container can be started now, if that is so.
-    pub async fn check(&self) -> Result<(), String> {
-        self.diagnose().await.map_err(|fault| fault.to_string())
-    }
-
-    /// Like [`Self::check`], with the remedy apart.
     pub async fn diagnose(&self) -> Result<(), MachineFault> {
         // A unit's PATH may lack the snaps.
         let program = if self.is_installed() { self.program.as_str() } else { SNAP_DOCKER };
@@ -201,7 +197,7 @@ impl Engine {
     }
 
     /// Runs a quick command of the engine, and returns its standard output.
-    pub(super) async fn run(&self, arguments: &[&str]) -> Result<String, String> {
+    pub(super) async fn run(&self, arguments: &[&str]) -> Result<String, ToolError> {
         tool::output(self.command().args(arguments), QUICK).await
     }
 
@@ -214,20 +210,21 @@ impl Engine {
         format!("{}_", self.scope)
     }
 
-    pub(super) async fn inspect(&self, container: &str) -> Result<ContainerInfo, String> {
+    pub(super) async fn inspect(&self, container: &str) -> Result<ContainerInfo, EngineError> {
         let text = self.run(&["container", "inspect", container]).await?;
-        let mut containers: Vec<Value> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-        containers.pop().map(ContainerInfo).ok_or_else(|| "the container is gone".to_owned())
+        let mut containers: Vec<Value> = serde_json::from_str(&text)?;
+        containers.pop().map(ContainerInfo).ok_or(EngineError::Gone)
     }
 
     /// Removes a container, and kills it first if it runs.
-    pub(super) async fn remove(&self, container: &str) -> Result<(), String> {
+    pub(super) async fn remove(&self, container: &str) -> Result<(), EngineError> {
         let at_once: &[&str] = if self.is_podman() { &["--time=0"] } else { &[] };
-        self.run(&[&["rm", "--force", "--volumes"], at_once, &[container]].concat()).await.map(drop)
+        self.run(&[&["rm", "--force", "--volumes"], at_once, &[container]].concat()).await?;
+        Ok(())
     }
 
     /// Lists the component's containers. `options` are passed to `ps`.
-    pub(super) async fn containers(&self, options: &[&str]) -> Result<Vec<Listed>, String> {
+    pub(super) async fn containers(&self, options: &[&str]) -> Result<Vec<Listed>, EngineError> {
         let look_up = if self.is_podman() { "index .Labels" } else { ".Label" };
         let [renamed, place] =
             [RENAMED_LABEL, PLACE_LABEL].map(|label| format!("{{{{{look_up} {label:?}}}}}"));
@@ -239,24 +236,24 @@ impl Engine {
 
     /// Returns whether the component has a container with this [`Listed::id`]. Unlike a failure to inspect one, an answer
     /// is certain.
-    pub(super) async fn has(&self, id: &str) -> Result<bool, String> {
+    pub(super) async fn has(&self, id: &str) -> Result<bool, EngineError> {
         Ok(self.containers(&["--all"]).await?.iter().any(|listed| listed.id == id))
     }
 
     /// Returns the [`Listed::id`] of the container that the process with the identity `owner` runs.
-    pub(super) async fn find(&self, owner: &str) -> Result<String, String> {
+    pub(super) async fn find(&self, owner: &str) -> Result<String, EngineError> {
         let found = self.containers(&["--all"]).await?.into_iter().find(|listed| listed.owner == owner);
-        found.map(|listed| listed.id).ok_or_else(|| "its container does not run".to_owned())
+        found.map(|listed| listed.id).ok_or(EngineError::NotRunning)
     }
 
     /// Removes the component's containers whose process was killed, or lost in a power cut. Those that are kept are only
     /// stopped.
-    pub(super) async fn remove_abandoned(&self) -> Result<(), String> {
+    pub(super) async fn remove_abandoned(&self) -> Result<(), EngineError> {
         links::remove_abandoned(&self.container_prefix()).await;
         let mut outcome = Ok(());
         for listed in self.containers(&["--all"]).await?.iter().filter(|listed| !is_alive(&listed.owner)) {
             let ended = match &listed.place {
-                Some(place) => place.vacate_if_abandoned(self).await.map_err(|error| error.to_string()),
+                Some(place) => place.vacate_if_abandoned(self).await.map_err(EngineError::Io),
                 None => self.remove(&listed.id).await,
             };
             outcome = outcome.and(ended);

@@ -5,10 +5,11 @@ use std::path::Path;
 use rustix::process::Pid;
 
 use super::engine::Engine;
+use super::error::EngineError;
 use crate::service::proc;
 
 /// Returns the first process of each of the component's containers that runs.
-pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<Pid>, String> {
+pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<Pid>, EngineError> {
     let engine = Engine::of(component, data);
     let mut found = Vec::new();
     for listed in engine.containers(&[]).await? {
@@ -19,7 +20,7 @@ pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<
         let path = format!("/proc/{}/cgroup", pid.as_raw_nonzero());
         let groups = proc::read_bounded(Path::new(&path));
         if !groups.is_ok_and(|groups| groups.contains(info.id()) || !proc::shares_namespace(pid)) {
-            return Err(format!("the agent does not see the processes of {component}"));
+            return Err(EngineError::Hidden { component: component.to_owned() });
         }
         found.push(pid);
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::engine::{Engine, settings};
+use super::error::EngineError;
 use crate::service::tool;
 
 /// Compose gives its containers one of these. Its other labels also stand on images, and on the agent's containers.
@@ -80,9 +81,10 @@ fn may_have_data(engine: &Engine) -> bool {
 }
 
 /// Inspects all containers or all volumes. That fails if one is removed meanwhile, so it is tried again.
-async fn inspect_all(engine: &Engine, list: &[&str], kind: &str) -> Result<Vec<Value>, String> {
-    let mut failure = String::new();
-    for _ in 0..LISTING_TRIES {
+async fn inspect_all(engine: &Engine, list: &[&str], kind: &str) -> Result<Vec<Value>, EngineError> {
+    let mut tries = 0;
+    loop {
+        tries += 1;
         let names = engine.run(list).await?;
         if names.trim().is_empty() {
             return Ok(Vec::new());
@@ -90,17 +92,17 @@ async fn inspect_all(engine: &Engine, list: &[&str], kind: &str) -> Result<Vec<V
         let mut arguments = vec![kind, "inspect"];
         arguments.extend(names.split_whitespace());
         match engine.run(&arguments).await {
-            Ok(json) => return serde_json::from_str(&json).map_err(|error| error.to_string()),
-            Err(why) => failure = why,
+            Ok(json) => return Ok(serde_json::from_str(&json)?),
+            Err(error) if tries == LISTING_TRIES => return Err(error.into()),
+            Err(_) => {}
         }
     }
-    Err(failure)
 }
 
 impl Inventory {
     /// Asks podman and Docker, whichever of them the agent uses. An engine that does not answer may have anything, so
     /// that is an error.
-    pub async fn take() -> Result<Self, String> {
+    pub async fn take() -> Result<Self, EngineError> {
         let mut inventory = Self::default();
         for name in ["podman", "docker"] {
             let Some(program) = tool::find(name) else { continue };
@@ -114,7 +116,7 @@ impl Inventory {
         Ok(inventory)
     }
 
-    async fn add(&mut self, engine: &Engine) -> Result<(), String> {
+    async fn add(&mut self, engine: &Engine) -> Result<(), EngineError> {
         for json in inspect_all(engine, &["ps", "--all", "--quiet"], "container").await? {
             let container = Container::read(engine, &json);
             // `docker` may be another name for podman.
@@ -199,19 +201,19 @@ impl Container {
     }
 
     /// Returns the paths outside its mounts that it has added or changed, with the folders above them.
-    pub async fn written(&self) -> Result<Vec<String>, String> {
+    pub async fn written(&self) -> Result<Vec<String>, EngineError> {
         let mut command = engine_at(&self.engine).command();
         let changes = tool::output(command.arg("diff").arg(&self.id), DIFF_TIMEOUT).await?;
         let paths = changes.lines().filter_map(|line| line.strip_prefix("A ").or(line.strip_prefix("C ")));
         Ok(paths.map(str::to_owned).collect())
     }
 
-    pub async fn image(&self) -> Result<Image, String> {
+    pub async fn image(&self) -> Result<Image, EngineError> {
         let engine = engine_at(&self.engine);
         let container = engine.inspect(&self.id).await?.0;
         let printed = engine.run(&["image", "inspect", &text(&container["Image"])]).await?;
-        let json: Value = serde_json::from_str(&printed).map_err(|error| error.to_string())?;
-        let layers = json[0]["RootFS"]["Layers"].as_array().ok_or("its engine lists no layers")?;
+        let json: Value = serde_json::from_str(&printed)?;
+        let layers = json[0]["RootFS"]["Layers"].as_array().ok_or(EngineError::NoLayers)?;
         Ok(Image {
             name: text(&container["Config"]["Image"]),
             pinned: json[0]["RepoDigests"][0].as_str().map(str::to_owned),
@@ -220,27 +222,23 @@ impl Container {
     }
 
     /// Keeps the engine from starting it, as it would at a reboot even after a stop.
-    pub async fn disable(&self) -> Result<(), String> {
+    pub async fn disable(&self) -> Result<(), EngineError> {
         if self.restart.is_none() {
             return Ok(());
         }
         let updated = engine_at(&self.engine).run(&["update", "--restart=no", &self.id]).await;
-        updated.map(drop).map_err(|why| {
-            format!(
-                "{} would return at a reboot, so let Compose make it without `restart` ({why})",
-                self.name
-            )
-        })
+        updated.map(drop).map_err(|source| EngineError::NotDisabled { name: self.name.clone(), source })
     }
 
     /// Stops it with its own signal and grace period.
-    pub async fn stop(&self) -> Result<(), String> {
+    pub async fn stop(&self) -> Result<(), EngineError> {
         let mut command = engine_at(&self.engine).command();
-        tool::output(command.arg("stop").arg(&self.id), tool::SLOW).await.map(drop)
+        tool::output(command.arg("stop").arg(&self.id), tool::SLOW).await?;
+        Ok(())
     }
 
     /// Makes it again as it was found. `now` is the same container at present.
-    pub async fn bring_back(&self, now: &Self) -> Result<(), String> {
+    pub async fn bring_back(&self, now: &Self) -> Result<(), EngineError> {
         let engine = engine_at(&self.engine);
         if now.name != self.name {
             // It serves under either name.

@@ -11,7 +11,7 @@ use super::engine::{ContainerInfo, NetworkAddress};
 use super::network::name_in_engine;
 use super::setup::Setup;
 use crate::service::identity::is_alive;
-use crate::service::nft::{find_nft, nft};
+use crate::service::nft::{FirewallError, find_nft, nft};
 
 /// Links get their addresses from 240.0.0.0/5, which is reserved and routed nowhere.
 const LINK_NETWORK: u32 = 0xf000_0000;
@@ -135,12 +135,12 @@ impl LinkTable {
     }
 
     /// Replaces the table in the kernel, in one transaction.
-    async fn apply(&self) -> Result<String, String> {
+    async fn apply(&self) -> Result<String, FirewallError> {
         let Self { table, client_chains, server_chains } = self;
         let script = format!(
             "add table ip {table}\ndelete table ip {table}\ntable ip {table} {{\n{client_chains}{server_chains}}}"
         );
-        nft(&[], &script).await.map_err(|error| error.to_string())
+        nft(&[], &script).await
     }
 }
 

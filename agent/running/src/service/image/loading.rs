@@ -10,24 +10,14 @@ use groundswell_release::image::Image;
 use groundswell_release::platforms;
 
 use super::engine::Engine;
+use super::error::{EngineError, LoadError};
 use super::network;
-use crate::service::tool::{self, SLOW};
+use crate::service::tool::{self, SLOW, ToolError};
 
 /// Of the engine's images, this many are searched for layers in common.
 const SEARCHED_MAX: usize = 200;
 /// The time for loading grows with the image, as on a disk of this speed.
 const BYTES_PER_SECOND_MIN: u64 = 2_000_000;
-
-/// Why an image was not loaded, by whose fault that is.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LoadError {
-    /// The release's image is unusable.
-    #[error("{0}")]
-    Image(String),
-    /// The engine is down, or its disk is full.
-    #[error("{0}")]
-    Machine(String),
-}
 
 /// A line in the engine's list of images. An image has one for each of its tags.
 struct ListedImage {
@@ -35,7 +25,7 @@ struct ListedImage {
     tag: Option<String>,
 }
 
-async fn list(engine: &Engine) -> Result<Vec<ListedImage>, String> {
+async fn list(engine: &Engine) -> Result<Vec<ListedImage>, ToolError> {
     let format = "{{.ID}} {{.Repository}}:{{.Tag}}";
     let lines = engine.run(&["images", "--all", "--no-trunc", "--format", format]).await?;
     let listed = lines.lines().filter_map(|line| line.split_once(' ')).map(|(id, tag)| ListedImage {
@@ -47,10 +37,11 @@ async fn list(engine: &Engine) -> Result<Vec<ListedImage>, String> {
 
 /// Lists the images. If that fails because the engine is missing, down or too old, the error says so.
 async fn list_or_diagnose(engine: &Engine) -> Result<Vec<ListedImage>, LoadError> {
-    match list(engine).await {
-        Ok(listed) => Ok(listed),
-        Err(why) => Err(LoadError::Machine(engine.check().await.err().unwrap_or(why))),
+    let listed = list(engine).await;
+    if listed.is_err() {
+        engine.diagnose().await.map_err(LoadError::NoEngine)?;
     }
+    Ok(listed?)
 }
 
 /// Returns the tag by which the component holds the image `id`.
@@ -71,15 +62,11 @@ fn id_with_tag(listed: &[ListedImage], tag: &str) -> Option<String> {
 pub(super) async fn open(path: &Path) -> Result<Image, LoadError> {
     let owned = path.to_owned();
     let opened = tokio::task::spawn_blocking(move || Image::open(&owned, &platforms::own())).await;
-    opened.unwrap_or_else(|panic| Err(panic.into())).map_err(|error| {
+    opened.unwrap_or_else(|panic| Err(panic.into())).map_err(|source| {
         if path.is_dir() {
-            return LoadError::Image(format!("its image cannot be read: {error}"));
+            return LoadError::BadFolder(source);
         }
-        let name = path.file_name().unwrap_or_default().display();
-        LoadError::Image(format!(
-            "{name} is no usable image archive: {error}; write one image with `docker save` or `podman save`, and do \
-             not compress the file"
-        ))
+        LoadError::BadArchive { path: path.to_owned(), source }
     })
 }
 
@@ -93,11 +80,11 @@ pub(super) async fn load(engine: &Engine, path: &Path) -> Result<String, LoadErr
         return Ok(id);
     }
 
-    engine.check().await.map_err(LoadError::Machine)?;
+    engine.diagnose().await.map_err(LoadError::NoEngine)?;
     if let Some(same) = before.iter().find(|entry| entry.id == image.config.id) {
         // If ours were its only tag, pruning would remove an image of somebody else.
         if same.tag.is_some() {
-            engine.run(&["tag", &same.id, &tag]).await.map_err(LoadError::Machine)?;
+            engine.run(&["tag", &same.id, &tag]).await?;
         }
         return Ok(same.id.clone());
     }
@@ -110,28 +97,22 @@ pub(super) async fn load(engine: &Engine, path: &Path) -> Result<String, LoadErr
     if known > 0 && (outcome.is_err() || id_with_tag(&list_or_diagnose(engine).await?, &tag).is_none()) {
         outcome = send(engine, &image, &tag, 0).await;
     }
-    if let Err(why) = outcome {
+    if let Err(error) = outcome {
         // containerd names an image before it unpacks it.
         let _ = engine.run(&["rmi", &tag]).await;
-        engine.check().await.map_err(LoadError::Machine)?;
-        return Err(classify_failure(&why));
+        engine.diagnose().await.map_err(LoadError::NoEngine)?;
+        return Err(classify_failure(error));
     }
 
     let after = list_or_diagnose(engine).await?;
-    id_with_tag(&after, &tag)
-        .ok_or_else(|| LoadError::Machine("the engine has lost the image that it loaded".to_owned()))
+    id_with_tag(&after, &tag).ok_or(LoadError::Lost)
 }
 
 /// Tells a full disk from a bad image, by the engine's error message.
-fn classify_failure(why: &str) -> LoadError {
-    let is_full = ["no space left", "quota exceeded"].iter().any(|words| why.to_lowercase().contains(words));
-    if is_full {
-        LoadError::Machine(
-            "the container engine has no space left for its image: free some on that disk".to_owned(),
-        )
-    } else {
-        LoadError::Image(format!("the image could not be loaded: {why}"))
-    }
+fn classify_failure(error: EngineError) -> LoadError {
+    let message = error.to_string().to_lowercase();
+    let is_full = ["no space left", "quota exceeded"].iter().any(|words| message.contains(words));
+    if is_full { LoadError::Full } else { LoadError::Refused(error) }
 }
 
 /// Returns how many of the image's lowest layers some image of the engine begins with.
@@ -154,8 +135,8 @@ async fn count_known_layers(engine: &Engine, listed: &[ListedImage], image: &Ima
 }
 
 /// Pipes the image into the engine's `load`, without its lowest `known` layers.
-async fn send(engine: &Engine, image: &Image, tag: &str, known: usize) -> Result<(), String> {
-    let (reader, writer) = io::pipe().map_err(|error| error.to_string())?;
+async fn send(engine: &Engine, image: &Image, tag: &str, known: usize) -> Result<(), EngineError> {
+    let (reader, writer) = io::pipe()?;
     let bytes: u64 = image.layers.iter().skip(known).map(|layer| layer.bytes).sum();
     let image = image.clone();
     let tag = tag.to_owned();
@@ -173,16 +154,16 @@ async fn send(engine: &Engine, image: &Image, tag: &str, known: usize) -> Result
     // Docker may exit with 0 although it has failed to unpack the image.
     let output = loaded?;
     if output.lines().any(|line| line.starts_with("Error")) {
-        return Err(output.trim().replace('\n', "; "));
+        return Err(EngineError::Complained { printed: output.trim().replace('\n', "; ") });
     }
     match written {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.to_string()),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),
     }
 }
 
 /// Removes the component's abandoned containers, its tags on all images but those at `keep`, and unused networks.
-pub(super) async fn prune(engine: &Engine, data: &Path, keep: Vec<PathBuf>) -> Result<(), String> {
+pub(super) async fn prune(engine: &Engine, data: &Path, keep: Vec<PathBuf>) -> Result<(), EngineError> {
     let mut kept = Vec::new();
     for path in &keep {
         // One that cannot be read was never loaded.
@@ -194,7 +175,7 @@ pub(super) async fn prune(engine: &Engine, data: &Path, keep: Vec<PathBuf>) -> R
     let mut outcome = engine.remove_abandoned().await;
     let tags = list(engine).await?.into_iter().filter_map(|entry| entry.tag);
     for tag in tags.filter(|tag| tag.starts_with(&own_tag_prefix(engine)) && !kept.contains(tag)) {
-        outcome = outcome.and(engine.run(&["rmi", &tag]).await.map(drop));
+        outcome = outcome.and(engine.run(&["rmi", &tag]).await.map(drop).map_err(EngineError::Command));
     }
     network::remove_unused(engine, data).await;
     outcome

@@ -26,6 +26,7 @@
 mod container;
 mod endpoints;
 mod engine;
+mod error;
 mod first_processes;
 pub mod foreign;
 mod gate;
@@ -57,11 +58,11 @@ use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, INSIDE_FLAG, SHIM_COMMAND, own_c
 pub(super) use container::{clean_up, run_container};
 pub use endpoints::Endpoint;
 pub use engine::Engine;
+pub use error::{EngineError, LoadError};
 pub(super) use first_processes::first_processes;
 pub use first_processes::has_no_container;
 pub(super) use inside::run_inside;
 pub use links::can_steer;
-pub use loading::LoadError;
 pub use note::take_note;
 pub use options::ROOTS_VARIABLE;
 pub use proxy_channel::News;
@@ -185,14 +186,12 @@ pub(super) async fn remove_after_kill(command: &[String]) {
 }
 
 /// The first process of the container that the service's process `main` stands for.
-pub async fn container_pid(program: &Program, main: u32) -> Result<u32, String> {
-    let (_, engine) = parse_wrapper_command(&program.command).ok_or("it is no container")?;
-    let owner = Pid::from_raw(main.cast_signed()).and_then(identity).ok_or("its process has exited")?;
+pub async fn container_pid(program: &Program, main: u32) -> Result<u32, EngineError> {
+    let (_, engine) = parse_wrapper_command(&program.command).ok_or(EngineError::NoContainer)?;
+    let owner = Pid::from_raw(main.cast_signed()).and_then(identity).ok_or(EngineError::Exited)?;
     let state = engine.inspect(&engine.find(&owner).await?).await?;
-    state
-        .pid()
-        .map(|pid| pid.as_raw_nonzero().get().unsigned_abs())
-        .ok_or_else(|| "its container does not run".to_owned())
+    let pid = state.pid().ok_or(EngineError::NotRunning)?;
+    Ok(pid.as_raw_nonzero().get().unsigned_abs())
 }
 
 /// Returns the path that exists if the component has ever had an image. Other components never call the engine.
@@ -207,8 +206,7 @@ fn service_folder(component: &str, data: &Path) -> std::path::PathBuf {
 /// Loads the image at `path`, unless the engine has it. Returns its id there.
 pub async fn load(path: &Path, component: &str, data: &Path) -> Result<String, LoadError> {
     let marker = images_marker(component, data);
-    std::fs::create_dir_all(&marker)
-        .map_err(|error| LoadError::Machine(format!("cannot create {}: {error}", marker.display())))?;
+    std::fs::create_dir_all(&marker).map_err(|source| LoadError::Marker { path: marker.clone(), source })?;
     let engine = Engine::of(component, data);
     let id = loading::load(&engine, path).await?;
     engine.record_choice(data);
@@ -231,11 +229,11 @@ pub fn has_images(component: &str, data: &Path) -> bool {
 
 /// Removes the component's containers, firewall tables and images, and the agent's networks that no container uses. Its
 /// processes must have ended.
-pub async fn remove_all(component: &str, data: &Path) -> Result<(), String> {
+pub async fn remove_all(component: &str, data: &Path) -> Result<(), EngineError> {
     let engine = Engine::of(component, data);
     kept::give_up_others(&service_folder(component, data), &[]);
     if engine.is_installed() {
         loading::prune(&engine, data, Vec::new()).await?;
     }
-    std::fs::remove_dir_all(images_marker(component, data)).map_err(|error| error.to_string())
+    Ok(std::fs::remove_dir_all(images_marker(component, data))?)
 }

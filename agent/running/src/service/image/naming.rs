@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::engine::{ContainerInfo, Engine};
+use super::error::EngineError;
 use super::note::leave_note;
 use super::setup::Setup;
 
@@ -68,7 +69,7 @@ impl Naming<'_> {
         }
     }
 
-    async fn try_to_take(&self, name: &str) -> Result<(), String> {
+    async fn try_to_take(&self, name: &str) -> Result<(), EngineError> {
         // The engines also find a container by the start of its id, which a name like `db` may be.
         if let Ok(holder) = self.engine.inspect(name).await
             && holder.name() == name
@@ -77,12 +78,13 @@ impl Naming<'_> {
                 return Ok(());
             }
             if !is_stopped_original(&holder, &self.setup.container) {
-                return Err("another container has that name: rename or remove it".to_owned());
+                return Err(EngineError::NameTaken);
             }
             // Compose finds its containers by their labels, so it can still start or remove this one.
             self.engine.run(&["rename", holder.id(), &format!("{name}-before-swell")]).await?;
         }
-        self.engine.run(&["rename", self.id, name]).await.map(drop)
+        self.engine.run(&["rename", self.id, name]).await?;
+        Ok(())
     }
 }
 

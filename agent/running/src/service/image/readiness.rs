@@ -138,7 +138,10 @@ impl RunningContainer<'_> {
         exec.args(["exec", self.name]).args(words);
         match tool::output(&mut exec, timeout + CHECK_ALLOWANCE).await {
             Ok(_) => Ok(()),
-            Err(error) => Err(NotReady::CheckFailed { command: command.join(" ").replace(": ", " "), error }),
+            Err(error) => {
+                let command = command.join(" ").replace(": ", " ");
+                Err(NotReady::CheckFailed { command, error: error.to_string() })
+            }
         }
     }
 

@@ -1,9 +1,10 @@
 //! The control fields of packages, as dpkg reports them, and their relations as in deb-control(5).
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tokio::process::Command;
 
+use super::error::PackageError;
 use crate::service::tool::{self, QUICK};
 
 /// Makes dpkg print the fields of a [`Package`] on one line, separated by tabs.
@@ -33,25 +34,21 @@ struct Relation<'a> {
 }
 
 /// Reads the control fields of `.deb` files.
-pub(super) async fn read_files(files: &[PathBuf]) -> Result<Vec<Package>, String> {
+pub(super) async fn read_files(files: &[PathBuf]) -> Result<Vec<Package>, PackageError> {
     let mut packages = Vec::new();
     for file in files {
         let line =
             tool::output(Command::new("dpkg-deb").args(["--show", FORMAT, "--"]).arg(file), QUICK).await;
-        let line = line.map_err(|why| invalid(file, &why))?;
-        packages.push(Package::parse(&line).ok_or_else(|| invalid(file, "control fields are missing"))?);
+        let line = line.map_err(|source| PackageError::Invalid { file: file.clone(), source })?;
+        packages.push(Package::parse(&line).ok_or_else(|| PackageError::NoFields { file: file.clone() })?);
     }
     Ok(packages)
 }
 
 /// Lists the packages that dpkg knows on this machine.
-pub(super) async fn read_database() -> Result<Vec<Package>, String> {
+pub(super) async fn read_database() -> Result<Vec<Package>, PackageError> {
     let lines = tool::output(Command::new("dpkg-query").args(["--show", FORMAT]), QUICK).await?;
     Ok(lines.lines().filter_map(Package::parse).collect())
-}
-
-pub(super) fn invalid(file: &Path, why: &str) -> String {
-    format!("{} is no valid Debian package: {why}", file.file_name().unwrap_or_default().display())
 }
 
 impl Package {

@@ -4,6 +4,7 @@
 //! database.
 
 mod control;
+mod error;
 mod install;
 mod neighbours;
 
@@ -15,6 +16,7 @@ use tokio::process::Command;
 use super::shim::{INSTALL_FLAG, own_command};
 use super::tool::{self, QUICK, SLOW};
 use control::{Package, is_satisfied};
+pub use error::PackageError;
 pub use install::database_changed_at;
 pub(super) use install::install;
 pub use install::is_busy;
@@ -23,38 +25,38 @@ pub use install::is_busy;
 const LEAVING: &str = "--leaving";
 
 /// Whether this machine can install these files together, in place of those of the `leaving` version. Changes nothing.
-pub async fn check(files: &[PathBuf], leaving: &[PathBuf]) -> Result<(), String> {
+pub async fn check(files: &[PathBuf], leaving: &[PathBuf]) -> Result<(), PackageError> {
     if files.is_empty() {
         return Ok(());
     }
     if tool::find("dpkg").is_none() {
-        return Err("this machine has no dpkg: `packages` need Debian or one of its derivatives".to_owned());
+        return Err(PackageError::NoDpkg);
     }
     if !rustix::process::geteuid().is_root() {
-        return Err("only an agent that runs as root can install `packages`".to_owned());
+        return Err(PackageError::NotRoot);
     }
 
     let arriving = control::read_files(files).await?;
     let known = control::read_database().await?;
-    // Messages quote control fields.
-    let printable = |why: String| why.replace(char::is_control, " ");
-    check_architectures(&arriving).await.map_err(printable)?;
-    check_names(&arriving, &known).map_err(printable)?;
+    check_architectures(&arriving).await?;
+    check_names(&arriving, &known)?;
 
     // Unpacking to nowhere finds a damaged archive.
     for file in files {
         let mut unpack = Command::new("dpkg-deb");
         unpack.args(["--fsys-tarfile", "--"]).arg(file).stdout(Stdio::null());
-        tool::run(&mut unpack, SLOW).await.map_err(|why| control::invalid(file, &why))?;
+        tool::run(&mut unpack, SLOW)
+            .await
+            .map_err(|source| PackageError::Invalid { file: file.clone(), source })?;
     }
 
     let leaving = control::read_files(leaving).await.unwrap_or_default();
-    let removed = neighbours::make_way(files, &arriving, &leaving, &known).await.map_err(printable)?;
-    check_dependencies(&arriving, &known, &removed).await.map_err(printable)
+    let removed = neighbours::make_way(files, &arriving, &leaving, &known).await?;
+    check_dependencies(&arriving, &known, &removed).await
 }
 
 /// Says so if the machine no longer has one of these packages as it was released, as after `apt upgrade`.
-pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, String> {
+pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, PackageError> {
     let released = control::read_files(files).await?;
     let known = control::read_database().await?;
     Ok(released.iter().find_map(|package| {
@@ -73,7 +75,7 @@ pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, String> 
 }
 
 /// Returns the names of the packages in these files.
-pub async fn names_in(files: &[PathBuf]) -> Result<Vec<String>, String> {
+pub async fn names_in(files: &[PathBuf]) -> Result<Vec<String>, PackageError> {
     Ok(control::read_files(files).await?.into_iter().map(|package| package.name).collect())
 }
 
@@ -85,29 +87,31 @@ pub fn install_command(files: &[PathBuf], leaving: &[PathBuf]) -> Vec<String> {
     own_command(INSTALL_FLAG, [words(files), vec![LEAVING.to_owned()], words(leaving)].concat())
 }
 
-async fn check_architectures(arriving: &[Package]) -> Result<(), String> {
+async fn check_architectures(arriving: &[Package]) -> Result<(), PackageError> {
     let own = tool::output(Command::new("dpkg").arg("--print-architecture"), QUICK).await?;
     let foreign = tool::output(Command::new("dpkg").arg("--print-foreign-architectures"), QUICK).await?;
     let own = own.trim();
     for Package { name, architecture, .. } in arriving {
         if !foreign.lines().chain([own, "all"]).any(|accepted| accepted == architecture) {
-            return Err(format!(
-                "{name} is built for {architecture}: this machine needs a package for {own}"
-            ));
+            return Err(PackageError::Architecture {
+                name: name.clone(),
+                theirs: architecture.clone(),
+                own: own.to_owned(),
+            });
         }
     }
     Ok(())
 }
 
 /// Refuses a package that is listed twice, or is on hold on this machine.
-fn check_names(arriving: &[Package], known: &[Package]) -> Result<(), String> {
+fn check_names(arriving: &[Package], known: &[Package]) -> Result<(), PackageError> {
     for (position, package) in arriving.iter().enumerate() {
         let name = &package.name;
         if package.is_among(&arriving[..position]) {
-            return Err(format!("`packages` has two files of {name}: keep one"));
+            return Err(PackageError::Twice { name: name.clone() });
         }
         if known.iter().any(|old| old.name == *name && old.is_held()) {
-            return Err(format!("{name} is on hold on this machine: run `apt-mark unhold {name}`"));
+            return Err(PackageError::Held(name.clone()));
         }
     }
     Ok(())
@@ -118,7 +122,7 @@ async fn check_dependencies(
     arriving: &[Package],
     known: &[Package],
     removed: &[&Package],
-) -> Result<(), String> {
+) -> Result<(), PackageError> {
     let stays = |old: &&Package| {
         old.is_unpacked() && !old.is_among(arriving) && !removed.iter().any(|gone| std::ptr::eq(*gone, *old))
     };
@@ -134,8 +138,5 @@ async fn check_dependencies(
     if missing.is_empty() {
         return Ok(());
     }
-    Err(format!(
-        "{}: install matching packages on this machine, or add them to `packages`",
-        missing.join(", ")
-    ))
+    Err(PackageError::Unsatisfied { missing })
 }

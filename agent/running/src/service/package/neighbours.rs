@@ -10,6 +10,7 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 use super::control::{Package, is_satisfied, mentions};
+use super::error::PackageError;
 use crate::service::tool::{self, QUICK, SLOW};
 
 /// The packages of the leaving version that must be removed first. Fails if any other package would suffer.
@@ -20,7 +21,7 @@ pub(super) async fn make_way<'a>(
     arriving: &[Package],
     leaving: &[Package],
     known: &'a [Package],
-) -> Result<Vec<&'a Package>, String> {
+) -> Result<Vec<&'a Package>, PackageError> {
     check_compatible(arriving).await?;
 
     let before: Vec<&Package> = known.iter().filter(|package| package.is_present()).collect();
@@ -51,19 +52,16 @@ pub(super) async fn make_way<'a>(
         if harms.is_empty() {
             return Ok(removed);
         }
-        return Err(format!(
-            "{}: remove what is in the way from this machine, or add a version of it that fits to `packages`",
-            harms.join(", ")
-        ));
+        return Err(PackageError::InTheWay { harms });
     }
 }
 
 /// Fails if two of the new packages cannot be installed together.
-async fn check_compatible(arriving: &[Package]) -> Result<(), String> {
+async fn check_compatible(arriving: &[Package]) -> Result<(), PackageError> {
     for (position, package) in arriving.iter().enumerate() {
         for earlier in &arriving[..position] {
-            if let Some(why) = clash(package, earlier).await {
-                return Err(format!("{why}: keep one of them in `packages`"));
+            if let Some(clash) = clash(package, earlier).await {
+                return Err(PackageError::Incompatible { clash });
             }
         }
     }
@@ -94,7 +92,7 @@ async fn harm_by_relations(
     installed: &Package,
     files: &[PathBuf],
     arriving: &[Package],
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, PackageError> {
     for (file, new) in files.iter().zip(arriving) {
         if let Some(why) = clash(new, installed).await {
             return Ok(Some(format!("{why}, and {} is installed", installed.name)));
@@ -135,12 +133,12 @@ async fn lost_dependency(
 }
 
 /// Returns the first file in the `.deb` at `archive` that `installed` owns too.
-async fn common_file(archive: &Path, installed: &Package) -> Result<Option<PathBuf>, String> {
+async fn common_file(archive: &Path, installed: &Package) -> Result<Option<PathBuf>, PackageError> {
     let mut list = Command::new("dpkg-query");
     let listed = tool::output(list.args(["--listfiles", "--", &installed.qualified_name()]), QUICK).await?;
     let owned: BTreeSet<PathBuf> = listed.lines().map(PathBuf::from).collect();
 
-    let failed = |error: io::Error| format!("{} cannot be read: {error}", archive.display());
+    let failed = |source| PackageError::Unreadable { file: archive.to_owned(), source };
     let (reader, writer) = io::pipe().map_err(failed)?;
     let search = tokio::task::spawn_blocking(move || {
         let mut contents = tar::Archive::new(reader);
@@ -162,5 +160,6 @@ async fn common_file(archive: &Path, installed: &Package) -> Result<Option<PathB
     // Closes the pipe.
     drop(unpack);
     let common = search.await.map_err(io::Error::other).flatten().map_err(failed);
-    unpacked.and(common)
+    unpacked?;
+    common
 }

@@ -8,10 +8,16 @@ use rustix::thread::{
     set_keep_capabilities, set_no_new_privs,
 };
 
-pub(super) fn parse(names: &[String]) -> Result<CapabilitySet, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("{name:?} is no capability: see capabilities(7)")]
+pub(super) struct UnknownCapability {
+    name: String,
+}
+
+pub(super) fn parse(names: &[String]) -> Result<CapabilitySet, UnknownCapability> {
     let parse_one = |name: &String| {
         let found = name.strip_prefix("CAP_").and_then(CapabilitySet::from_name);
-        found.ok_or_else(|| format!("{name:?} is no capability: see capabilities(7)"))
+        found.ok_or_else(|| UnknownCapability { name: name.clone() })
     };
     names.iter().map(parse_one).collect()
 }

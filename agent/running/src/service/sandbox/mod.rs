@@ -10,6 +10,7 @@ mod mounts;
 pub(super) mod secrets;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -53,16 +54,15 @@ pub fn keeper_command(
     state_directory: &Path,
 ) -> Result<Command, ServiceError> {
     program.check_permitted()?;
-    let refused = |what: String| ServiceError::Settings { what };
     let (name, arguments) =
-        program.command.split_first().ok_or_else(|| refused("`run` must name a program".to_owned()))?;
+        program.command.split_first().ok_or_else(|| refused("`run` must name a program"))?;
     capabilities::parse(program.sandbox.capabilities.as_deref().unwrap_or_default()).map_err(refused)?;
     check_machine(program).map_err(|error| ServiceError::Machine { what: error.to_string() })?;
 
     let mut command = shim::keeper_command(shim, name.as_ref(), arguments);
     command.current_dir(&program.slot).env_clear().envs(base_environment());
     command.envs(program.account.iter().flat_map(Account::variables));
-    command.env(CONFINEMENT_VARIABLE, Confinement::encode(program).map_err(refused)?);
+    command.env(CONFINEMENT_VARIABLE, Confinement::encode(program)?);
     if program.account.is_some() {
         Account::apply(program.account.as_ref(), &mut command);
     }
@@ -72,6 +72,10 @@ pub fn keeper_command(
         command.env(NOTIFY_VARIABLE, directory);
     }
     Ok(command)
+}
+
+fn refused(why: impl Display) -> ServiceError {
+    ServiceError::Settings { what: why.to_string() }
 }
 
 /// A warning about what `program` asks for and only systemd enforces.
@@ -104,7 +108,7 @@ pub(super) fn config_folders(environment: &BTreeMap<String, String>) -> impl Ite
 
 impl Confinement {
     /// Returns the value of [`CONFINEMENT_VARIABLE`] for a program.
-    fn encode(program: &Program) -> Result<String, String> {
+    fn encode(program: &Program) -> Result<String, ServiceError> {
         let confinement = Self {
             environment: program.environment.clone(),
             sandbox: program.sandbox.clone(),
@@ -116,11 +120,11 @@ impl Confinement {
             cleanup: image::cleanup_command(program),
             is_proxy: program.is_proxy,
         };
-        let text = serde_json::to_string(&confinement).map_err(|error| error.to_string())?;
+        let text = serde_json::to_string(&confinement).map_err(refused)?;
         if text.len() > CONFINEMENT_MAX {
-            return Err(format!(
+            return Err(refused(format!(
                 "its environment exceeds {CONFINEMENT_MAX} bytes: put large values into files"
-            ));
+            )));
         }
         Ok(text)
     }

@@ -61,17 +61,29 @@ use super::ServiceError;
 use super::runner::{CommandFailure, Instance, Program, Runner, Socket, SocketSpec};
 use super::shim::MASKED_SERVICE_FLAG;
 
+/// Why this agent cannot run programs as units.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    #[error("this machine was not booted with systemd")]
+    NotBooted,
+    #[error("only an agent that runs as root can make systemd units")]
+    NotRoot,
+    #[error("the agent cannot write to {}: {cause}; add that to ReadWritePaths= in its unit", UNIT_FOLDER)]
+    Unwritable { cause: rustix::io::Errno },
+    #[error("{what} need systemd {least} or later, and this machine has {installed}")]
+    TooOld { what: &'static str, least: u32, installed: u32 },
+}
+
 /// Says why this agent cannot run programs as units, if that is so.
-pub fn is_available() -> Result<(), String> {
+pub fn is_available() -> Result<(), Unavailable> {
     if !Path::new(UNIT_FOLDER).is_dir() || !Path::new(connection::PRIVATE_SOCKET).exists() {
-        return Err("this machine was not booted with systemd".to_owned());
+        return Err(Unavailable::NotBooted);
     }
     if !rustix::process::geteuid().is_root() {
-        return Err("only an agent that runs as root can make systemd units".to_owned());
+        return Err(Unavailable::NotRoot);
     }
-    rustix::fs::access(UNIT_FOLDER, rustix::fs::Access::WRITE_OK).map_err(|error| {
-        format!("the agent cannot write to {UNIT_FOLDER}: {error}; add that to ReadWritePaths= in its unit")
-    })
+    rustix::fs::access(UNIT_FOLDER, rustix::fs::Access::WRITE_OK)
+        .map_err(|cause| Unavailable::Unwritable { cause })
 }
 
 /// Whether systemd is rebooting the machine, or powering it off.
