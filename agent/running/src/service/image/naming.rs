@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::time::Duration;
 
+use groundswell_protocol::backoff::Backoff;
 use groundswell_release::definition::Container;
 use groundswell_storage::access::open_lock;
 use tokio::time::sleep;
@@ -56,16 +57,16 @@ impl Naming<'_> {
     }
 
     async fn take(&self, name: &str) {
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         let mut has_warned = false;
         while let Err(why) = self.try_to_take(name).await {
+            let pause = backoff.next_pause();
             // At first the holder may be a container of this service that is being removed.
             if pause == RETRY_PAUSE_MAX && !has_warned {
                 has_warned = true;
                 leave_note(self.setup, &format!("its container is not named {name} yet: {why}"));
             }
             sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use groundswell_protocol::backoff::Backoff;
 use rustix::process::Pid;
 use tokio::time::{Instant, sleep};
 
@@ -78,11 +79,12 @@ impl RunningContainer<'_> {
     pub(super) async fn until_ready(&self, setup: &Setup, serving: &Serving) {
         let began = Instant::now();
         let mut pause = POLL_INTERVAL;
+        let mut backoff = Backoff::new(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX);
         let mut last_reason = NotReady::MayOpenPort;
         let mut has_printed = false;
         while let Err(reason) = self.check_ready(setup, serving, began).await {
             if matches!(reason, NotReady::CheckFailed { .. } | NotReady::CheckNotRun { .. }) {
-                pause = (pause * 2).clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX);
+                pause = backoff.next_pause();
             }
 
             let is_slow = began.elapsed() >= SLOW_START;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_protocol::backoff::Backoff;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 
 use super::child::{Launcher, Process, ProcessExit};
 use super::record::InstanceRecord;
-use crate::service::backoff::{Backoff, PAUSE_MIN};
+use crate::service::backoff::{PAUSE_MIN, RESTARTS, STABLE_UPTIME};
 use crate::service::batches::Batches;
 use crate::service::output::Origin;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program, Socket};
@@ -56,12 +57,12 @@ pub(super) fn spawn(
 impl InstanceTask {
     /// Restarts the process after each exit, until the instance is stopped or dropped.
     async fn run(mut self, first: Process) -> Result<!, Ended> {
-        let mut backoff = Backoff::new();
+        let mut backoff = RESTARTS;
         let mut exit = self.watch(first).await?;
         loop {
             let pause = if exit.is_clean && self.batches.is_long_enough(exit.uptime) {
                 self.batches.record(exit.uptime);
-                backoff = Backoff::new();
+                backoff.reset();
                 PAUSE_MIN
             } else {
                 self.count_exit(exit, &mut backoff)
@@ -86,8 +87,11 @@ impl InstanceTask {
 
     /// Publishes an unexpected exit, and returns the pause before the restart.
     fn count_exit(&self, exit: ProcessExit, backoff: &mut Backoff) -> Duration {
-        let pause = backoff.next_pause(exit.uptime);
-        let gives_up = self.program.restart_limit().is_some_and(|limit| backoff.exits_in_a_row > limit);
+        if exit.uptime >= STABLE_UPTIME {
+            backoff.reset();
+        }
+        let pause = backoff.next_pause();
+        let gives_up = self.program.restart_limit().is_some_and(|limit| backoff.failures() > limit);
         self.status.send_modify(|status| {
             *status = InstanceStatus {
                 state: if gives_up { InstanceState::GaveUp } else { InstanceState::Waiting },

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_protocol::backoff::Backoff;
 use rustix::process::Signal;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -15,7 +16,7 @@ use super::runs::{Exit, Phase, RunTracker};
 use super::units::Units;
 use super::watch::{UnitState, UnitWatch};
 use super::{existing, exit, journal, restarts};
-use crate::service::backoff::STABLE_UPTIME;
+use crate::service::backoff::{RESTARTS, STABLE_UPTIME};
 use crate::service::batches::Batches;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program};
 
@@ -54,7 +55,7 @@ struct Task {
     /// systemd has confirmed that the unit is down with no start pending, and no later state says otherwise.
     is_at_rest: bool,
     /// Counted only for an existing unit.
-    exits_in_a_row: u32,
+    backoff: Backoff,
     batches: Batches,
     /// When the latest run became ready, unless it has ended.
     running_since: Option<Instant>,
@@ -77,7 +78,7 @@ pub(super) fn spawn(units: Arc<Units>, program: Program, unit: WatchedUnit) -> I
         alarm: None,
         failure: None,
         is_at_rest,
-        exits_in_a_row: 0,
+        backoff: RESTARTS,
         batches: batches.clone(),
         running_since: None,
         has_ended_batch: false,
@@ -121,7 +122,7 @@ impl Task {
     /// Returns whether the unit has used up its restarts.
     fn gave_up(&self) -> bool {
         if self.is_existing() {
-            return self.program.restart_limit().is_some_and(|limit| self.exits_in_a_row > limit);
+            return self.program.restart_limit().is_some_and(|limit| self.backoff.failures() > limit);
         }
         restarts::gave_up(&self.watched.name)
     }
@@ -189,8 +190,8 @@ impl Task {
         }
         match self.watched.runs.phase {
             Phase::Exited if self.is_existing() => {
-                self.exits_in_a_row = self.exits_in_a_row.saturating_add(1);
-                self.set_alarm(restarts::pause_after(self.exits_in_a_row), Alarm::Restart);
+                let pause = self.backoff.next_pause();
+                self.set_alarm(pause, Alarm::Restart);
             }
             Phase::Exited => self.alarm = None,
             Phase::Stopped => {
@@ -259,7 +260,7 @@ impl Task {
     async fn handle_alarm(&mut self, alarm: Alarm) -> Result<(), CallError> {
         self.alarm = None;
         match alarm {
-            Alarm::Stable if self.is_existing() => self.exits_in_a_row = 0,
+            Alarm::Stable if self.is_existing() => self.backoff.reset(),
             Alarm::Stable => restarts::reset_backoff(&self.units, &self.watched.name).await,
             Alarm::Kill => self.units.manager().kill(&self.watched.name, Signal::KILL).await,
             Alarm::Restart if self.watched.runs.phase == Phase::Exited => self.restart_existing().await?,

@@ -48,11 +48,6 @@ fn pause_unit(unit: &str, limit: Option<u32>) -> UnitText {
     text
 }
 
-/// Returns the pause before the agent itself restarts a unit.
-pub(super) fn pause_after(exits_in_a_row: u32) -> Duration {
-    PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(exits_in_a_row.saturating_sub(1)))
-}
-
 /// Returns whether `pause.sh` has noted that the unit reached its limit of restarts.
 pub(super) fn gave_up(unit: &str) -> bool {
     private_folder(unit).join("gave-up").exists()
