@@ -6,6 +6,7 @@
 //! | [`connection`] | many requests over one, in HTTP/1 or HTTP/2, for a proxy |
 //! | [`post`], [`tls`], [`secret`] | a request to a configured URL, with its proxy, authorities and secrets |
 //! | [`tcp`] | a connection to whichever of a host's addresses answers |
+//! | `sockets` | on Linux, the machine's listeners, and who is at the other end of a connection |
 //! | [`proxy`] | a tunnel through an HTTP proxy |
 //! | [`server`] | accepts connections, answers them within limits, and ends them in order |
 //! | [`upgrade`] | takes a connection over for another protocol |
@@ -26,6 +27,8 @@ pub mod post;
 pub mod proxy;
 pub mod secret;
 pub mod server;
+#[cfg(target_os = "linux")]
+pub mod sockets;
 pub mod tcp;
 pub mod tls;
 pub mod upgrade;

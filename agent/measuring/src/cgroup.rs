@@ -6,8 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::measure::{ONE, Value};
+use groundswell_running::directory::readable_entries;
 
-use crate::kernel_files::{entries, field, read};
+use crate::kernel_files::{field, read};
 
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The hierarchy of version 2, which is the mount point itself.
@@ -126,8 +127,8 @@ pub fn container_memory() -> Option<(u64, u64)> {
     Some((root.memory_max()?, root.memory_free()?))
 }
 
-fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    entries(folder)
+fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    readable_entries(folder)
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.path())
 }

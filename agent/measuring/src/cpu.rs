@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use groundswell_protocol::measure::Value;
+use groundswell_running::service::proc::ProcessStat;
 use tokio::time::Instant;
 
-use crate::machine::Process;
 use crate::source::share;
 
 /// The kernel counts CPU time in steps of 10 ms, so a shorter interval says nothing.
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// Processes by their ids.
-type Processes = BTreeMap<u32, Process>;
+type Processes = BTreeMap<u32, ProcessStat>;
 
 /// Follows the CPU time of a set of processes that come and go.
 #[derive(Default)]
@@ -62,8 +62,8 @@ impl CpuMeter {
 }
 
 /// Finds a process in another scan. Its start tells it from one that has reused its id.
-fn find_same(scan: &Processes, pid: u32, process: &Process) -> Option<Process> {
-    scan.get(&pid).copied().filter(|other| other.started == process.started)
+fn find_same(scan: &Processes, pid: u32, process: &ProcessStat) -> Option<ProcessStat> {
+    scan.get(&pid).copied().filter(|other| other.started_ticks == process.started_ticks)
 }
 
 #[cfg(test)]
@@ -80,7 +80,14 @@ mod tests {
         let mut next = |processes: &[(u32, u64, u64)]| {
             at += Duration::from_secs(1);
             let process = |(pid, own, reaped): &(u32, u64, u64)| {
-                (*pid, Process { own_time: own * second, reaped_time: reaped * second, ..Process::default() })
+                (
+                    *pid,
+                    ProcessStat {
+                        own_time: own * second,
+                        reaped_time: reaped * second,
+                        ..ProcessStat::default()
+                    },
+                )
             };
             meter.cores(at, processes.iter().map(process).collect()).map(|cores| cores / ONE)
         };

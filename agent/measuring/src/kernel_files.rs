@@ -1,6 +1,5 @@
 //! Reads the text files of /proc and /sys.
 
-use std::fs::DirEntry;
 use std::path::Path;
 
 use groundswell_running::service::proc;
@@ -19,9 +18,4 @@ pub fn field(text: &str, key: &str) -> Option<u64> {
         }
         words.next()?.parse().ok()
     })
-}
-
-/// Lists the entries of a folder, as far as it can be read.
-pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = DirEntry> + use<> {
-    folder.read_dir().into_iter().flat_map(|listing| listing.filter_map(Result::ok))
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use groundswell_config::prometheus::PrometheusServer;
-use groundswell_running::service::proc;
+use groundswell_running::service::proc::{self, ProcessStat};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -30,26 +30,13 @@ pub struct Machine {
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) at: Instant,
-    pub(super) processes: BTreeMap<u32, Process>,
+    pub(super) processes: BTreeMap<u32, ProcessStat>,
     children: BTreeMap<u32, Vec<u32>>,
     pub(super) sockets: Sockets,
     pub(super) memory_bytes: u64,
     pub(super) cores: u32,
     /// The time since the boot, from which the starts of processes count too.
     pub(super) uptime: Duration,
-}
-
-/// What /proc/PID/stat says of a process. Times are in clock ticks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Process {
-    pub(super) parent: u32,
-    /// Whether it is `swell-keeper`, which watches over a program where systemd does not.
-    pub(super) is_keeper: bool,
-    pub(super) started: u64,
-    pub(super) own_time: u64,
-    /// The CPU time of the children that it has reaped.
-    pub(super) reaped_time: u64,
-    pub(super) page_faults: u64,
 }
 
 impl Machine {
@@ -105,9 +92,9 @@ impl Scan {
             cores: rustix::thread::sched_getaffinity(None).map_or(1, |cores| cores.count().max(1)),
         };
         for pid in proc::all_processes().map(|pid| pid.as_raw_nonzero().get().unsigned_abs()) {
-            if let Some(process) = parse_stat(&read(format!("/proc/{pid}/stat"))) {
+            if let Some(process) = ProcessStat::parse(&read(format!("/proc/{pid}/stat"))) {
                 scan.processes.insert(pid, process);
-                scan.children.entry(process.parent).or_default().push(pid);
+                scan.children.entry(process.parent.cast_unsigned()).or_default().push(pid);
             }
         }
         scan
@@ -134,31 +121,6 @@ fn memory_bytes() -> u64 {
 fn uptime() -> Option<Duration> {
     let seconds: f64 = read("/proc/uptime").split_ascii_whitespace().next()?.parse().ok()?;
     Duration::try_from_secs_f64(seconds).ok()
-}
-
-/// Parses /proc/PID/stat.
-fn parse_stat(text: &str) -> Option<Process> {
-    // The fields of proc_pid_stat(5), counted from the first after the name.
-    const PPID: usize = 1;
-    const MINFLT: usize = 7;
-    const MAJFLT: usize = 9;
-    const UTIME: usize = 11;
-    const STIME: usize = 12;
-    const CUTIME: usize = 13;
-    const CSTIME: usize = 14;
-    const STARTTIME: usize = 19;
-
-    let (name, fields) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_ascii_whitespace().take(STARTTIME + 1).collect();
-    let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
-    Some(Process {
-        parent: fields.get(PPID)?.parse().ok()?,
-        is_keeper: name.ends_with("(swell-keeper"),
-        started: number(STARTTIME)?,
-        own_time: number(UTIME)?.saturating_add(number(STIME)?),
-        reaped_time: number(CUTIME)?.saturating_add(number(CSTIME)?),
-        page_faults: number(MINFLT)?.saturating_add(number(MAJFLT)?),
-    })
 }
 
 #[cfg(test)]

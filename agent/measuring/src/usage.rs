@@ -8,22 +8,22 @@ use std::time::Duration;
 
 use groundswell_protocol::measure::{Metric, Missing, ONE, Sample, Value};
 use groundswell_release::definition::{LoadKind, Scaling};
-use groundswell_running::service::proc::{proportional, resident};
+use groundswell_running::service::proc::{open_sockets, proportional, resident};
 use groundswell_running::service::runner::{InstanceState, RunnerKind};
 use groundswell_running::service::{Overview, image};
 use rustix::fs::statvfs;
+use rustix::process::Pid;
 use tokio::time::Instant;
 
 use crate::cgroup::Cgroup;
 use crate::cpu::CpuMeter;
-use crate::kernel_files::entries;
 use crate::machine::Scan;
 use crate::shared_memory::{Footprint, SharedMemory};
 use crate::source::{Findings, Outcome, failure, share};
 use crate::{Machine, Subject};
 
 const METRICS: [Metric; 4] = [Metric::Memory, Metric::MemoryBytes, Metric::Cpu, Metric::Connections];
-/// Open files that are looked at to tell whose a connection is.
+/// Open sockets that are looked at to tell whose a connection is.
 const DESCRIPTORS_MAX: usize = 200_000;
 
 /// What is remembered between two readings.
@@ -236,7 +236,8 @@ fn find_instances(
             _ => None,
         };
         // What has left its parent is the keeper's child.
-        let keeper = main.and_then(|pid| scan.processes.get(&pid)).map(|process| process.parent);
+        let keeper =
+            main.and_then(|pid| scan.processes.get(&pid)).map(|process| process.parent.cast_unsigned());
         let keeper = keeper.filter(|pid| scan.processes.get(pid).is_some_and(|parent| parent.is_keeper));
         let roots = cgroup.iter().flat_map(Cgroup::members).chain(main).chain(keeper).collect();
         Instance { id, processes: scan.with_descendants(roots), cgroup }
@@ -245,7 +246,7 @@ fn find_instances(
 }
 
 fn age_of(instance: &Instance, scan: &Scan) -> Duration {
-    let started = instance.processes.iter().map(|pid| scan.processes[pid].started).min().unwrap_or(0);
+    let started = instance.processes.iter().map(|pid| scan.processes[pid].started_ticks).min().unwrap_or(0);
     scan.uptime.saturating_sub(Duration::from_secs(started / rustix::param::clock_ticks_per_second().max(1)))
 }
 
@@ -254,7 +255,7 @@ fn no_process(why: &str) -> Findings {
 }
 
 /// Counts the connections to `addresses`, or to any port if there are none. With `owned`, only those sockets count.
-fn count_connections(scan: &Scan, addresses: &[SocketAddr], owned: Option<&BTreeSet<u64>>) -> usize {
+fn count_connections(scan: &Scan, addresses: &[SocketAddr], owned: Option<&BTreeSet<u32>>) -> usize {
     let reaches = |local: &SocketAddr, port: &SocketAddr| {
         local.port() == port.port() && (port.ip().is_unspecified() || port.ip().to_canonical() == local.ip())
     };
@@ -268,10 +269,9 @@ fn count_connections(scan: &Scan, addresses: &[SocketAddr], owned: Option<&BTree
 }
 
 /// Returns the inodes of the sockets that the processes have open.
-fn sockets_of(pids: impl Iterator<Item = u32>) -> BTreeSet<u64> {
-    let descriptors = pids.flat_map(|pid| entries(Path::new(&format!("/proc/{pid}/fd"))));
-    let inode = |target: PathBuf| target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok();
-    descriptors.take(DESCRIPTORS_MAX).filter_map(|entry| inode(entry.path().read_link().ok()?)).collect()
+fn sockets_of(pids: impl Iterator<Item = u32>) -> BTreeSet<u32> {
+    let pids = pids.filter_map(|pid| Pid::from_raw(pid.cast_signed()));
+    pids.flat_map(open_sockets).take(DESCRIPTORS_MAX).collect()
 }
 
 /// The fullest file system, as `df` shows it. A folder that does not exist yet counts as its parent.

@@ -4,6 +4,6 @@ use std::fs::{self, DirEntry};
 use std::path::Path;
 
 /// Returns the entries that can be read. A folder that cannot be opened has none.
-pub(crate) fn readable_entries(folder: impl AsRef<Path>) -> impl Iterator<Item = DirEntry> {
+pub fn readable_entries(folder: impl AsRef<Path>) -> impl Iterator<Item = DirEntry> {
     fs::read_dir(folder).into_iter().flat_map(|entries| entries.filter_map(Result::ok))
 }

@@ -67,6 +67,7 @@
 //! | [`beat`] | one rhythm for the agent's periodic work, so that it wakes up seldom |
 //! | [`firewall`] | the table in nftables that closes ports |
 //! | [`gpu`] | GPUs |
+//! | [`directory`] | lists folders that change while they are read |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`notify`], [`own_usage`] | the agent's own process: its service manager, its memory and CPU |
 //!
@@ -89,7 +90,7 @@
 #![cfg(target_os = "linux")]
 
 pub mod beat;
-mod directory;
+pub mod directory;
 pub mod firewall;
 pub mod gpu;
 pub mod health;

@@ -72,56 +72,9 @@ fn entries(pid: u32, folder: &str) -> impl Iterator<Item = fs::DirEntry> + use<>
 /// Asks `sock_diag(7)` for this one socket, because /proc/net/tcp lists every connection of a busy machine.
 #[cfg(target_os = "linux")]
 pub(super) fn server_inode(server: SocketAddr, client: SocketAddr) -> Option<u32> {
-    use nix::libc;
-    use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
-    use std::net::IpAddr;
-
-    const SOCK_DIAG_BY_FAMILY: u16 = 20;
-    const REQUEST_BYTES: u32 = 72;
-    /// Where the answer has `nlmsg_type`, `idiag_state` and `idiag_inode`.
-    const TYPE_AT: usize = 4;
-    const STATE_AT: usize = 17;
-    const INODE_AT: usize = 84;
-    const TCP_LISTEN: u8 = 10;
-
-    let ip = |address: SocketAddr| match address.ip() {
-        IpAddr::V4(ip) => [&ip.octets()[..], &[0; 12]].concat(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
-    let family = u8::try_from(if server.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 }).ok()?;
-    let request = [
-        // nlmsghdr, without sequence number and port.
-        &REQUEST_BYTES.to_ne_bytes()[..],
-        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
-        &u16::try_from(libc::NLM_F_REQUEST).ok()?.to_ne_bytes(),
-        &[0; 8],
-        // inet_diag_req_v2, for any state.
-        &[family, u8::try_from(libc::IPPROTO_TCP).ok()?, 0, 0],
-        &[0xFF; 4],
-        // inet_diag_sockid, for any interface and cookie.
-        &server.port().to_be_bytes(),
-        &client.port().to_be_bytes(),
-        &ip(server),
-        &ip(client),
-        &[0; 4],
-        &[0xFF; 8],
-    ];
-
-    let protocol = Some(netlink::SOCK_DIAG);
-    let socket =
-        net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol).ok()?;
-    net::send(&socket, &request.concat(), SendFlags::DONTWAIT).ok()?;
-
-    // The kernel has answered by the time `send` returns.
-    let mut answer = [0; 512];
-    let (length, _) = net::recv(&socket, &mut answer[..], RecvFlags::DONTWAIT).ok()?;
-    let inode = u32::from_ne_bytes(answer[..length].get(INODE_AT..INODE_AT + 4)?.try_into().ok()?);
-    let describes_socket = answer[TYPE_AT..TYPE_AT + 2] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
+    let socket = groundswell_http::sockets::find(server, client)?;
     // Where the kernel has no such connection, it describes the listener.
-    if !describes_socket || answer[STATE_AT] == TCP_LISTEN {
-        return None;
-    }
-    Some(inode)
+    if socket.listens() { None } else { Some(socket.inode) }
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -81,7 +81,7 @@ pub use output::rotate as rotate_output;
 pub use own_copy::own_copy;
 pub use ownership::share_version;
 pub(crate) use port_owner::listening_addresses;
-pub use port_owner::{is_ssh_port, parse_ip, ports_below};
+pub use port_owner::{is_ssh_port, ports_below};
 pub use proc::resident_bytes;
 pub use shim::print_error;
 pub use shim::{SHIM_COMMAND, exec_shim};

@@ -1,6 +1,7 @@
 //! Reads process information from /proc, without caching.
 
 use crate::directory::readable_entries;
+use groundswell_http::sockets::inode_of;
 use rustix::param::clock_ticks_per_second;
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
@@ -17,34 +18,69 @@ const FILE_MAX: u64 = 64 * 1024;
 const FILE_USUAL_BYTES: usize = 4 * 1024;
 pub(super) const GROUP_MEMBERS_MAX: usize = 1_024;
 
-/// The fields of /proc/PID/stat that matter here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ProcessStat {
+/// The fields of /proc/PID/stat that matter here. Times are in clock ticks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProcessStat {
     /// Ended and not reaped yet.
-    pub(super) zombie: bool,
-    pub(super) parent: i32,
+    pub zombie: bool,
+    /// Stopped by a signal or a debugger.
+    pub is_stopped: bool,
+    /// Whether it is `swell-keeper`, which watches over a program where systemd does not.
+    pub is_keeper: bool,
+    pub parent: i32,
     /// Process group.
-    pub(super) group: i32,
-    /// Start time in clock ticks since boot. With the pid it identifies a process uniquely.
-    pub(super) started_ticks: u64,
+    pub group: i32,
+    /// Start time since boot. With the pid it identifies a process uniquely.
+    pub started_ticks: u64,
+    pub own_time: u64,
+    /// The CPU time of the children that it has reaped.
+    pub reaped_time: u64,
+    pub page_faults: u64,
 }
 
-/// The state of a process, `None` when it does not exist.
+impl ProcessStat {
+    /// Parses the file of a process, or of one of its threads.
+    pub fn parse(text: &str) -> Option<Self> {
+        // The fields of proc_pid_stat(5), counted from the first after the name.
+        const STATE: usize = 0;
+        const PPID: usize = 1;
+        const PGRP: usize = 2;
+        const MINFLT: usize = 7;
+        const MAJFLT: usize = 9;
+        const UTIME: usize = 11;
+        const STIME: usize = 12;
+        const CUTIME: usize = 13;
+        const CSTIME: usize = 14;
+        const STARTTIME: usize = 19;
+
+        // The name stands in parentheses, and may itself hold blanks and parentheses.
+        let (name, fields) = text.rsplit_once(')')?;
+        let fields: Vec<&str> = fields.split_ascii_whitespace().take(STARTTIME + 1).collect();
+        let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
+        let state = *fields.get(STATE)?;
+        Some(Self {
+            zombie: matches!(state, "Z" | "X"),
+            is_stopped: matches!(state, "T" | "t"),
+            is_keeper: name.ends_with("(swell-keeper"),
+            parent: fields.get(PPID)?.parse().ok()?,
+            group: fields.get(PGRP)?.parse().ok()?,
+            started_ticks: number(STARTTIME)?,
+            own_time: number(UTIME)?.saturating_add(number(STIME)?),
+            reaped_time: number(CUTIME)?.saturating_add(number(CSTIME)?),
+            page_faults: number(MINFLT)?.saturating_add(number(MAJFLT)?),
+        })
+    }
+}
+
+/// The state of a process, `None` when it does not exist. Its CPU time and faults are those of its first thread.
 pub(super) fn stat(pid: Pid) -> Option<ProcessStat> {
     // QEMU shows an emulated process a start time of its own making in /proc/PID/stat, but not here.
-    parse_stat(&read_bounded(Path::new(&format!("/proc/{0}/task/{0}/stat", pid.as_raw_nonzero()))).ok()?)
+    ProcessStat::parse(&read(pid, &format!("task/{}/stat", pid.as_raw_nonzero()))?)
 }
 
-fn parse_stat(text: &str) -> Option<ProcessStat> {
-    // The second field is the program's name in parentheses and may itself hold blanks and parentheses.
-    let (_, fields) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-    Some(ProcessStat {
-        zombie: matches!(*fields.first()?, "Z" | "X"),
-        parent: fields.get(1)?.parse().ok()?,
-        group: fields.get(2)?.parse().ok()?,
-        started_ticks: fields.get(19)?.parse().ok()?,
-    })
+/// Reads a small file of /proc/PID.
+pub(super) fn read(pid: Pid, file: &str) -> Option<String> {
+    read_bounded(Path::new(&format!("/proc/{}/{file}", pid.as_raw_nonzero()))).ok()
 }
 
 /// Whether the process exists, and has not ended.
@@ -71,8 +107,7 @@ pub fn shares_namespace(pid: Pid) -> bool {
 }
 
 fn status_field(pid: Pid, field: &str) -> Option<String> {
-    let status = read_bounded(Path::new(&format!("/proc/{}/status", pid.as_raw_nonzero()))).ok()?;
-    status.lines().find_map(|line| line.strip_prefix(field)).map(str::to_owned)
+    read(pid, "status")?.lines().find_map(|line| line.strip_prefix(field)).map(str::to_owned)
 }
 
 /// The real user id of a process that has not ended.
@@ -115,9 +150,7 @@ pub(super) fn descendants(ancestor: Pid) -> Vec<(Pid, ProcessStat)> {
 
 /// The program and arguments of a process, as it was started.
 pub fn command_line(pid: Pid) -> Vec<String> {
-    let text =
-        read_bounded(Path::new(&format!("/proc/{}/cmdline", pid.as_raw_nonzero()))).unwrap_or_default();
-    text.split_terminator('\0').map(str::to_owned).collect()
+    read(pid, "cmdline").unwrap_or_default().split_terminator('\0').map(str::to_owned).collect()
 }
 
 /// A variable of the environment that a process was started with, if this user may read that.
@@ -134,39 +167,48 @@ pub fn all_processes() -> impl Iterator<Item = Pid> {
     entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
 }
 
+/// Lists a process's descriptors, each with what it links to, such as `socket:[1234]`.
+pub(super) fn descriptors(pid: Pid) -> impl Iterator<Item = (i32, String)> {
+    readable_entries(format!("/proc/{}/fd", pid.as_raw_nonzero())).filter_map(|entry| {
+        let target = fs::read_link(entry.path()).ok()?.into_os_string().into_string().ok()?;
+        Some((entry.file_name().to_str()?.parse().ok()?, target))
+    })
+}
+
+/// Lists the inodes of the sockets that a process has open.
+pub fn open_sockets(pid: Pid) -> impl Iterator<Item = u32> {
+    descriptors(pid).filter_map(|(_, target)| inode_of(&target))
+}
+
 /// A process's short name.
 pub(super) fn command_name(pid: Pid) -> Option<String> {
-    let name = read_bounded(Path::new(&format!("/proc/{}/comm", pid.as_raw_nonzero()))).ok()?;
-    Some(name.trim_end().to_owned())
+    Some(read(pid, "comm")?.trim_end().to_owned())
 }
 
 /// Resident memory of a process in bytes, `None` when it does not exist.
 #[must_use]
 pub fn resident_bytes(pid: u32) -> Option<u64> {
-    let status = read_bounded(Path::new(&format!("/proc/{pid}/status"))).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kibibytes.checked_mul(1_024)
+    sum_of_fields(pid.cast_signed(), "status", &["VmRSS:"])
 }
 
 /// Returns a process's memory in bytes. This is cheap, but counts shared pages for each process. Pages of files are
 /// left out, since the kernel can drop them.
 pub fn resident(pid: i32) -> Option<u64> {
-    sum_of_fields(pid, "status", ["RssAnon:", "RssShmem:"])
+    sum_of_fields(pid, "status", &["RssAnon:", "RssShmem:"])
 }
 
 /// Like [`resident`], but divides shared pages among their users, for which the kernel walks the page tables.
 pub fn proportional(pid: i32) -> Option<u64> {
-    sum_of_fields(pid, "smaps_rollup", ["Pss_Anon:", "Pss_Shmem:"]).or_else(|| resident(pid))
+    sum_of_fields(pid, "smaps_rollup", &["Pss_Anon:", "Pss_Shmem:"]).or_else(|| resident(pid))
 }
 
-fn sum_of_fields(pid: i32, file: &str, fields: [&str; 2]) -> Option<u64> {
+fn sum_of_fields(pid: i32, file: &str, fields: &[&str]) -> Option<u64> {
     let text = read_bounded(Path::new(&format!("/proc/{pid}/{file}"))).ok()?;
-    let bytes = |field| {
-        let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+    let bytes = |field: &&str| {
+        let value = text.lines().find_map(|line| line.strip_prefix(*field))?;
         value.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
     };
-    fields.into_iter().map(bytes).sum()
+    fields.iter().map(bytes).sum()
 }
 
 /// Reads a small file. Invalid UTF-8 is replaced, since a process name can be any bytes.
@@ -184,12 +226,11 @@ mod tests {
     #[test]
     fn a_hostile_program_name_does_not_shift_the_fields() {
         let line = "42 (a) Z 1 1 (b c) S 1 77 77 0 -1 4194560 1 0 0 0 1 2 3 4 20 0 1 0 987654 100 5 x\n";
-        assert_eq!(
-            parse_stat(line),
-            Some(ProcessStat { zombie: false, parent: 1, group: 77, started_ticks: 987_654 })
-        );
-        assert_eq!(parse_stat("42 (truncated) S 1"), None);
-        assert_eq!(parse_stat(""), None);
+        let stat = ProcessStat::parse(line).expect("a whole line");
+        assert_eq!((stat.zombie, stat.parent, stat.group, stat.started_ticks), (false, 1, 77, 987_654));
+        assert_eq!((stat.own_time, stat.reaped_time, stat.page_faults), (3, 7, 1));
+        assert_eq!(ProcessStat::parse("42 (truncated) S 1"), None);
+        assert_eq!(ProcessStat::parse(""), None);
     }
 
     #[test]

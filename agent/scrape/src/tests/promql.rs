@@ -214,7 +214,7 @@ fn a_url_is_read_as_people_write_it_and_its_password_is_never_shown() {
         assert_eq!(format!("{:?}", server(text)), format!("PrometheusServer({shown})"));
     }
     for text in ["", "host:9090", "ftp://ada:secret@host", "http://", "http://ada:12/secret@host"] {
-        let why = text.parse::<PrometheusServer>().expect_err(text);
+        let why = text.parse::<PrometheusServer>().expect_err(text).to_string();
         assert!(why.contains("write it like") && !why.contains("secret"), "{why}");
     }
     assert_eq!(configured("prometheus = 'http://host'", Path::new("/")), Ok(server("http://host/")));

@@ -138,7 +138,7 @@ fn stands_still(pid: Pid) -> bool {
     let threads = format!("/proc/{}/task", pid.as_raw_nonzero());
     readable_entries(threads).all(|thread| {
         let Ok(stat) = proc::read_bounded(&thread.path().join("stat")) else { return true };
-        stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with(['T', 't', 'Z', 'X']))
+        proc::ProcessStat::parse(&stat).is_some_and(|stat| stat.is_stopped || stat.zombie)
     })
 }
 

@@ -78,8 +78,7 @@ impl Writers {
         if self.units.is_empty() {
             return false;
         }
-        let path = format!("/proc/{}/cgroup", pid.as_raw_nonzero());
-        let groups = proc::read_bounded(Path::new(&path)).unwrap_or_default();
+        let groups = proc::read(pid, "cgroup").unwrap_or_default();
         // A machine that is nested in this one may have units of the same names.
         self.units.iter().any(|unit| names_unit(&groups, unit)) && proc::shares_namespace(pid)
     }

@@ -17,9 +17,8 @@ pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<
         let Some(pid) = info.pid() else { continue };
 
         // To an agent that is in a container itself, the engine's number may mean another process.
-        let path = format!("/proc/{}/cgroup", pid.as_raw_nonzero());
-        let groups = proc::read_bounded(Path::new(&path));
-        if !groups.is_ok_and(|groups| groups.contains(info.id()) || !proc::shares_namespace(pid)) {
+        let groups = proc::read(pid, "cgroup");
+        if !groups.is_some_and(|groups| groups.contains(info.id()) || !proc::shares_namespace(pid)) {
             return Err(EngineError::Hidden { component: component.to_owned() });
         }
         found.push(pid);

@@ -151,8 +151,8 @@ impl RunningContainer<'_> {
     /// complaint about a connection that sends nothing.
     fn listening(&self) -> Option<Vec<SocketAddr>> {
         let sockets = sockets_of(self.pid)?.into_iter();
-        let listeners = sockets.filter(|socket| socket.listens && socket.address.ip() != RESOLVER);
-        Some(listeners.map(|socket| socket.address).collect())
+        let listeners = sockets.filter(|socket| socket.listens() && socket.local.ip() != RESOLVER);
+        Some(listeners.map(|socket| socket.local).collect())
     }
 
     /// Returns the reason for the first of `ports`, unless the container listens on one of them.
@@ -201,11 +201,11 @@ impl RunningContainer<'_> {
             sleep(CLIENTS_POLL_INTERVAL).await;
             let sockets = sockets_of(self.pid).unwrap_or_default();
             let is_served =
-                |port| sockets.iter().any(|socket| socket.listens && socket.address.port() == port);
+                |port| sockets.iter().any(|socket| socket.listens() && socket.local.port() == port);
             let mut clients = sockets
                 .iter()
-                .filter(|socket| socket.is_connected && !socket.address.ip().to_canonical().is_loopback());
-            if !clients.any(|socket| is_served(socket.address.port())) {
+                .filter(|socket| socket.is_connected() && !socket.local.ip().to_canonical().is_loopback());
+            if !clients.any(|socket| is_served(socket.local.port())) {
                 return;
             }
         }

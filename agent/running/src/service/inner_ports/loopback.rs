@@ -4,13 +4,12 @@
 //! its socket and tie that to the loopback interface, which takes no privilege.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 
+use groundswell_http::sockets::inode_of;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use socket2::Socket;
 
-use crate::directory::readable_entries;
 use crate::service::port_owner::listeners;
 use crate::service::proc;
 
@@ -34,15 +33,15 @@ pub async fn confine(pids: Vec<u32>, ports: BTreeSet<u16>) -> Result<bool, Confi
 
 fn confine_now(pids: &[u32], ports: &BTreeSet<u16>) -> Result<bool, ConfineError> {
     let mut silent = ports.clone();
-    for (address, link) in listeners().filter(|(address, _)| ports.contains(&address.port())) {
-        let port = address.port();
+    for listener in listeners().filter(|socket| ports.contains(&socket.local.port())) {
+        let port = listener.local.port();
         silent.remove(&port);
-        if !address.ip().to_canonical().is_unspecified() {
+        if !listener.local.ip().to_canonical().is_unspecified() {
             continue;
         }
         // A worker may have ended meanwhile, and its socket with it.
-        if let Err(cause) = tie_to_loopback(pids, &link)
-            && listeners().any(|(_, other)| other == link)
+        if let Err(cause) = tie_to_loopback(pids, listener.inode)
+            && listeners().any(|other| other.inode == listener.inode)
         {
             return Err(ConfineError { port, cause });
         }
@@ -50,11 +49,11 @@ fn confine_now(pids: &[u32], ports: &BTreeSet<u16>) -> Result<bool, ConfineError
     Ok(silent.is_empty())
 }
 
-fn tie_to_loopback(pids: &[u32], link: &str) -> io::Result<()> {
+fn tie_to_loopback(pids: &[u32], inode: u32) -> io::Result<()> {
     let roots = pids.iter().filter_map(|number| Pid::from_raw(number.cast_signed()));
     let mut family = roots
         .flat_map(|root| [root].into_iter().chain(proc::descendants(root).into_iter().map(|(pid, _)| pid)));
-    let Some((pid, descriptor)) = family.find_map(|pid| Some((pid, find_descriptor(pid, link)?))) else {
+    let Some((pid, descriptor)) = family.find_map(|pid| Some((pid, find_descriptor(pid, inode)?))) else {
         return Err(io::Error::other("the agent finds the socket in none of its processes"));
     };
     let process = pidfd_open(pid, PidfdFlags::empty())?;
@@ -66,11 +65,10 @@ fn tie_to_loopback(pids: &[u32], link: &str) -> io::Result<()> {
     socket.bind_device(Some(b"lo"))
 }
 
-fn find_descriptor(pid: Pid, link: &str) -> Option<i32> {
-    let mut entries = readable_entries(format!("/proc/{}/fd", pid.as_raw_nonzero()));
-    let entry =
-        entries.find(|entry| fs::read_link(entry.path()).is_ok_and(|target| target.as_os_str() == link))?;
-    entry.file_name().to_str()?.parse().ok()
+fn find_descriptor(pid: Pid, inode: u32) -> Option<i32> {
+    proc::descriptors(pid)
+        .find(|(_, target)| inode_of(target) == Some(inode))
+        .map(|(descriptor, _)| descriptor)
 }
 
 #[cfg(test)]

@@ -22,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::identity::{identity, is_alive};
-use super::port_owner::descriptor_links;
 use super::proc;
 
 /// A container's proxy becomes this user, `nobody`.
@@ -107,7 +106,7 @@ impl InnerPorts {
     pub fn of(pid: u32) -> Option<Self> {
         let pid = Pid::from_raw(pid.cast_signed())?;
         let start = format!("/memfd:{GATE_PREFIX}");
-        let list = descriptor_links(pid).find(|link| link.starts_with(&start))?;
+        let (_, list) = proc::descriptors(pid).find(|(_, link)| link.starts_with(&start))?;
         let mut words = list.trim_start_matches("/memfd:").split(' ');
         let gate = words.next()?.to_owned();
         let ports = words.flat_map(str::parse::<u16>).filter(|port| RANGE.contains(port)).collect();
