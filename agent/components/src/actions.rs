@@ -178,9 +178,10 @@ async fn set_instances(
     instances: u16,
 ) -> Result<(), ActionError> {
     let installed = component.installed_mut();
-    check_range(installed.name(), version, instances).map_err(ActionError::Refused)?;
+    check_range(installed.name(), version, instances)?;
     let release_bytes = installed.record().bytes_of(version.tree);
-    check_total(&version.definition, release_bytes, instances).map_err(ActionError::Refused)?;
+    check_total(&version.definition, release_bytes, instances)
+        .map_err(|unfit| ActionError::Refused(unfit.to_string()))?;
 
     let before = installed.record().instances;
     installed.set_instances(Some(instances));
@@ -191,14 +192,16 @@ async fn set_instances(
     Ok(())
 }
 
-fn check_range(component: &str, version: &Version, instances: u16) -> Result<(), String> {
+fn check_range(component: &str, version: &Version, instances: u16) -> Result<(), ActionError> {
     let Instances { min, max } = version.definition.instances;
     if (min..=max).contains(&instances) {
         return Ok(());
     }
     let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
     let hint = "change `instances` there or in agent.toml";
-    Err(format!("the definition of {component} allows {range}, not {instances}: {hint}"))
+    Err(ActionError::Refused(format!(
+        "the definition of {component} allows {range}, not {instances}: {hint}"
+    )))
 }
 
 /// Drops the operator's number of instances. Autoscaling goes on from the number that runs.

@@ -3,24 +3,56 @@
 //! The loads come from the measuring task, and the [`Scaler`] turns them into advice. Advice that may not be followed
 //! is shown in the status as a recommendation.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_measuring::{Demand, Load};
 use groundswell_protocol::measure::{ONE, Value};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::placement::message::Usage;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Instances, LoadKind, Scaling};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::error::WorkError;
 use crate::jobs::Report;
 use crate::lifecycle::Lifecycle;
 use crate::memory::{check_total, memory_mib};
 use crate::scaler::Scaler;
+use crate::unfit::Unfit;
 use crate::version::Version;
 
 /// How long to wait after instances failed to start.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Why advice is not followed.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("several instances need ports that the agent opens")]
+    Single,
+    #[error("`scaling` has act = false")]
+    MayNotAct,
+    #[error("an operator has set the number: `swell component scale {0} auto` undoes that")]
+    SetByOperator(ComponentName),
+    #[error("a release is on trial")]
+    OnTrial,
+    #[error("`instances` allows at most {0}")]
+    AtMost(u16),
+    #[error("another needs {each_mib} MiB of memory, and {free_mib} MiB are available")]
+    NoMemory { each_mib: u64, free_mib: u64 },
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
+    #[error(transparent)]
+    Failed(FailedScaling),
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("scaling to {to} failed: {cause}")]
+struct FailedScaling {
+    to: u16,
+    cause: Arc<WorkError>,
+}
 
 pub(crate) struct Autoscaler {
     loads: watch::Receiver<Option<Load>>,
@@ -29,7 +61,7 @@ pub(crate) struct Autoscaler {
     generation: u64,
     scaler: Scaler,
     /// When scaling last failed, and why.
-    failed: Option<(Instant, String)>,
+    failed: Option<(Instant, FailedScaling)>,
 }
 
 impl Autoscaler {
@@ -91,7 +123,7 @@ impl Autoscaler {
         let next = u16::try_from(advised).unwrap_or(u16::MAX).clamp(running - 1, max);
         let allowed = match self.obstacle(component, &version.definition, scaling) {
             Some(obstacle) => Err(obstacle),
-            None if next == running => Err(format!("`instances` allows at most {max}")),
+            None if next == running => Err(Obstacle::AtMost(max)),
             None => fit_into_memory(&version.definition, load, running, next),
         };
         let scaled = match allowed {
@@ -108,26 +140,28 @@ impl Autoscaler {
     }
 
     /// Says why the number of instances may not change by itself now.
-    fn obstacle(&self, component: &Lifecycle, definition: &Definition, scaling: &Scaling) -> Option<String> {
+    fn obstacle(
+        &self,
+        component: &Lifecycle,
+        definition: &Definition,
+        scaling: &Scaling,
+    ) -> Option<Obstacle> {
         if definition.is_single() {
-            return Some("several instances need ports that the agent opens".to_owned());
+            return Some(Obstacle::Single);
         }
         if !scaling.may_act() {
-            return Some("`scaling` has act = false".to_owned());
+            return Some(Obstacle::MayNotAct);
         }
         if component.installed().record().instances.is_some() {
-            let name = component.installed().name();
-            return Some(format!(
-                "an operator has set the number: `swell component scale {name} auto` undoes that"
-            ));
+            return Some(Obstacle::SetByOperator(component.installed().config().name.clone()));
         }
         if self.demand.borrow().is_on_trial || component.processes().supervisor().previous().is_some() {
-            return Some("a release is on trial".to_owned());
+            return Some(Obstacle::OnTrial);
         }
         if let Some((failed_at, why)) = &self.failed
             && failed_at.elapsed() < RETRY_PAUSE
         {
-            return Some(why.clone());
+            return Some(Obstacle::Failed(why.clone()));
         }
         None
     }
@@ -139,17 +173,17 @@ impl Autoscaler {
         from: u16,
         to: u16,
         reason: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), Obstacle> {
         let before = component.installed().record().scaled_to;
         component.installed_mut().set_scaled_to(Some(to));
         let scaled = component.scale(version).await;
         let installed = component.installed_mut();
         if let Err(error) = scaled {
-            let why = format!("scaling to {to} failed: {error}");
+            let why = FailedScaling { to, cause: Arc::new(error) };
             installed.set_scaled_to(before);
             self.failed = Some((Instant::now(), why.clone()));
-            installed.note(ServiceStep::Failure, why.clone()).await;
-            return Err(why);
+            installed.note(ServiceStep::Failure, why.to_string()).await;
+            return Err(Obstacle::Failed(why));
         }
         installed.note(ServiceStep::Scale, format!("scaled from {from} to {to}: {reason}")).await;
         Ok(())
@@ -198,7 +232,7 @@ fn saturate(number: i128) -> u32 {
 }
 
 /// Returns the most instances up to `next` that have room. A new one is taken to need what the others do.
-fn fit_into_memory(definition: &Definition, load: &Load, running: u16, next: u16) -> Result<u16, String> {
+fn fit_into_memory(definition: &Definition, load: &Load, running: u16, next: u16) -> Result<u16, Obstacle> {
     if next < running {
         return Ok(next);
     }
@@ -216,7 +250,7 @@ fn fit_into_memory(definition: &Definition, load: &Load, running: u16, next: u16
 
     // Not even one more fits. If the machine as a whole is too small, that is the reason to give.
     check_total(definition, 0, running + 1)?;
-    Err(format!("another needs {each_mib} MiB of memory, and {free_mib} MiB are available"))
+    Err(Obstacle::NoMemory { each_mib, free_mib })
 }
 
 #[cfg(test)]
@@ -232,8 +266,8 @@ mod tests {
         };
         let free = memory_mib("MemAvailable:").unwrap();
         let total = memory_mib("MemTotal:").unwrap();
-        assert_eq!((fit(1, 1, 4), fit(total, 2, 1)), (Ok(4), Ok(1)));
+        assert_eq!((fit(1, 1, 4).unwrap(), fit(total, 2, 1).unwrap()), (4, 1));
         assert!((2..10).contains(&fit(free / 4, 1, 64).unwrap()));
-        assert!(fit(total, 1, 2).unwrap_err().contains("MiB are available"));
+        assert!(fit(total, 1, 2).unwrap_err().to_string().contains("MiB are available"));
     }
 }

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use groundswell_release::definition::Definition;
 
+use crate::unfit::Unfit;
+
 const OTHERS_WRITE: u32 = 0o002;
 
 /// Whether every user may write to `/tmp`. An image that is built without a shell cannot set that.
@@ -13,12 +15,11 @@ pub(crate) fn has_shared_tmp() -> bool {
 }
 
 /// Refuses a definition whose commands need a shell, if this machine has none.
-pub(crate) fn check_commands(definition: &Definition) -> Result<(), String> {
+pub(crate) fn check_commands(definition: &Definition) -> Result<(), Unfit> {
     if !needs_shell(definition) || Path::new("/bin/sh").exists() {
         return Ok(());
     }
-    Err("its commands need a shell, and there is none: build the agent's image on a base that has one"
-        .to_owned())
+    Err(Unfit::NoShell)
 }
 
 fn needs_shell(definition: &Definition) -> bool {

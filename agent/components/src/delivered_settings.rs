@@ -11,6 +11,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::offer::Offer;
+use crate::unfit::Unfit;
 use crate::version::Version;
 
 const SECRETS_PER_NOTE: usize = 8;
@@ -37,7 +38,7 @@ impl DeliveredSettings {
         for name in &version.definition.config {
             installed.as_reader().keep_links_of(&trees, name);
             let Some(offer) = installed.as_reader().offer_for(version.tree, name) else { continue };
-            check_readable(version, &offer).map_err(WorkError::Blocked)?;
+            check_readable(version, &offer)?;
             note_secrets(installed, version, &offer, None, &secrets_from(&offer, version)).await;
             self.replace(version.tree, &offer);
         }
@@ -81,15 +82,15 @@ pub(crate) async fn note_secrets(
 }
 
 /// Checks that the service's user may read those files of the settings that hold a secret.
-pub(crate) fn check_readable(version: &Version, offer: &Offer) -> Result<(), String> {
+pub(crate) fn check_readable(version: &Version, offer: &Offer) -> Result<(), Unfit> {
     let Some(account) = &version.base.account else { return Ok(()) };
     let Some(file) = &offer.private_file else { return Ok(()) };
     if account.can_read(&offer.files.join(file)) {
         return Ok(());
     }
-    Err(format!(
-        "the user `{0}` may not read {file}, which holds a secret: write user = \"{0}\" in the component.toml of {1}",
-        account.name(),
-        offer.component
-    ))
+    Err(Unfit::SecretUnreadable {
+        user: account.name().to_owned(),
+        file: file.clone(),
+        settings: offer.component.clone(),
+    })
 }

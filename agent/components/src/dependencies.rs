@@ -12,13 +12,14 @@ use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
 use groundswell_settings::variables::read_by;
 
 use crate::status::Statuses;
+use crate::unfit::Unfit;
 
 pub(crate) fn check(
     manifest: &Manifest,
     definition: &Definition,
     node: &Node,
     statuses: &Statuses,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     let earlier_parts = earlier_parts(manifest, node, statuses);
     let candidate = Candidate { manifest, definition, node, statuses, earlier_parts };
     candidate.check_settings()?;
@@ -39,7 +40,7 @@ struct Candidate<'a> {
 impl Candidate<'_> {
     /// Keeps a machine that got other labels from starting the code for those with the settings and secrets for its old
     /// ones.
-    fn check_settings(&self) -> Result<(), String> {
+    fn check_settings(&self) -> Result<(), Unfit> {
         for settings in &self.definition.config {
             if self.earlier_part(settings).is_none()
                 && let Some(why) = self.label_mismatch(settings)
@@ -51,7 +52,7 @@ impl Candidate<'_> {
     }
 
     /// Keeps an application from starting without its variables, or with those of another environment.
-    fn check_variables(&self) -> Result<(), String> {
+    fn check_variables(&self) -> Result<(), Unfit> {
         let Some(source) = read_by(&self.manifest.component, self.definition) else { return Ok(()) };
         let is_required = self.manifest.requires.iter().any(|required| required.component == source);
         let is_missing = match self.node.installed(&source) {
@@ -66,14 +67,12 @@ impl Candidate<'_> {
         let offer = self.statuses.get(&source).and_then(|status| status.borrow().offer.clone());
         if offer.is_some_and(|offer| offer.withheld_for.is_some()) {
             let application = self.definition.application.as_ref().unwrap_or(&self.manifest.component);
-            return Err(format!(
-                "its secrets are not here yet: `swell env set {application} --force` sends them"
-            ));
+            return Err(Unfit::SecretsWithheld { application: application.clone() });
         }
         self.label_mismatch(&source).map_or(Ok(()), Err)
     }
 
-    fn label_mismatch(&self, settings: &ComponentName) -> Option<String> {
+    fn label_mismatch(&self, settings: &ComponentName) -> Option<Unfit> {
         let status = self.statuses.get(settings)?;
         let status = status.borrow();
         let (tree, _) = status.version.as_ref()?;
@@ -85,7 +84,7 @@ impl Candidate<'_> {
     }
 
     /// Checks that the other components still have what they need after this release.
-    fn check_dependents(&self) -> Result<(), String> {
+    fn check_dependents(&self) -> Result<(), Unfit> {
         let name = &self.manifest.component;
         for other in &self.statuses.names() {
             // A reader gets the settings of its bundle only with its own part.
@@ -97,19 +96,23 @@ impl Candidate<'_> {
             needs.retain(|need| need.component == *name);
             if self.definition.is_removal() {
                 if needs.iter().any(|need| !need.optional) {
-                    return Err(format!("{other} needs {name} here: remove {other} first"));
+                    return Err(Unfit::StillNeeded { name: name.clone(), other: other.clone() });
                 }
             } else if let Some(broken) = needs.iter().find(|need| !need.accepts(&self.manifest.version))
                 && let Some(least) = &broken.min_version
             {
-                return Err(format!("{other} needs {name} {least} or later here: roll {other} back first"));
+                return Err(Unfit::TooOldForOther {
+                    name: name.clone(),
+                    other: other.clone(),
+                    least: least.clone(),
+                });
             }
         }
         Ok(())
     }
 
     /// Checks that what this release needs is installed, or comes with an earlier part of its bundle.
-    fn check_needs(&self) -> Result<(), String> {
+    fn check_needs(&self) -> Result<(), Unfit> {
         let name = &self.manifest.component;
         let needs = self.definition.all_needs();
         check_cycle(name, &needs, |other| self.needs_at_switch(other))?;
@@ -139,7 +142,7 @@ impl Candidate<'_> {
         self.node.groups().any(|group| group.component() == other && group.failover.as_ref() == Some(record))
     }
 
-    fn check_installed(&self, need: &Need) -> Result<(), String> {
+    fn check_installed(&self, need: &Need) -> Result<(), Unfit> {
         let other = &need.component;
         let wanted = match &need.min_version {
             Some(least) => format!("{other} {least} or later"),
@@ -147,12 +150,12 @@ impl Candidate<'_> {
         };
         match self.installed_version(other) {
             Some(version) if need.accepts(version) => Ok(()),
-            Some(version) => Err(format!("it needs {wanted}, and this machine has {version}")),
+            Some(version) => Err(Unfit::NeedTooOld { wanted, version: version.to_owned() }),
             None if need.optional => Ok(()),
             None if self.statuses.get(other).is_some() || self.node.takes_all() => {
-                Err(format!("it needs {wanted}, which is not installed here yet"))
+                Err(Unfit::NeedNotInstalled { wanted })
             }
-            None => Err(format!("it needs {wanted}, which is not in this machine's agent.toml")),
+            None => Err(Unfit::NeedNotListed { wanted }),
         }
     }
 
@@ -217,12 +220,10 @@ fn check_cycle(
     name: &ComponentName,
     needs: &[Need],
     needs_of_other: impl Fn(&ComponentName) -> Vec<Need>,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     let cycle = find_cycle(
         name,
         |component| if component == name { needs.to_vec() } else { needs_of_other(component) },
     );
-    let Some(cycle) = cycle else { return Ok(()) };
-    let names: Vec<&str> = cycle.iter().map(ComponentName::as_str).collect();
-    Err(format!("its needs form a cycle ({}): remove one of them", names.join(" needs ")))
+    cycle.map_or(Ok(()), |cycle| Err(Unfit::Cycle(cycle)))
 }

@@ -1,9 +1,13 @@
 //! The error of all work on a component, and a way to run disk work that fails with it.
 
+use std::fmt::Display;
+
 use groundswell_api::output::{OUTPUT_ELSEWHERE, WithOutput, without_output};
 use groundswell_protocol::node::DriverError;
 use groundswell_running::service::ServiceError;
 use groundswell_storage::slots::SlotError;
+
+use crate::unfit::Unfit;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WorkError {
@@ -11,7 +15,9 @@ pub(crate) enum WorkError {
     Service(#[from] ServiceError),
     #[error(transparent)]
     Slots(#[from] SlotError),
-    /// Something is missing on this machine, and may turn up.
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
+    /// Something else is missing on this machine, and may turn up.
     #[error("{0}")]
     Blocked(String),
     #[error("{0}")]
@@ -28,6 +34,14 @@ impl From<std::io::Error> for WorkError {
 }
 
 impl WorkError {
+    pub(crate) fn blocked(cause: impl Display) -> Self {
+        Self::Blocked(cause.to_string())
+    }
+
+    pub(crate) fn failed(cause: impl Display) -> Self {
+        Self::Failed(cause.to_string())
+    }
+
     pub(crate) fn rollout_stopped() -> Self {
         Self::Failed("the rollout was stopped".to_owned())
     }
@@ -35,7 +49,7 @@ impl WorkError {
     /// Returns whether the machine is at fault and not the release, so that a retry may succeed.
     pub(crate) fn is_blocked(&self) -> bool {
         match self {
-            Self::Blocked(_) => true,
+            Self::Unfit(_) | Self::Blocked(_) => true,
             Self::Service(error) => error.is_local_problem(),
             Self::Slots(_) | Self::Failed(_) | Self::BadAnswers { .. } => false,
         }
@@ -65,6 +79,7 @@ impl WorkError {
         match self {
             Self::Service(error) => DriverError::Local(error.redacted_message()),
             Self::Slots(error) => error.to_driver_error(),
+            Self::Unfit(unfit) => DriverError::Local(without_output(&unfit.to_string())),
             Self::Blocked(why) | Self::Failed(why) => DriverError::Local(without_output(why)),
             Self::BadAnswers { why, .. } => DriverError::Local(format!("{why}{OUTPUT_ELSEWHERE}")),
         }

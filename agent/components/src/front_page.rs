@@ -34,7 +34,7 @@ impl FrontPage {
         }
         for address in addresses {
             if let Err(why) = ask_front_page(*address, headers).await {
-                return Answer::Fails(why);
+                return Answer::Fails(why.to_string());
             }
         }
         Answer::Passes

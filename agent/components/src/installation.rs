@@ -48,6 +48,7 @@ use crate::record::{
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
 use crate::tenants::{Tenancy, Tenants};
+use crate::unfit::Unfit;
 use crate::version::{Copies, Version, snapshot_interval};
 use crate::visitors::{Visitors, Visits, copy_to_memory, visits_of};
 use crate::warning::Warning;
@@ -327,7 +328,7 @@ impl Installation {
     }
 
     /// Checks that this machine may install the release.
-    pub(crate) fn permit<'a>(&self, release: &'a Release) -> Result<Permitted<'a>, String> {
+    pub(crate) fn permit<'a>(&self, release: &'a Release) -> Result<Permitted<'a>, Unfit> {
         Permitted::check(release, &self.record, &self.config, &self.limits())
     }
 
@@ -347,7 +348,7 @@ impl Installation {
         self.as_reader().link(tree)?;
 
         let mut released =
-            parse_definition(self.record.definition_to_run(tree).as_deref()).map_err(WorkError::Failed)?;
+            parse_definition(self.record.definition_to_run(tree).as_deref()).map_err(WorkError::failed)?;
         if let Some(released) = &mut released {
             released.closes_state_directory &=
                 self.record.version(tree).is_some_and(|version| version.may_close_state_directory);
@@ -362,13 +363,13 @@ impl Installation {
         }
         if file_access::of_version(&version) == FileAccess::Writable {
             let detached = self.on_slots(move |slots| slots.stop_sharing(&tree)).await;
-            detached.map_err(|error| WorkError::Blocked(error.to_string()))?;
+            detached.map_err(WorkError::blocked)?;
         }
         let labels = self.record.version(tree).and_then(|version| version.labels.as_ref());
         version.ring = labels.map(|labels| labels.ring.clone());
         let source = self.as_reader().variables_source(tree);
         if let Some(source) = source {
-            wait_for_variables(&source, self.statuses()).await.map_err(WorkError::Blocked)?;
+            wait_for_variables(&source, self.statuses()).await?;
             let variables = self.as_reader().variables(tree, &source);
             version.add_application_variables(source, variables);
         }
@@ -664,7 +665,8 @@ impl Installation {
         let data = self.data().to_owned();
         let name = self.name().to_owned();
         let written = blocking(move || record.write(&data, &name).map(|()| record)).await?;
-        self.saved = written.map_err(WorkError::Failed)?;
+        self.saved =
+            written.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
         Ok(())
     }
 

@@ -77,9 +77,9 @@ pub enum Job {
     /// Saves the state before another component's migration. The answer says why not, without any program's output.
     SaveForMigration(Box<Migration>, oneshot::Sender<Option<String>>),
     /// Checks or takes new settings. It comes from the task of those settings.
-    Settings(Handover, oneshot::Sender<Result<(), String>>),
+    Settings(Handover, oneshot::Sender<Result<(), DriverError>>),
     /// Restarts the service with the changed files of this component, from whose task it comes.
-    TakeFiles(ComponentName, Change, oneshot::Sender<Result<(), String>>),
+    TakeFiles(ComponentName, Change, oneshot::Sender<Result<(), DriverError>>),
     /// Applies the component's changed section of `agent.toml`.
     Configure(Box<ComponentConfig>),
     /// Stops its service before a reboot, or starts it again.

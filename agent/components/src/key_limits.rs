@@ -12,6 +12,7 @@ use groundswell_settings::variables;
 
 use crate::admission::read_installed;
 use crate::record::parse_definition;
+use crate::unfit::Unfit;
 
 /// Checks a release against the scopes of its signers. `configs` has all components of this machine.
 pub fn admit(
@@ -19,7 +20,7 @@ pub fn admit(
     rollout: RolloutId,
     configs: &[&ComponentConfig],
     data: &Path,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     let checked = node.check_scopes(rollout, |scope, manifest| {
         keys::check_release(scope, manifest)?;
         if scope.applications.is_empty() {
@@ -30,7 +31,7 @@ pub fn admit(
             None => Ok(()),
         }
     });
-    checked.map_err(|why| format!("its key is limited, and {why}"))
+    checked.map_err(Unfit::LimitedKey)
 }
 
 /// Whether the release would lack signatures without those of limited keys.

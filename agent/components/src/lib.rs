@@ -94,7 +94,7 @@
 //! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
 //! | | [`bounds`] | which symbolic links are followed to its directories |
-//! | data | [`jobs`], [`outbox`], `error` | what is asked and answered |
+//! | data | [`jobs`], [`outbox`], `error`, [`unfit`] | what is asked and answered |
 //! | | [`status`], `summary`, `warning`, [`listing`] | what is shown |
 //! | | [`record`], `offer`, `shares` | what is remembered; what readers get; the schedule of traffic |
 //!
@@ -213,6 +213,7 @@ mod switch;
 pub mod takeover;
 pub mod task;
 pub mod tenants;
+pub mod unfit;
 pub mod upgrades;
 mod version;
 pub mod versions;

@@ -9,9 +9,9 @@ use groundswell_running::gpu::{self, Gpu};
 use groundswell_units::formatting::count;
 
 use crate::installation::Installation;
+use crate::unfit::Unfit;
 use crate::version::Version;
 
-const NO_GPU: &str = "it wants a GPU, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
 /// The default of llama.cpp's `--cache-ram`.
 const PROMPT_CACHE_MIB: u64 = 8192;
 /// llama.cpp leaves this much of a GPU free, by the default of its `--fit-target`.
@@ -58,9 +58,9 @@ fn wanted_mib(definition: &Definition, release_bytes: u64, instances: u16) -> Op
 }
 
 /// Checks that the machine is large enough for these instances, whatever else runs on it.
-pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances: u16) -> Result<(), String> {
+pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances: u16) -> Result<(), Unfit> {
     if definition.resources.wants_gpu() && !gpu::may_exist() {
-        return Err(NO_GPU.to_owned());
+        return Err(Unfit::NoGpu);
     }
     let Some(wanted) = wanted_mib(definition, release_bytes, instances) else { return Ok(()) };
     let Some(total) = total_memory_bytes().map(|bytes| bytes >> 20) else { return Ok(()) };
@@ -69,13 +69,9 @@ pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances
     }
 
     if definition.resources.memory.is_some() {
-        return Err(format!(
-            "it wants {wanted} MiB of memory, and this machine has {total} MiB: lower `memory` in its resources"
-        ));
+        return Err(Unfit::Memory { wanted, total });
     }
-    Err(format!(
-        "its weights take {wanted} MiB, and this machine has {total} MiB of memory: if it needs less, set `memory` in its resources"
-    ))
+    Err(Unfit::Weights { wanted, total })
 }
 
 /// What must be free when a version's instances start.
@@ -154,9 +150,9 @@ pub(crate) async fn measure_fit(new: Footprint, old: Footprint) -> Fit {
         return fit(new, old, free_for_weights_mib(), &gpus);
     }
     match gpu::all().await {
-        Ok(gpus) if gpus.is_empty() => Fit::Never(NO_GPU.to_owned()),
+        Ok(gpus) if gpus.is_empty() => Fit::Never(Unfit::NoGpu.to_string()),
         Ok(gpus) => fit(new, old, free_for_weights_mib(), &gpus),
-        Err(why) => Fit::Never(why),
+        Err(error) => Fit::Never(error.to_string()),
     }
 }
 

@@ -8,17 +8,18 @@ use groundswell_release::definition::Need;
 use tokio::time::{Instant, sleep};
 
 use crate::status::{ComponentStatus, Statuses};
+use crate::unfit::Unfit;
 
 /// After this an optional need is passed over, and a required one is reported and waited for again.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result<(), String> {
+pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result<(), Unfit> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for need in needs {
         let is_up = wait_for(need, statuses, deadline).await;
         if !is_up && !need.optional {
-            return Err(format!("it needs {}, which does not run", need.component));
+            return Err(Unfit::NeedDown(need.component.clone()));
         }
     }
     Ok(())
@@ -26,14 +27,14 @@ pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result
 
 /// Waits until an application's variables are in place, if this machine has any. After a start of the agent, a service
 /// would otherwise be replaced by one without them.
-pub(crate) async fn wait_for_variables(source: &ComponentName, statuses: &Statuses) -> Result<(), String> {
+pub(crate) async fn wait_for_variables(source: &ComponentName, statuses: &Statuses) -> Result<(), Unfit> {
     let Some(status) = statuses.get(source) else { return Ok(()) };
     let are_known =
         |status: &ComponentStatus| status.is_open && (status.has_files || status.version.is_none());
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !are_known(&status.borrow()) {
         if Instant::now() >= deadline {
-            return Err(format!("it waits for {source}"));
+            return Err(Unfit::AwaitsVariables(source.clone()));
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -15,6 +15,7 @@ use groundswell_settings::secrets::About;
 use groundswell_settings::variables::Readers;
 
 use crate::record::{Direction, KeptSettings, SwitchRecord};
+use crate::unfit::Unfit;
 
 /// A version of settings as this machine has it.
 pub(crate) struct Offer {
@@ -75,20 +76,18 @@ pub(crate) struct OfferedSecret {
 
 impl Offer {
     /// Says why code for `audience` must not start with these settings, if they were made for other labels.
-    pub(crate) fn label_mismatch(&self, released_for: Option<&Select>, audience: &Select) -> Option<String> {
+    pub(crate) fn label_mismatch(&self, released_for: Option<&Select>, audience: &Select) -> Option<Unfit> {
         let depends_on_labels =
             self.has_overlays || released_for.is_some_and(|select| !select.covers(audience));
         if depends_on_labels && !audience.matches(&self.labels) {
-            return Some(self.describe_old_labels());
+            return Some(self.old_labels());
         }
         None
     }
 
-    pub(crate) fn describe_old_labels(&self) -> String {
+    pub(crate) fn old_labels(&self) -> Unfit {
         let command = if self.variables.is_some() { "env set --force" } else { "config publish" };
-        format!(
-            "{self:?} was made for this machine's earlier labels: run `swell {command}` for its present ones"
-        )
+        Unfit::OldLabels { settings: format!("{self:?}"), command }
     }
 
     pub(crate) fn secret_path(&self, name: &str) -> Option<PathBuf> {

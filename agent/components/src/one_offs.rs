@@ -167,7 +167,7 @@ impl OneOffs {
         prepare_admitted(component.installed_mut(), &command.version).await?;
 
         // The command runs under a watcher, which ends it at its deadline even if the agent is gone.
-        let watch = Watch::open().map_err(|error| WorkError::Blocked(error.to_string()))?;
+        let watch = Watch::open().map_err(WorkError::blocked)?;
         let swell = own_copy(Path::new(OWN_BINARY), component.installed().data()).await?;
         command.program = image::on_machine(command.program);
         command.program.command.splice(..0, watch.words(&swell));
@@ -261,7 +261,7 @@ async fn migration_command(
     deadline: watch::Receiver<Deadline>,
 ) -> Result<Command, WorkError> {
     let installed = component.installed_mut();
-    installed.permit(release).map_err(WorkError::Blocked)?;
+    installed.permit(release)?;
     installed.record_release(release);
     // That gives it links of its own, which lead to the settings of its bundle.
     installed.count_trial(release.tree);

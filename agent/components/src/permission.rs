@@ -15,6 +15,7 @@ use nix::unistd::{Group, Uid, User};
 
 use crate::jobs::Release;
 use crate::record::{ComponentRecord, parse_definition};
+use crate::unfit::Unfit;
 
 /// These give no way to act as another user. Any other counts as root.
 const MODEST_CAPABILITIES: [&str; 7] = [
@@ -46,7 +47,7 @@ impl<'a> Permitted<'a> {
         record: &ComponentRecord,
         config: &ComponentConfig,
         limits: &ReleaseLimits,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Unfit> {
         match &release.manifest {
             Some(manifest) => check_release(manifest, config, limits)?,
             None => check_version(record.released(release.tree).as_ref(), Commands::Defined, config, limits)?,
@@ -73,7 +74,9 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     pub(crate) fn on(released: Option<Definition>, config: &ComponentConfig, limits: &ReleaseLimits) -> Self {
-        let refusal = check_version(released.as_ref(), Commands::Any, config, limits).err();
+        let refusal = check_version(released.as_ref(), Commands::Any, config, limits)
+            .err()
+            .map(|unfit| unfit.to_string());
         Self { definition: config.resolve(released.as_ref()), released, refusal }
     }
 
@@ -97,7 +100,7 @@ pub(crate) fn check_release(
     manifest: &Manifest,
     config: &ComponentConfig,
     limits: &ReleaseLimits,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     let released = parse_definition(manifest.definition.as_deref())?;
     let has_commands = plan_has_commands(&manifest.plan);
     // `kinds` limits what is released. An installed version does not fall under it.
@@ -112,19 +115,17 @@ pub(crate) fn check_version(
     commands: Commands,
     config: &ComponentConfig,
     limits: &ReleaseLimits,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     let runs_more = commands == Commands::Any;
     check_upgrade_name(&config.name, released)?;
     if runs_more && config.name.is_os() {
-        return Err("an upgrade runs no commands, not even its plan's".to_owned());
+        return Err(Unfit::UpgradeWithCommands);
     }
     config.check_permitted(released, runs_more)?;
 
     let definition = config.resolve(released);
     if has_account_of_front(&definition) {
-        return Err(format!(
-            "{FRONT_USER} can read the keys of all hosts: change `user` and `group` of the component"
-        ));
+        return Err(Unfit::AccountOfFront);
     }
     if limits.users.is_empty() || !config.uses_account(&definition, runs_more) {
         return Ok(());
@@ -148,17 +149,13 @@ fn check_account(
     definition: &Definition,
     config: &ComponentConfig,
     limits: &ReleaseLimits,
-) -> Result<(), String> {
-    let refuse = |what: String, hint: &str| {
-        Err(format!("{what}, and the fleet's policy allows {}: {hint}", limits.users.join(", ")))
-    };
-
+) -> Result<(), Unfit> {
     let user = definition.user.clone().unwrap_or_else(own_user);
     let is_allowed =
         limits.allow_user(&user) || find_user(&user).is_some_and(|found| limits.allow_user(&found.name));
     let is_agent_allowed = runs_as_agent(definition) && limits.allow_user(&own_user());
     if !is_allowed && !is_agent_allowed {
-        return refuse(format!("its programs run as {user}"), "change `user` of the component");
+        return Err(Unfit::User { user, allowed: limits.users.clone() });
     }
     if limits.allow_user("root") {
         return Ok(());
@@ -170,10 +167,10 @@ fn check_account(
         && !limits.allow_user(group)
         && !is_primary_group(group, &user)
     {
-        return refuse(format!("its programs have the group {group}"), "take `group` out");
+        return Err(Unfit::Group { group: group.clone(), allowed: limits.users.clone() });
     }
     if let Some(key) = way_to_root(definition, config) {
-        return refuse(format!("its `{key}` can act as root"), "take that out, or add root to `users`");
+        return Err(Unfit::WayToRoot { key, allowed: limits.users.clone() });
     }
     Ok(())
 }
@@ -222,7 +219,7 @@ fn is_primary_group(group: &str, user: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn check(machine: &str, users: &[&str], definition: Option<&str>, runs_more: bool) -> Result<(), String> {
+    fn check(machine: &str, users: &[&str], definition: Option<&str>, runs_more: bool) -> Result<(), Unfit> {
         let config = toml::from_str(&format!("name = 'web'\n{machine}")).unwrap();
         let users = users.iter().map(ToString::to_string).collect();
         let limits = ReleaseLimits { users, ..ReleaseLimits::default() };
@@ -249,7 +246,7 @@ mod tests {
     fn no_release_runs_as_the_front() {
         for key in ["user", "group"] {
             let definition = format!("run = 's'\n{key} = '{FRONT_USER}'");
-            assert!(check("", &[], Some(&definition), false).unwrap_err().contains("keys"));
+            assert!(check("", &[], Some(&definition), false).unwrap_err().to_string().contains("keys"));
         }
     }
 
@@ -263,12 +260,14 @@ mod tests {
                 ("", Some("kind = 'config'"), true),
                 ("", Some("hooks.after_switch = ['./x']"), false),
             ] {
-                let why = check(&format!("{allow}\n{machine}"), users, definition, runs_more).unwrap_err();
+                let why = check(&format!("{allow}\n{machine}"), users, definition, runs_more)
+                    .unwrap_err()
+                    .to_string();
                 assert!(why.contains(&own_user()), "{why}");
             }
-            assert_eq!(check(allow, users, None, false), Ok(()));
-            assert_eq!(check(allow, users, Some("kind = 'config'"), false), Ok(()));
-            assert_eq!(check(&format!("{allow}\nuser = 'web'"), users, None, true), Ok(()));
+            check(allow, users, None, false).unwrap();
+            check(allow, users, Some("kind = 'config'"), false).unwrap();
+            check(&format!("{allow}\nuser = 'web'"), users, None, true).unwrap();
         }
     }
 
@@ -283,12 +282,12 @@ mod tests {
             ("unit = 'a.service'", "unit"),
             ("packages = ['a.deb']", "packages"),
         ] {
-            assert!(check(&["daemon"], more).unwrap_err().contains(named), "{more}");
-            assert_eq!(check(&["daemon", "root"], more), Ok(()));
+            assert!(check(&["daemon"], more).unwrap_err().to_string().contains(named), "{more}");
+            check(&["daemon", "root"], more).unwrap();
         }
         let own_group = format!("group = {}", find_user("daemon").unwrap().gid);
         for more in ["capabilities = ['net_raw']", &own_group] {
-            assert_eq!(check(&["daemon"], more), Ok(()));
+            check(&["daemon"], more).unwrap();
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn check<'a>(
     processes: &mut Processes,
     release: &'a Release,
 ) -> Result<(Version, Permitted<'a>), WorkError> {
-    let permitted = installed.permit(release).map_err(WorkError::Blocked)?;
+    let permitted = installed.permit(release)?;
     installed.record_release(release);
     installed.count_trial(release.tree);
     let version = installed.load(release.tree).await?;
@@ -60,12 +60,12 @@ pub(crate) async fn check<'a>(
         return Err(WorkError::Blocked("an operator stopped it here".to_owned()));
     }
     if let Some(manifest) = manifest {
-        check_fits(manifest, installed.config()).map_err(WorkError::Blocked)?;
+        check_fits(manifest, installed.config())?;
     }
     if !installed.slots().has_pending_repair(&version.tree) {
         version.check_program()?;
     }
-    tenants::check(&version.definition).await.map_err(WorkError::Blocked)?;
+    tenants::check(&version.definition).await?;
     if let Some(service) = drivers.service(&version).await? {
         processes.check_ports(&service).await?;
     }

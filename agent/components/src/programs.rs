@@ -6,13 +6,15 @@ use groundswell_release::definition::Definition;
 use groundswell_running::service::tool;
 use groundswell_storage::listing::paths_in;
 
+use crate::unfit::Unfit;
+
 /// Fails unless the machine has all of `needs_programs`.
-pub(crate) fn check_needed(definition: &Definition) -> Result<(), String> {
+pub(crate) fn check_needed(definition: &Definition) -> Result<(), Unfit> {
     definition.needs_programs.iter().try_for_each(|program| check(program))
 }
 
 /// Fails if the service's command begins with a program that only the machine could have, and that it lacks.
-pub(crate) fn check_command(definition: &Definition) -> Result<(), String> {
+pub(crate) fn check_command(definition: &Definition) -> Result<(), Unfit> {
     let is_contained = definition.container().is_some() || definition.image().is_some();
     let has_own_path = definition.environment.contains_key("PATH")
         || definition.build.as_ref().is_some_and(|build| build.dependencies.is_some());
@@ -27,7 +29,7 @@ pub(crate) fn check_command(definition: &Definition) -> Result<(), String> {
     check(program)
 }
 
-fn check(program: &str) -> Result<(), String> {
+fn check(program: &str) -> Result<(), Unfit> {
     let is_found = if program.starts_with('/') {
         matching(Path::new(program)).iter().any(|path| path.is_file())
     } else {
@@ -36,7 +38,7 @@ fn check(program: &str) -> Result<(), String> {
     if is_found {
         return Ok(());
     }
-    Err(format!("it needs the program {program}, which this machine lacks: install it"))
+    Err(Unfit::NoProgram(program.to_owned()))
 }
 
 /// Returns the paths that a pattern may stand for.
@@ -63,10 +65,10 @@ mod tests {
         let definition = Definition::parse(&text).unwrap();
         std::fs::create_dir_all(root.path().join("15/bin")).unwrap();
         std::fs::create_dir_all(root.path().join("17/bin")).unwrap();
-        assert!(check_needed(&definition).unwrap_err().contains("*/bin/server"));
+        assert!(check_needed(&definition).unwrap_err().to_string().contains("*/bin/server"));
 
         std::fs::write(root.path().join("17/bin/server"), "").unwrap();
-        assert_eq!(check_needed(&definition), Ok(()));
+        check_needed(&definition).unwrap();
     }
 
     #[test]

@@ -16,8 +16,10 @@ use groundswell_proxy::distribution::Distribution;
 use groundswell_proxy::model::validating::Score;
 use groundswell_release::definition::{Definition, Keep, keep_closed};
 use groundswell_release::disk::write_atomic;
+use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
+use crate::unfit::Unfit;
 use crate::warning::Warning;
 
 const HISTORY_MAX: usize = 200;
@@ -293,10 +295,10 @@ pub struct Validated {
 }
 
 /// Parses a release's `component.toml`, if it has one.
-pub(crate) fn parse_definition(text: Option<&str>) -> Result<Option<Definition>, String> {
+pub(crate) fn parse_definition(text: Option<&str>) -> Result<Option<Definition>, Unfit> {
     text.map(Definition::parse).transpose().map_err(|mistakes| {
-        let first = mistakes.first().map(ToString::to_string).unwrap_or_default();
-        format!("this agent cannot read its component.toml, and may be too old: {first}")
+        let first_mistake = mistakes.first().map(ToString::to_string).unwrap_or_default();
+        Unfit::Unreadable { first_mistake }
     })
 }
 
@@ -352,10 +354,10 @@ impl ComponentRecord {
         data.join("services").join(component).join("component.json")
     }
 
-    pub(crate) fn write(&self, data: &Path, component: &str) -> Result<(), String> {
-        let bytes = serde_json::to_vec(self).map_err(|error| error.to_string())?;
-        write_atomic(&Self::path(data, component), &bytes, 0o600)
-            .map_err(|problem| format!("{}: {}", problem.what, problem.why))
+    pub(crate) fn write(&self, data: &Path, component: &str) -> Result<(), Problem> {
+        let path = Self::path(data, component);
+        let bytes = serde_json::to_vec(self).map_err(|error| Problem::writing(&path, &error.into()))?;
+        write_atomic(&path, &bytes, 0o600)
     }
 
     pub fn version(&self, tree: Digest) -> Option<&VersionRecord> {

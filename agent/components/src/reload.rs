@@ -100,7 +100,7 @@ async fn run_step(
 
 /// Checks that the service can read the settings and finds its secrets there, and runs its own check on them.
 async fn check(site: &mut Site<'_>, version: &Version, offer: &Offer) -> Result<(), WorkError> {
-    check_readable(version, offer).map_err(WorkError::Failed)?;
+    check_readable(version, offer).map_err(WorkError::failed)?;
     let mut program = version.program(version.definition.reload.check.as_deref().unwrap_or_default());
     for name in secrets_from(offer, version) {
         let Some(path) = offer.secret_path(name) else {

@@ -19,6 +19,10 @@ use crate::status::Statuses;
 /// The wait must end, since two components may restore volumes that they share with each other.
 const STOP_WAIT: Duration = Duration::from_secs(60);
 
+#[derive(Debug, thiserror::Error)]
+#[error("{0} shares its volume, and did not stop within {STOP_WAIT:?}")]
+pub struct SharerRuns(ComponentName);
+
 /// Dropping it starts them again.
 pub struct StoppedSharers {
     late: Option<ComponentName>,
@@ -42,9 +46,9 @@ impl StoppedSharers {
     }
 
     /// Fails unless all have stopped.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), SharerRuns> {
         match &self.late {
-            Some(name) => Err(format!("{name} shares its volume, and did not stop within {STOP_WAIT:?}")),
+            Some(name) => Err(SharerRuns(name.clone())),
             None => Ok(()),
         }
     }

@@ -434,7 +434,7 @@ impl<'a> State<'a> {
         let sharers =
             StoppedSharers::of(&installed.config().name, &folders, installed.data(), installed.statuses())
                 .await;
-        sharers.check().map_err(WorkError::Failed)?;
+        sharers.check().map_err(WorkError::failed)?;
         Ok(sharers)
     }
 

@@ -115,7 +115,9 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         Job::Enter(answer) => reply(answer, Err(Failure::local(error.to_string()))),
         Job::BackUp(_, answer) => reply(answer, BackupOutcome::Failed(error.to_string())),
         Job::SaveForMigration(_, answer) => reply(answer, Some(error.redacted_message())),
-        Job::Settings(_, answer) | Job::TakeFiles(.., answer) => reply(answer, Err(error.to_string())),
+        Job::Settings(_, answer) | Job::TakeFiles(.., answer) => {
+            reply(answer, Err(DriverError::Local(error.to_string())));
+        }
         Job::Confirm { .. }
         | Job::Probe { .. }
         | Job::Drain { .. }
@@ -298,14 +300,14 @@ impl Task {
                 let outcome = reload::answer(&mut self.component, handover).await;
                 self.keep_output_of_handover(&outcome, is_revert, began_unix_ms).await;
                 self.end_job();
-                reply(answer, outcome.map_err(|error| error.redacted_message()));
+                reply(answer, outcome.map_err(|error| error.to_driver_error()));
             }
             Job::TakeFiles(source, change, answer) => {
                 let began_unix_ms = unix_ms();
                 let outcome = Box::pin(reload::take_files(&mut self.component, &source, change)).await;
                 self.keep_output_of_handover(&outcome, change == Change::Revert, began_unix_ms).await;
                 self.end_job();
-                reply(answer, outcome.map_err(|error| error.redacted_message()));
+                reply(answer, outcome.map_err(|error| error.to_driver_error()));
             }
             Job::Confirm { tree, keep, listed_at } => {
                 if let Err(error) = self.component.confirm(tree, keep, listed_at).await {

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::error::{WorkError, blocking};
+use crate::unfit::Unfit;
 use crate::version::Version;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -156,7 +157,7 @@ impl Tenancy {
             former_ports: former_ports.cloned().collect(),
         };
         if definition.has_network_policy() {
-            return self.set(tenant).await.map_err(WorkError::Blocked);
+            return Ok(self.set(tenant).await?);
         }
         if tenant != before {
             // Without nftables, private ports are closed once their program listens.
@@ -189,23 +190,23 @@ impl Tenancy {
     }
 
     /// Returns once the kernel has the rules that follow from `tenant`.
-    async fn set(&self, tenant: Tenant) -> Result<(), String> {
+    async fn set(&self, tenant: Tenant) -> Result<(), Unfit> {
         let Tenants { wanted, written } = &self.tenants;
         wanted.send_modify(|wanted| {
             wanted.revision += 1;
             wanted.tenants.insert(self.component.clone(), tenant);
         });
         if wanted.is_closed() {
-            return Err("this agent keeps no firewall".to_owned());
+            return Err(Unfit::NoFirewall);
         }
 
         let revision = wanted.borrow().revision;
         let mut written = written.subscribe();
         let Ok(Ok(outcome)) = timeout(WRITE_TIMEOUT, written.wait_for(|now| now.revision >= revision)).await
         else {
-            return Err("it waits for its network policy to be put in force".to_owned());
+            return Err(Unfit::AwaitsFirewall);
         };
-        outcome.failure.as_ref().map_or(Ok(()), |error| Err(cannot_enforce(error)))
+        outcome.failure.clone().map_or(Ok(()), |error| Err(error.into()))
     }
 }
 
@@ -214,7 +215,7 @@ fn user_of(version: &Version) -> Option<u32> {
 }
 
 async fn closed_ports(definition: &Definition) -> Result<Vec<ClosedPort>, WorkError> {
-    check_ports(definition).await.map_err(WorkError::Blocked)?;
+    check_ports(definition).await?;
     let own_network = definition.container().filter(|container| !container.has_host_network());
     let mut closed = Vec::new();
     for port in &definition.ports {
@@ -248,43 +249,34 @@ async fn closed_ports(definition: &Definition) -> Result<Vec<ClosedPort>, WorkEr
 }
 
 /// Refuses a policy that would miss its port, or lock operators out.
-async fn check_ports(definition: &Definition) -> Result<(), String> {
+async fn check_ports(definition: &Definition) -> Result<(), Unfit> {
     for port in definition.ports.iter().filter(|port| definition.policy_of(port).is_some()) {
         let number = port.address.port();
         if number == 0 {
-            return Err(format!(
-                "the port {} is not for everyone: give it a fixed number in agent.toml",
-                port.name
-            ));
+            return Err(Unfit::PortWithoutNumber(port.name.clone()));
         }
         // A port that the agent has opened is known to be the release's own.
         if port.opened_by == OpenedBy::Program && blocking(move || is_ssh_port(number)).await.unwrap_or(true)
         {
-            return Err(format!(
-                "it would close port {number}, on which ssh listens: choose another port, or write from = \"everyone\""
-            ));
+            return Err(Unfit::SshPort(number));
         }
     }
     Ok(())
 }
 
 /// Checks that this machine can enforce the definition's policies.
-pub(crate) async fn check(definition: &Definition) -> Result<(), String> {
+pub(crate) async fn check(definition: &Definition) -> Result<(), Unfit> {
     if !definition.has_network_policy() {
         return Ok(());
     }
     check_ports(definition).await?;
-    firewall::check().await.map_err(|error| cannot_enforce(&error))
+    Ok(firewall::check().await?)
 }
 
 /// Makes the part of [`check`] that needs no waiting.
-pub(crate) fn admit(definition: &Definition) -> Result<(), String> {
+pub(crate) fn admit(definition: &Definition) -> Result<(), Unfit> {
     if definition.has_network_policy() {
-        firewall::find_nft().map_err(|error| cannot_enforce(&error))?;
+        firewall::find_nft()?;
     }
     Ok(())
-}
-
-pub fn cannot_enforce(error: &FirewallError) -> String {
-    format!("its ports cannot be closed to strangers, since {error}")
 }

@@ -100,24 +100,40 @@ fn released_names(data: &Path, slots: &Component) -> BTreeMap<Digest, String> {
     names.collect()
 }
 
+/// Why a name does not lead to one version on disk.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FindError {
+    #[error("version {0} is no longer on this disk")]
+    Gone(String),
+    #[error("there is no version {0} here")]
+    Unknown(String),
+    #[error("there is no version {wanted} here; did you mean {nearest}?")]
+    Misspelt { wanted: String, nearest: String },
+    #[error("{wanted} fits several trees; name one of them: {}", trees.join(", "))]
+    Ambiguous { wanted: String, trees: Vec<String> },
+}
+
 /// Finds the version on disk that has this name, or else whose tree begins with it.
-pub fn find<'a>(versions: &'a [VersionView], wanted: &str) -> Result<&'a VersionView, String> {
+pub fn find<'a>(versions: &'a [VersionView], wanted: &str) -> Result<&'a VersionView, FindError> {
     let mut found: Vec<_> = versions.iter().filter(|view| view.version.as_deref() == Some(wanted)).collect();
     if found.is_empty() && wanted.len() >= PREFIX_MIN {
         found.extend(versions.iter().filter(|view| view.tree.to_string().starts_with(wanted)));
     }
 
+    let wanted = wanted.to_owned();
     match found[..] {
-        [view] if view.place == Place::Gone => Err(format!("version {wanted} is no longer on this disk")),
+        [view] if view.place == Place::Gone => Err(FindError::Gone(wanted)),
         [view] => Ok(view),
         [] => {
             let names: Vec<&str> = versions.iter().rev().filter_map(|view| view.version.as_deref()).collect();
-            let hint = nearest(wanted, &names).map(|name| format!("; did you mean {name}?"));
-            Err(format!("there is no version {wanted} here{}", hint.unwrap_or_default()))
+            match nearest(&wanted, &names).map(ToString::to_string) {
+                Some(nearest) => Err(FindError::Misspelt { wanted, nearest }),
+                None => Err(FindError::Unknown(wanted)),
+            }
         }
         _ => {
             let trees: Vec<String> = found.iter().map(|view| view.tree.short()).collect();
-            Err(format!("{wanted} fits several trees; name one of them: {}", trees.join(", ")))
+            Err(FindError::Ambiguous { wanted, trees })
         }
     }
 }
@@ -139,7 +155,7 @@ mod tests {
         });
         assert_eq!(find(&versions, "1111"), Ok(&versions[0]));
         assert_eq!(find(&versions, "11111"), Ok(&versions[1]));
-        assert!(find(&versions, "2.0").unwrap_err().ends_with("11111111, bbbbbbbb"));
-        assert!(find(&versions, "1").unwrap_err().contains("no version 1 here"));
+        assert!(find(&versions, "2.0").unwrap_err().to_string().ends_with("11111111, bbbbbbbb"));
+        assert!(find(&versions, "1").unwrap_err().to_string().contains("no version 1 here"));
     }
 }

@@ -43,6 +43,7 @@ pub(crate) use self::site::Site;
 use crate::error::WorkError;
 use crate::flags::Flags;
 use crate::status::Remarks;
+use crate::unfit::Unfit;
 use crate::upgrades::MachineView;
 use crate::version::Version;
 
@@ -151,11 +152,11 @@ pub(crate) fn admit(
     definition: &Definition,
     manifest: &Manifest,
     config: &ComponentConfig,
-) -> Result<(), String> {
+) -> Result<(), Unfit> {
     match &definition.installs {
         Installs::Packages(_) => packages::admit(),
         Installs::Upgrade(_) => upgrade::admit(manifest),
-        Installs::Boot(wanted) => boot::admit(wanted, manifest, config),
+        Installs::Boot(wanted) => Ok(boot::admit(wanted, manifest, config)?),
         _ => Ok(()),
     }
 }

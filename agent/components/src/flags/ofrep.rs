@@ -54,16 +54,12 @@ async fn answer(flags: &Flags, budget: &Budget, request: Request<Incoming>) -> R
     let key = if key.is_empty() { None } else { Some(&*key) };
 
     // Nothing is awaited once the body is there, so only one context is ever parsed at a time.
-    let context = match timeout(TRANSFER_TIMEOUT, read_body(body, budget)).await {
-        Ok(Ok(bytes)) => context_of(&bytes),
-        Ok(Err(BodyError::NoMemory)) => return busy(),
-        Ok(Err(BodyError::CutOffOrTooLarge)) | Err(_) => {
-            Err("the request is cut off, or has more than 256 KiB".to_owned())
-        }
-    };
-    let mut context = match context {
+    let body =
+        timeout(TRANSFER_TIMEOUT, read_body(body, budget)).await.unwrap_or(Err(BodyError::CutOffOrTooLarge));
+    let mut context = match body.and_then(|bytes| context_of(&bytes)) {
         Ok(context) => context,
-        Err(why) => return fail(StatusCode::BAD_REQUEST, key, "INVALID_CONTEXT", why),
+        Err(BodyError::NoMemory) => return busy(),
+        Err(error) => return fail(StatusCode::BAD_REQUEST, key, "INVALID_CONTEXT", error.to_string()),
     };
 
     let state = flags.state();
@@ -184,15 +180,28 @@ fn fail(
 }
 
 fn busy() -> Response<Vec<u8>> {
-    let why = "other large requests fill the memory for them: try again";
-    fail(StatusCode::SERVICE_UNAVAILABLE, None, "GENERAL", why.to_owned())
+    fail(StatusCode::SERVICE_UNAVAILABLE, None, "GENERAL", BodyError::NoMemory.to_string())
 }
 
-/// `None` if there was no room for it. It is still read, or the client would miss the answer.
+/// Why a request's body gives no context.
+#[derive(Debug, thiserror::Error)]
 enum BodyError {
-    /// Other requests have used up the budget.
+    #[error("other large requests fill the memory for them: try again")]
     NoMemory,
+    #[error("the request is cut off, or has more than 256 KiB")]
     CutOffOrTooLarge,
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("\"context\" must be an object")]
+    NoObject,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BulkError {
+    #[error("all flags together have more than {} MiB", ANSWER_MAX >> 20)]
+    TooLarge,
+    #[error("all flags together take more than {EVALUATION_TIME_MAX:?} for this context")]
+    TooSlow,
 }
 
 /// Reads a request's body. One for which there is no memory is still read to its end, or the client would miss the answer.
@@ -219,12 +228,12 @@ async fn read_body(mut body: Incoming, budget: &Budget) -> Result<Vec<u8>, BodyE
 }
 
 /// Parses a body of the form `{"context": {...}}`. Both the body and its context may be absent.
-fn context_of(bytes: &[u8]) -> Result<Value, String> {
+fn context_of(bytes: &[u8]) -> Result<Value, BodyError> {
     let request = if bytes.trim_ascii().is_empty() { Ok(Map::new()) } else { serde_json::from_slice(bytes) };
-    match request.map_err(|error| error.to_string())?.remove("context") {
+    match request?.remove("context") {
         None | Some(Value::Null) => Ok(json!({})),
         Some(context) if context.is_object() => Ok(context),
-        Some(_) => Err("\"context\" must be an object".to_owned()),
+        Some(_) => Err(BodyError::NoObject),
     }
 }
 
@@ -232,7 +241,7 @@ fn context_of(bytes: &[u8]) -> Result<Value, String> {
 fn encode_all<'a>(
     flags: impl Iterator<Item = Evaluation<'a>>,
     metadata: &Map<String, Value>,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, BulkError> {
     let mut body = br#"{"flags":["#.to_vec();
     let began = Instant::now();
     for (index, flag) in flags.enumerate() {
@@ -242,12 +251,10 @@ fn encode_all<'a>(
         body.append(&mut encode(&flag));
 
         if body.len() > ANSWER_MAX {
-            return Err(format!("all flags together have more than {} MiB", ANSWER_MAX >> 20));
+            return Err(BulkError::TooLarge);
         }
         if began.elapsed() > EVALUATION_TIME_MAX {
-            return Err(format!(
-                "all flags together take more than {EVALUATION_TIME_MAX:?} for this context"
-            ));
+            return Err(BulkError::TooSlow);
         }
     }
     Ok([&body[..], br#"],"metadata":"#, &encode(metadata), b"}"].concat())
@@ -278,6 +285,6 @@ mod tests {
         };
         let two: Value = serde_json::from_slice(&all(2).unwrap()).unwrap();
         assert_eq!((&two["flags"][1]["variant"], &two["metadata"]), (&json!("on"), &json!({})));
-        assert!(all(usize::MAX).unwrap_err().contains("all flags together"));
+        assert!(all(usize::MAX).unwrap_err().to_string().contains("all flags together"));
     }
 }

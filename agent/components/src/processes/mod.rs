@@ -166,7 +166,7 @@ impl Processes {
         version: &Version,
     ) -> Result<(), WorkError> {
         let needs = version.definition.all_needs();
-        self.until_shutdown(wait_until_up(&needs, installed.statuses())).await?.map_err(WorkError::Blocked)
+        Ok(self.until_shutdown(wait_until_up(&needs, installed.statuses())).await??)
     }
 
     /// Fails unless the version may use its state, and then stops what runs on data that is not its own.

@@ -153,6 +153,6 @@ impl State<'_> {
         work: impl FnOnce(&Snapshots) -> Result<T, SnapshotError> + Send + 'static,
     ) -> Result<T, WorkError> {
         let snapshots = self.installed.snapshots().excluding(self.left_alone());
-        blocking(move || work(&snapshots)).await?.map_err(|error| WorkError::Failed(error.to_string()))
+        blocking(move || work(&snapshots)).await?.map_err(WorkError::failed)
     }
 }

@@ -38,8 +38,7 @@ pub(crate) fn is_due(installed: &Installation, tree: Digest) -> bool {
 /// Refuses to start a version whose data is with Compose again.
 pub(crate) fn check_start(installed: &Installation, tree: Digest) -> Result<(), WorkError> {
     let record = match project_of(installed, tree) {
-        Some(project) => Record::read(installed.data(), &project.name)
-            .map_err(|error| WorkError::Blocked(error.to_string()))?,
+        Some(project) => Record::read(installed.data(), &project.name).map_err(WorkError::blocked)?,
         None => Record::default(),
     };
     let is_held = record.holds(&installed.config().name, tree);
@@ -54,7 +53,7 @@ pub(crate) fn check_start(installed: &Installation, tree: Digest) -> Result<(), 
 pub(crate) async fn before_trial(installed: &Installation, tree: Digest) -> Result<(), WorkError> {
     let Some(project) = project_of(installed, tree) else { return Ok(()) };
     let admitted = admit(installed.data(), installed.statuses(), &project, tree).await;
-    admitted.map_err(|error| WorkError::Blocked(error.to_string()))
+    admitted.map_err(WorkError::blocked)
 }
 
 async fn admit(data: &Path, statuses: &Statuses, project: &Project, tree: Digest) -> io::Result<()> {

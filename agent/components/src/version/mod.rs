@@ -117,7 +117,7 @@ impl Version {
             }
         }
 
-        let runner = choose_runner(config, released).map_err(WorkError::Blocked)?;
+        let runner = choose_runner(config, released)?;
         let mut version = Self {
             tree: slot.tree,
             name,

@@ -6,19 +6,19 @@ use groundswell_running::service::runner::RunnerKind;
 use groundswell_running::service::systemd;
 
 use super::Version;
+use crate::unfit::Unfit;
 
 /// Returns the runner for a version. Fails if it needs systemd, and that is missing or too old.
 pub(crate) fn choose_runner(
     config: &ComponentConfig,
     released: Option<&Definition>,
-) -> Result<RunnerKind, String> {
+) -> Result<RunnerKind, Unfit> {
     let uses_existing_unit = released.is_some() && config.resolve(released).runs.existing_unit().is_some();
     if uses_existing_unit || config.runner == Some(RunnerKind::Systemd) {
-        systemd::is_available().map_err(|why| format!("it needs systemd: {why}"))?;
+        systemd::is_available().map_err(Unfit::NoSystemd)?;
         // An existing unit has none of our settings, so any version of systemd will do.
         if !uses_existing_unit {
-            check_systemd_version(config, released)
-                .map_err(|why| format!("{why}: upgrade it, or write runner = \"agent\" in agent.toml"))?;
+            check_systemd_version(config, released).map_err(Unfit::OldSystemd)?;
         }
         return Ok(RunnerKind::Systemd);
     }
@@ -31,7 +31,10 @@ pub(crate) fn choose_runner(
     Ok(RunnerKind::Agent)
 }
 
-fn check_systemd_version(config: &ComponentConfig, released: Option<&Definition>) -> Result<(), String> {
+fn check_systemd_version(
+    config: &ComponentConfig,
+    released: Option<&Definition>,
+) -> Result<(), systemd::Unavailable> {
     let has_secrets = match released {
         Some(_) => !config.resolve(released).all_secrets().is_empty(),
         None => !config.secrets.is_empty(),

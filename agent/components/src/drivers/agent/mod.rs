@@ -173,7 +173,7 @@ async fn begin_trial(
     let needs = release.manifest.as_ref().map(|manifest| manifest.needs_agent).unwrap_or_default();
     preflight::check(&installed.data().join(&program.path), &launched.config, fallback_version, needs)
         .await
-        .map_err(WorkError::Failed)?;
+        .map_err(WorkError::failed)?;
 
     let timeout_ms = match installed.config().ready {
         Some(ReadyConfig::NotifyWithinMs(within)) => within,
@@ -221,7 +221,7 @@ async fn run_proven(
 
 /// Finds the agent's executable in a version. Its path is relative to the data folder.
 fn program_of(installed: &Installation, version: &Version) -> Result<Program, WorkError> {
-    let path = preflight::find_program(&version.base.slot).map_err(WorkError::Failed)?;
+    let path = preflight::find_program(&version.base.slot).map_err(WorkError::failed)?;
     let relative = path.trim_prefix(installed.data());
     Ok(Program { tree: version.tree, path: relative.to_owned() })
 }

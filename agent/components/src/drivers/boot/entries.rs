@@ -16,6 +16,7 @@ use groundswell_units::text;
 use super::disk::{MIB, file_bytes, free_bytes, names_in};
 use super::host::Host;
 use super::modules;
+use crate::unfit::Unbootable;
 
 const USUAL_PLACES: [&str; 3] = ["boot", "efi", "boot/efi"];
 const ENTRIES: &str = "loader/entries";
@@ -113,7 +114,7 @@ pub(super) struct Partition {
 
 impl Partition {
     /// Looks for the partition at the configured path, or without one at the usual places.
-    pub(super) fn find(host: &Host, configured: Option<&Path>, component: &str) -> Result<Self, String> {
+    pub(super) fn find(host: &Host, configured: Option<&Path>, component: &str) -> Result<Self, Unbootable> {
         let places = match configured {
             Some(path) => vec![path.to_owned()],
             None => USUAL_PLACES.iter().map(|place| host.path(place)).collect(),
@@ -124,11 +125,8 @@ impl Partition {
             }
         }
 
-        let names: Vec<_> = places.iter().map(|place| place.display().to_string()).collect();
-        Err(format!(
-            "no boot partition is mounted at {}: mount it, or name it in `boot.partition` in agent.toml",
-            names.join(", ")
-        ))
+        let places = places.iter().map(|place| place.display().to_string()).collect();
+        Err(Unbootable::NoPartition { places })
     }
 
     /// Returns this partition and then the usual places, since the loader's settings and other systems may be on
@@ -158,29 +156,23 @@ impl Partition {
     }
 
     /// Checks that a new entry would be tried, and that the loader could fall back from it.
-    pub(super) fn check_loader(&self) -> Result<(), String> {
+    pub(super) fn check_loader(&self) -> Result<(), Unbootable> {
         if !self.host.loader_variable("LoaderInfo").is_some_and(|name| name.starts_with("systemd-boot")) {
-            return Err("this machine was not started by systemd-boot, as far as /sys/firmware/efi/efivars says: use hooks for another loader".to_owned());
+            return Err(Unbootable::OtherLoader);
         }
 
         if let Some(name) = self.host.loader_variable("LoaderEntryDefault") {
-            return Err(format!("the loader always starts {name}: run `bootctl set-default ''`"));
+            return Err(Unbootable::DefaultEntry(name));
         }
         for partition in self.all_partitions() {
             let file = partition.join("loader/loader.conf");
             if sets_default(&file) {
-                return Err(format!(
-                    "`default` in {} would override the trial and its fallback: take it out",
-                    file.display()
-                ));
+                return Err(Unbootable::DefaultInFile(file));
             }
         }
 
         if let Some(other) = self.entries().iter().find(|entry| entry.component != self.component) {
-            return Err(format!(
-                "the component {} has this machine's boot entries, and only one can",
-                other.component
-            ));
+            return Err(Unbootable::OtherComponent(other.component.clone()));
         }
 
         let has_fallback = self.all_partitions().any(|partition| {
@@ -188,13 +180,13 @@ impl Partition {
                 || has_fallback_in(&partition.join("EFI/Linux"), ".efi")
         });
         if !has_fallback {
-            return Err(format!("{} has no entry to fall back to", self.path.display()));
+            return Err(Unbootable::NoFallback(self.path.clone()));
         }
         Ok(())
     }
 
     /// Checks that the image could be installed and tried, and changes nothing.
-    pub(super) fn check(&self, image: &Image) -> Result<(), String> {
+    pub(super) fn check(&self, image: &Image) -> Result<(), Unbootable> {
         self.check_loader()?;
         self.check_room(image)?;
         if let Some(folder) = image.modules() {
@@ -203,9 +195,8 @@ impl Partition {
         Ok(())
     }
 
-    fn check_room(&self, image: &Image) -> Result<(), String> {
-        let shown = self.path.display();
-        let failed = |error: io::Error| format!("the boot partition {shown} cannot be written: {error}");
+    fn check_room(&self, image: &Image) -> Result<(), Unbootable> {
+        let failed = |error: io::Error| Unbootable::Unwritable(self.path.clone(), error);
         rustix::fs::access(&self.path, rustix::fs::Access::WRITE_OK).map_err(|error| failed(error.into()))?;
 
         let image_bytes: u64 = image.entry.files().map(|file| file_bytes(&image.slot.join(file))).sum();
@@ -214,9 +205,7 @@ impl Partition {
         if wanted > free {
             let wanted = wanted.div_ceil(MIB);
             let free = free / MIB;
-            return Err(format!(
-                "it needs {wanted} MiB on the boot partition {shown}, and {free} MiB are free: remove old kernels"
-            ));
+            return Err(Unbootable::PartitionFull { partition: self.path.clone(), wanted, free });
         }
         Ok(())
     }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::unfit::Unbootable;
+
 const LOADER_GUID: &str = "4a67b082-0a4c-41cf-b6c7-440b29bb8c4f";
 /// Names the entry on the kernel's command line. The release's options follow it.
 const ENTRY_OPTION: &str = "swell.entry=";
@@ -29,9 +31,9 @@ impl Host {
     }
 
     /// Returns the kernel's random id, which differs after each boot.
-    pub(super) fn boot_id(&self) -> Result<String, String> {
+    pub(super) fn boot_id(&self) -> Result<String, Unbootable> {
         let file = "proc/sys/kernel/random/boot_id";
-        self.text(file).ok_or_else(|| format!("{} cannot be read", self.path(file).display()))
+        self.text(file).ok_or_else(|| Unbootable::NoBootId(self.path(file)))
     }
 
     /// Reads an EFI variable, without the four bytes of attributes that precede its value.

@@ -19,6 +19,7 @@ use super::signature::check_signature;
 use crate::drivers::Site;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
+use crate::unfit::Unbootable;
 use crate::version::Version;
 
 /// How long to wait for a shutdown although the reboot command has failed: the shutdown may have ended the command
@@ -29,7 +30,7 @@ pub(super) fn host_of(config: &ComponentConfig) -> Host {
     Host::at(config.boot.root.as_deref())
 }
 
-fn partition_of(config: &ComponentConfig) -> Result<Partition, String> {
+fn partition_of(config: &ComponentConfig) -> Result<Partition, Unbootable> {
     Partition::find(&host_of(config), config.boot.partition.as_deref(), config.name.as_str())
 }
 
@@ -48,9 +49,9 @@ pub(in crate::drivers) fn admit(
     boot: &Boot,
     manifest: &Manifest,
     config: &ComponentConfig,
-) -> Result<(), String> {
+) -> Result<(), Unbootable> {
     if manifest.kind != ComponentKind::Kernel {
-        return Err("it has [boot], so its kind must be kernel or system".to_owned());
+        return Err(Unbootable::WrongKind);
     }
     if boot.entry.is_some() {
         partition_of(config)?.check_loader()?;
@@ -63,7 +64,7 @@ async fn on_partition(
     installed: &Installation,
     work: impl FnOnce(&Partition) -> io::Result<()> + Send + 'static,
 ) -> Result<(), WorkError> {
-    let partition = partition_of(installed.config()).map_err(WorkError::Blocked)?;
+    let partition = partition_of(installed.config()).map_err(WorkError::blocked)?;
     let done = blocking(move || work(&partition)).await?;
     done.map_err(|error| WorkError::Failed(format!("the boot partition failed: {error}")))
 }
@@ -123,9 +124,9 @@ impl<'a> Loader<'a> {
     pub(super) async fn check(&self) -> Result<(), WorkError> {
         if let Some(image) = image_of(self.version) {
             let config = self.installed.config();
-            check_signature(&host_of(config), &image).await.map_err(WorkError::Failed)?;
-            let partition = partition_of(config).map_err(WorkError::Blocked)?;
-            blocking(move || partition.check(&image)).await?.map_err(WorkError::Failed)?;
+            check_signature(&host_of(config), &image).await.map_err(WorkError::failed)?;
+            let partition = partition_of(config).map_err(WorkError::blocked)?;
+            blocking(move || partition.check(&image)).await?.map_err(WorkError::failed)?;
         }
         self.run_hook(BootHook::Check).await
     }

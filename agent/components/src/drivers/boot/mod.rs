@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use groundswell_measuring::Machine;
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthReport};
 use groundswell_protocol::node::event::ServiceStep;
@@ -48,9 +49,8 @@ use crate::warning::Condition;
 
 /// How long a reboot waits, so that a vote or a stop can reach the other machines.
 const REBOOT_DELAY: Duration = Duration::from_secs(2);
-/// The pause after the first failure to go back. It doubles with each further one.
-const RETRY_FIRST: Duration = Duration::from_secs(15);
-const RETRY_MAX: Duration = Duration::from_secs(3_600);
+/// The pauses between attempts to go back.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(3_600));
 
 pub(super) struct Boot {
     machine: Arc<Machine>,
@@ -65,8 +65,8 @@ pub(super) struct Boot {
 
 /// The latest attempt to go back, which has failed.
 struct FailedRevert {
-    at: Instant,
-    retry_after: Duration,
+    retry_at: Instant,
+    backoff: Backoff,
     why: String,
 }
 
@@ -198,7 +198,7 @@ impl Driver for Boot {
         if pending_boot(site, version).is_some() || loader.is_booted().await? {
             return Ok(());
         }
-        host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
+        host_of(site.installed().config()).boot_id().map_err(WorkError::blocked)?;
         loader.check().await
     }
 
@@ -256,7 +256,7 @@ impl Driver for Boot {
     /// The core asks every second, and a try may stop all services, so tries are spaced out.
     async fn go_back(&mut self, site: &mut Site<'_>, to: Option<&Release>, why: Option<&str>) -> Flow {
         if let Some(failed) = &self.failed_revert
-            && failed.at.elapsed() < failed.retry_after
+            && Instant::now() < failed.retry_at
         {
             return Flow::Done(Err(WorkError::Failed(failed.why.clone())));
         }
@@ -265,9 +265,10 @@ impl Driver for Boot {
         let earlier = self.failed_revert.take();
         let Err(error) = outcome else { return Flow::Continue };
         if !error.is_shutdown() {
-            let pause = earlier.map_or(RETRY_FIRST, |failed| RETRY_MAX.min(failed.retry_after * 2));
-            let why = error.to_driver_error().words().to_owned();
-            self.failed_revert = Some(FailedRevert { at: Instant::now(), retry_after: pause, why });
+            let mut backoff = earlier.map_or(RETRY, |failed| failed.backoff);
+            let pause = backoff.next_pause();
+            let why = error.redacted_message();
+            self.failed_revert = Some(FailedRevert { retry_at: Instant::now() + pause, backoff, why });
             site.warn(format!("rolling back failed, and is tried again in {pause:?}: {error}")).await;
         }
         Flow::Done(Err(error))
@@ -304,7 +305,7 @@ impl Observer for Boot {
         } else if let Err(error) = Loader::of(site, version).confirm().await {
             self.confirm_at = None;
             report.health = Health::Unhealthy;
-            report.note = error.to_driver_error().words().to_owned();
+            report.note = error.redacted_message();
             site.warn(format!("version {name} cannot be confirmed: {error}")).await;
         } else {
             site.records_mut().boot = None;
@@ -333,7 +334,7 @@ fn has_rebooted_since(site: &Site<'_>, boot_id: &str) -> bool {
 async fn record_step(site: &mut Site<'_>, tree: Digest, step: BootStep) -> Result<(), WorkError> {
     let is_leaving = matches!(step, BootStep::Leaving { .. });
     // This may fail, so it comes before the earlier record is taken.
-    let boot_id = host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
+    let boot_id = host_of(site.installed().config()).boot_id().map_err(WorkError::blocked)?;
     let services = match site.records_mut().boot.take() {
         Some(earlier) if earlier.tree == tree => earlier.services,
         _ => services::healthy_services(site.installed().statuses()),

@@ -8,6 +8,7 @@ use groundswell_release::disk::sync_file_system;
 
 use super::disk::{MIB, file_bytes, free_bytes, names_in};
 use super::host::Host;
+use crate::unfit::Unbootable;
 
 const MODULES: &str = "lib/modules";
 /// Only folders with this file are ever removed.
@@ -41,11 +42,10 @@ fn files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Checks that the modules in `folder` are installed already, or that there is room for them.
-pub(super) fn check(host: &Host, folder: &Path) -> Result<(), String> {
-    let unreadable = |error| format!("its modules cannot be checked: {error}");
+pub(super) fn check(host: &Host, folder: &Path) -> Result<(), Unbootable> {
     let root = host.path(MODULES);
     let target = root.join(name_of(folder));
-    let files = files_in(folder).map_err(unreadable)?;
+    let files = files_in(folder).map_err(Unbootable::ModulesUnchecked)?;
     if target.exists() {
         return check_same_modules(folder, &target, &files);
     }
@@ -53,28 +53,20 @@ pub(super) fn check(host: &Host, folder: &Path) -> Result<(), String> {
     let wanted: u64 =
         files.iter().map(|file| file_bytes(&folder.join(file)).next_multiple_of(BLOCK_BYTES)).sum();
     let nearest_existing = root.ancestors().find(|path| path.exists()).unwrap_or(&root);
-    let free = free_bytes(nearest_existing).map_err(unreadable)?;
+    let free = free_bytes(nearest_existing).map_err(Unbootable::ModulesUnchecked)?;
     if wanted > free {
-        return Err(format!(
-            "its modules need {} MiB in {}, and {} MiB are free",
-            wanted.div_ceil(MIB),
-            root.display(),
-            free / MIB
-        ));
+        return Err(Unbootable::NoRoomForModules { root, wanted: wanted.div_ceil(MIB), free: free / MIB });
     }
     Ok(())
 }
 
 /// Checks that `target` has the same modules as `folder`, since [`install`] leaves an existing folder as it is.
-fn check_same_modules(folder: &Path, target: &Path, files: &[PathBuf]) -> Result<(), String> {
+fn check_same_modules(folder: &Path, target: &Path, files: &[PathBuf]) -> Result<(), Unbootable> {
     for file in files {
         let name = name_of(file);
         let is_module = name.contains(".ko");
         if is_module && fs::read(folder.join(file)).ok() != fs::read(target.join(file)).ok() {
-            return Err(format!(
-                "{} has another {name}: give the kernel a release name of its own",
-                target.display()
-            ));
+            return Err(Unbootable::OtherModule { folder: target.to_owned(), module: name });
         }
     }
     Ok(())

@@ -8,6 +8,7 @@ use tokio::process::Command;
 
 use super::entries::Image;
 use super::host::Host;
+use crate::unfit::Unbootable;
 
 const GLOBAL_GUID: &str = "8be4df61-93ca-11d2-aa0d-00e098032b8c";
 const DATABASE_GUID: &str = "d719b2cb-3d3a-4596-a3bc-dad00e67656f";
@@ -51,23 +52,21 @@ fn trusted_databases(host: &Host) -> [Vec<u8>; 2] {
 }
 
 /// Succeeds if Secure Boot is off, or a trusted key has signed the image's kernel.
-pub(super) async fn check_signature(host: &Host, image: &Image) -> Result<(), String> {
+pub(super) async fn check_signature(host: &Host, image: &Image) -> Result<(), Unbootable> {
     if host.efi_variable("SecureBoot", GLOBAL_GUID).as_deref() != Some(&[1]) {
         return Ok(());
     }
 
-    let program = tool::find("sbverify")
-        .ok_or("Secure Boot is on, and `sbverify` is not there to check the kernel: install sbsigntool")?;
+    let program = tool::find("sbverify").ok_or(Unbootable::NoVerifier)?;
     let databases = trusted_databases(host);
 
-    let failed = |error| format!("the kernel's signature cannot be checked: {error}");
-    let file = tempfile::NamedTempFile::new().map_err(failed)?;
+    let file = tempfile::NamedTempFile::new().map_err(Unbootable::SignatureUnchecked)?;
     for certificate in databases.iter().flat_map(|lists| certificates(lists)) {
         let text = format!(
             "-----BEGIN CERTIFICATE-----\n{}-----END CERTIFICATE-----\n",
             BASE64_MIME.encode(certificate)
         );
-        fs::write(&file, text).map_err(failed)?;
+        fs::write(&file, text).map_err(Unbootable::SignatureUnchecked)?;
 
         let mut verify = Command::new(&program);
         verify.arg("--cert").arg(file.path()).arg(image.kernel());
@@ -75,8 +74,5 @@ pub(super) async fn check_signature(host: &Host, image: &Image) -> Result<(), St
             return Ok(());
         }
     }
-    Err(format!(
-        "the firmware would refuse {}: Secure Boot is on, and no key that it trusts has signed it",
-        image.entry.kernel.display()
-    ))
+    Err(Unbootable::Unsigned(image.entry.kernel.clone()))
 }

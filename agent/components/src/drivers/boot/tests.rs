@@ -154,12 +154,13 @@ fn a_machine_that_could_not_try_or_fall_back_is_refused_untouched() {
         let machine = Machine::new();
         let image = machine.image("1");
         change(&machine);
-        let why = machine.partition().check(&image).unwrap_err();
+        let why = machine.partition().check(&image).unwrap_err().to_string();
         assert!(why.contains(expected) && machine.names("efi") == ["loader"], "{why}");
     }
     assert!(
         Partition::find(&Machine::new().host(), Some(Path::new("/nowhere")), "os")
             .unwrap_err()
+            .to_string()
             .contains("/nowhere")
     );
 }

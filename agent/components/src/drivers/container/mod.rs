@@ -40,10 +40,7 @@ pub(super) struct Container {
 
 impl From<LoadError> for WorkError {
     fn from(error: LoadError) -> Self {
-        match error {
-            LoadError::Image(why) => Self::Failed(why),
-            LoadError::Machine(why) => Self::Blocked(why),
-        }
+        if error.is_local_problem() { Self::blocked(error) } else { Self::failed(error) }
     }
 }
 
@@ -65,8 +62,8 @@ impl Container {
     /// Returns what is wrong with the engine, if that is to blame for the service failing now.
     async fn excuse(&self, site: &Site<'_>) -> Option<String> {
         let engine = self.engine();
-        if let Err(why) = engine.check().await {
-            return Some(why);
+        if let Err(fault) = engine.diagnose().await {
+            return Some(fault.to_string());
         }
 
         let started_at = engine.started_at()?;
@@ -154,7 +151,7 @@ impl Driver for Container {
 
     async fn has_had_outage(&self, since: SystemTime) -> bool {
         let engine = self.engine();
-        engine.is_installed() && (engine.started_at() > Some(since) || engine.check().await.is_err())
+        engine.is_installed() && (engine.started_at() > Some(since) || engine.diagnose().await.is_err())
     }
 
     async fn clean_up(&mut self, site: &Site<'_>) {

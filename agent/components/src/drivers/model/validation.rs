@@ -112,10 +112,7 @@ impl Scoring<'_> {
                 }
                 (old, self.score_at(&own_ports, program, patience).await)
             };
-            let in_words = self.judge_score(&new, old.as_ref()).map_err(|why| WorkError::BadAnswers {
-                why,
-                answers: new.bad_answers.iter().map(|answer| note(answer)).collect(),
-            })?;
+            let in_words = self.judge_score(&new, old.as_ref())?;
 
             let Some(old) = old.filter(|old| self.compares_figures_with(old)) else {
                 return Ok((new, in_words));
@@ -179,10 +176,17 @@ impl Scoring<'_> {
     }
 
     /// Returns the scores in words, or why the new one is not enough.
-    fn judge_score(&self, new: &Score, old: Option<&Old>) -> Result<String, String> {
+    fn judge_score(&self, new: &Score, old: Option<&Old>) -> Result<String, WorkError> {
+        let bad_answers = &new.bad_answers;
+        let fail = |why| {
+            Err(WorkError::BadAnswers {
+                why,
+                answers: bad_answers.iter().map(|answer| note(answer)).collect(),
+            })
+        };
         let name = &self.version.name;
         if let Some(fault) = &new.fault {
-            return Err(format!("validation failed: {fault}"));
+            return fail(format!("validation failed: {fault}"));
         }
         let Some(new) = new.value else {
             return Ok(format!(
@@ -198,13 +202,13 @@ impl Scoring<'_> {
         if let Some(least) = *at_least
             && new < least
         {
-            return Err(format!("{scores}, and must reach {}", amount(least)));
+            return fail(format!("{scores}, and must reach {}", amount(least)));
         }
 
         let Some(old) = old else { return Ok(scores) };
         let old_name = if old.name == *name { "without the change" } else { &old.name };
         match old.score.value {
-            Some(old) if new < old.saturating_sub(*worse_by) => Err(format!(
+            Some(old) if new < old.saturating_sub(*worse_by) => fail(format!(
                 "{scores}, and {old_name} scores {}; it may be worse by {}",
                 amount(old),
                 amount(*worse_by)

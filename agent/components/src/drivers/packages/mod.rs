@@ -20,6 +20,7 @@ use crate::error::WorkError;
 use crate::permission::Permitted;
 use crate::record::SwitchRecord;
 use crate::status::Remarks;
+use crate::unfit::Unfit;
 use crate::version::Version;
 
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -37,8 +38,8 @@ struct Comparison {
     replaced: Option<String>,
 }
 
-pub(super) fn admit() -> Result<(), String> {
-    if package::is_busy() { Err("another package manager is at work".to_owned()) } else { Ok(()) }
+pub(super) fn admit() -> Result<(), Unfit> {
+    if package::is_busy() { Err(Unfit::PackageManagerBusy) } else { Ok(()) }
 }
 
 /// Returns the version's package files. A version of another kind has none.
@@ -80,9 +81,9 @@ impl Driver for Packages {
         version: &Version,
         _: Permitted<'_>,
     ) -> Result<(), WorkError> {
-        admit().map_err(WorkError::Blocked)?;
+        admit()?;
         let leaving = files_of_leaving(site, site.installed().current()).await;
-        package::check(&files_of(version), &leaving).await.map_err(WorkError::Failed)
+        package::check(&files_of(version), &leaving).await.map_err(WorkError::failed)
     }
 
     async fn install(

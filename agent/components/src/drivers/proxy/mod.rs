@@ -338,8 +338,7 @@ impl Driver for Proxy {
     async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
         let settings = proxy_settings(version, &program);
         let verb = if settings.answers.is_some() { MODEL_PROXY_COMMAND } else { PROXY_COMMAND };
-        let settings =
-            serde_json::to_string(&settings).map_err(|error| WorkError::Failed(error.to_string()))?;
+        let settings = serde_json::to_string(&settings).map_err(WorkError::failed)?;
         program.environment.insert(SETTINGS_VARIABLE.to_owned(), settings);
 
         let proxy = own_copy(Path::new(OWN_BINARY), &self.data).await?;

@@ -68,7 +68,7 @@ impl Settings {
             return Some(keepers);
         }
         if offer.has_overlays && installed.keyring().labels().is_some_and(|now| now != offer.labels) {
-            return Some(offer.describe_old_labels());
+            return Some(offer.old_labels().to_string());
         }
         if offer.flags.is_some() && !self.exports.serves_flags() {
             return Some(format!(

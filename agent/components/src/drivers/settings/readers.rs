@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use groundswell_application::Role;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::ServiceError;
@@ -54,8 +55,8 @@ impl Reader {
     /// Sends a job to the reader's task, and returns its answer. Returns `None` if the task has ended.
     async fn ask(
         &self,
-        job: impl FnOnce(oneshot::Sender<Result<(), String>>) -> Job,
-    ) -> Option<Result<(), String>> {
+        job: impl FnOnce(oneshot::Sender<Result<(), DriverError>>) -> Job,
+    ) -> Option<Result<(), DriverError>> {
         let (answer, answered) = oneshot::channel();
         let jobs = self.status.jobs.as_ref()?.upgrade()?;
         jobs.send(job(answer)).await.ok()?;
@@ -144,7 +145,7 @@ pub(super) async fn hand_over(
         let answers = shutdown.run_until_cancelled(join_all(questions)).await.ok_or(ServiceError::Closed)?;
         for ((reader, _), answer) in turn.iter().zip(answers) {
             if let Err(why) = answer.ok_or(ServiceError::Closed)? {
-                outcome = Err(WorkError::Failed(format!("{} did not take it: {why}", reader.name)));
+                outcome = Err(WorkError::Failed(format!("{} did not take it: {}", reader.name, why.words())));
             }
         }
         if outcome.is_err() && !is_revert {
@@ -168,7 +169,7 @@ pub(crate) async fn hand_files_to_models(
         }
         let asking = reader.ask(|answer| Job::TakeFiles(files.config().name.clone(), change, answer));
         if let Err(why) = shutdown.run_until_cancelled(asking).await.flatten().ok_or(ServiceError::Closed)? {
-            outcome = Err(WorkError::Failed(format!("{} did not take it: {why}", reader.name)));
+            outcome = Err(WorkError::Failed(format!("{} did not take it: {}", reader.name, why.words())));
         }
         if outcome.is_err() && change != Change::Revert {
             break;

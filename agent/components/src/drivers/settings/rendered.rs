@@ -3,6 +3,7 @@
 //! The files go to `components/NAME/rendered/`, or into memory if one of them holds a secret.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
@@ -20,7 +21,7 @@ use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::{Machine, Overlay};
 use groundswell_settings::render::{self, Rendered, RenderedFile};
 use groundswell_settings::secrets::{self, About};
-use groundswell_settings::variables::{self, Readers, Value};
+use groundswell_settings::variables::{self, Readers, Value, VariableError};
 
 use super::database_urls;
 use crate::envelopes;
@@ -138,14 +139,13 @@ struct Paths {
 
 impl Renderer {
     fn run(mut self) -> Result<Offer, WorkError> {
-        let failed = |why: String| WorkError::Failed(mask::mask(&why).into_owned());
         let files = render::render(&self.folder, &self.machine, Some(&self.secrets.values))
-            .map_err(|mistakes| failed(mistakes[0].to_string()))?;
+            .map_err(|mistakes| masked(&mistakes[0]))?;
 
         let flags_name = flags::file_name(&self.version.definition, |name| files.contains_key(name));
         let flags_file = flags_name.as_ref().and_then(|name| files.get(name));
         let flags = match flags_file.and_then(|file| file.value.as_ref()) {
-            Some(value) => Some(Arc::new(FlagSet::parse(value).map_err(failed)?)),
+            Some(value) => Some(Arc::new(FlagSet::parse(value).map_err(masked)?)),
             None => None,
         };
 
@@ -154,7 +154,7 @@ impl Renderer {
             .write(&files)
             .map_err(|error| WorkError::Blocked(format!("its files cannot be written: {error}")))?;
 
-        let variables = self.variables(&paths, certificates).map_err(failed)?;
+        let variables = self.variables(&paths, certificates).map_err(masked)?;
         let is_for_labels = |overlay: &Overlay| !matches!(overlay, Overlay::Base | Overlay::Machine(_));
         Ok(Offer {
             component: self.component,
@@ -187,7 +187,7 @@ impl Renderer {
         &self,
         paths: &Paths,
         certificates: Option<OfferedCertificates>,
-    ) -> Result<Option<OfferedVariables>, String> {
+    ) -> Result<Option<OfferedVariables>, VariableError> {
         if !variables::are_variables(&self.component, &self.folder) {
             return Ok(None);
         }
@@ -235,6 +235,11 @@ impl Renderer {
         write_folder(&folder, files, owner)?;
         Ok(Paths { files: folder, secrets })
     }
+}
+
+/// A mistake in the settings may quote a secret.
+fn masked(mistake: impl Display) -> WorkError {
+    WorkError::Failed(mask::mask(&mistake.to_string()).into_owned())
 }
 
 /// Returns the name of the first file that holds a secret.

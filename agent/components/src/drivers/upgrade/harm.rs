@@ -23,6 +23,7 @@ pub(super) const PACKAGES_SHOWN: usize = 6;
 pub(super) const SETTLING_TIME: Duration = Duration::from_secs(90);
 
 /// Something that was well before, and is not now.
+#[derive(Debug)]
 pub(super) struct Harm {
     pub(super) what: String,
     /// Otherwise a service may only be slow to start, or have missed one probe.

@@ -35,16 +35,17 @@ use crate::error::WorkError;
 use crate::jobs::Release;
 use crate::permission::Permitted;
 use crate::record::{UpgradeRecord, UpgradeStep};
+use crate::unfit::Unfit;
 use crate::upgrades::{MachineView, download};
 use crate::version::Version;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn admit(manifest: &Manifest) -> Result<(), String> {
+pub(super) fn admit(manifest: &Manifest) -> Result<(), Unfit> {
     if !manifest.is_upgrade() || manifest.plan.unavailable.is_empty() {
-        return Err("an upgrade must have the kind system, and `unavailable` in its plan".to_owned());
+        return Err(Unfit::UpgradeWithoutBudget);
     }
-    check_machine().map_err(|error| error.to_string())
+    Ok(check_machine()?)
 }
 
 pub(super) struct Upgrader {
@@ -75,9 +76,8 @@ impl Upgrader {
         let statuses = site.installed().statuses();
         let own = site.installed().keyring().node();
         let downloaded = self.shutdown.run_until_cancelled(download(upgrade, own, statuses)).await;
-        let changes =
-            downloaded.ok_or(ServiceError::Closed)?.map_err(|error| WorkError::Blocked(error.to_string()))?;
-        restarts::check_not_inhibited().await.map_err(|error| WorkError::Blocked(error.to_string()))?;
+        let changes = downloaded.ok_or(ServiceError::Closed)?.map_err(WorkError::blocked)?;
+        restarts::check_not_inhibited().await.map_err(WorkError::blocked)?;
         let earlier = site
             .records()
             .upgrade
@@ -92,7 +92,7 @@ impl Upgrader {
             must_reboot: upgrade.ends_boot(&boot_id()),
             drain_s: upgrade.drain_s,
             patience_s: release.manifest.as_ref().map_or(0, |manifest| manifest.plan.stage_s),
-            baseline: baseline.map_err(|error| WorkError::Blocked(error.to_string()))?,
+            baseline: baseline.map_err(WorkError::blocked)?,
             failure: None,
             faulty: BTreeMap::new(),
             retrials: 0,

@@ -1,5 +1,6 @@
 //! Takes an upgrade from one recorded step to the next. Each step can be repeated by the next agent.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use groundswell_api::components::Action;
@@ -7,7 +8,7 @@ use groundswell_protocol::bounds::{REBOOT_DRAIN_MAX, UPGRADE_INSTALL_MAX};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::upgrade::installer::{Installer, Progress};
-use groundswell_running::upgrade::{apt, restarts};
+use groundswell_running::upgrade::{UpgradeError, apt, restarts};
 use groundswell_units::formatting::truncated_list;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -43,7 +44,23 @@ fn patience(record: &UpgradeRecord) -> Duration {
 }
 
 /// The next step, `None` to stay, or why the upgrade has failed.
-type Next = Result<Option<UpgradeStep>, String>;
+type Next = Result<Option<UpgradeStep>, StepError>;
+
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error("apt has failed: {why}; see {log}")]
+    Apt { why: String, log: PathBuf },
+    #[error("it cannot reboot: {0}")]
+    CannotReboot(String),
+    #[error("it was told to reboot, and has not")]
+    NotRebooted,
+    #[error("{}", .0.what)]
+    Harmed(Harm),
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
+    #[error(transparent)]
+    Services(#[from] WorkError),
+}
 
 pub(super) struct Steps {
     view: watch::Receiver<MachineView>,
@@ -191,7 +208,8 @@ impl Steps {
         match next {
             Ok(None) => {}
             Ok(Some(step)) => self.enter(site, record, step).await,
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 let has_stopped_services =
                     matches!(record.step, UpgradeStep::Restarting | UpgradeStep::Rebooting);
                 site.note(ServiceStep::Failure, why.clone()).await;
@@ -221,14 +239,14 @@ impl Steps {
         let packages = truncated_list(&record.changes, PACKAGES_SHOWN);
         site.installed().outbox().show_activity(format!("apt installs {packages}"));
         let installer = installer(site);
-        let failure = |why: &str| Err(format!("apt has failed: {why}; see {}", installer.log().display()));
+        let failure = |why: &str| Err(StepError::Apt { why: why.to_owned(), log: installer.log() });
         match installer.progress().await {
             Progress::Due if self.now.starts >= INSTALL_STARTS_MAX => {
                 failure("it was killed, or the disk is full")
             }
             Progress::Due => {
                 self.now.starts += 1;
-                installer.start(&record.changes).await.map_err(|error| error.to_string())?;
+                installer.start(&record.changes).await?;
                 Ok(None)
             }
             Progress::Running if self.time_in_step() < Duration::from_millis(UPGRADE_INSTALL_MAX.0) => {
@@ -252,18 +270,16 @@ impl Steps {
             return Ok(Some(UpgradeStep::Starting));
         }
         if self.now.is_first_start() {
-            stop_services(site.installed().statuses(), patience(record))
-                .await
-                .map_err(|error| error.to_string())?;
+            stop_services(site.installed().statuses(), patience(record)).await?;
             self.now.began = Instant::now();
             // The shutdown may end the command before it ends the agent, so an error says nothing yet.
             self.now.doubt = restarts::reboot().await.err().map(|error| error.to_string());
         }
         match &self.now.doubt {
-            Some(error) if self.time_in_step() >= RECOVERY_TIME => Err(format!("it cannot reboot: {error}")),
-            _ if self.time_in_step() >= patience(record) => {
-                Err("it was told to reboot, and has not".to_owned())
+            Some(error) if self.time_in_step() >= RECOVERY_TIME => {
+                Err(StepError::CannotReboot(error.clone()))
             }
+            _ if self.time_in_step() >= patience(record) => Err(StepError::NotRebooted),
             _ => Ok(None),
         }
     }
@@ -306,7 +322,7 @@ impl Steps {
             return Ok(self.now.is_well_for(STEADY_TIME).then_some(UpgradeStep::OnTrial));
         };
         let limit = if self.is_proof(&harm) { SETTLING_TIME.min(patience(record)) } else { patience(record) };
-        if self.time_in_step() >= limit { Err(harm.what) } else { Ok(None) }
+        if self.time_in_step() >= limit { Err(StepError::Harmed(harm)) } else { Ok(None) }
     }
 
     async fn watch(&mut self, site: &mut Site<'_>, record: &UpgradeRecord) -> Next {
@@ -314,7 +330,7 @@ impl Steps {
         // Services may fail for a moment after a reboot that somebody else has asked for.
         let is_settling = boot_id() != record.boot_id && self.time_in_step() < SETTLING_TIME;
         match self.investigate(site, record).await {
-            Some(harm) if self.is_proof(&harm) && !is_settling => Err(harm.what),
+            Some(harm) if self.is_proof(&harm) && !is_settling => Err(StepError::Harmed(harm)),
             Some(_) => Ok(None),
             None if is_on_trial => Ok(None),
             None if site.installed().current() != Some(record.tree) => {
@@ -327,7 +343,7 @@ impl Steps {
 
     async fn watch_retrial(&mut self, site: &mut Site<'_>, record: &UpgradeRecord) -> Next {
         if let Some(harm) = self.investigate(site, record).await {
-            return if self.is_proof(&harm) { Err(harm.what) } else { Ok(None) };
+            return if self.is_proof(&harm) { Err(StepError::Harmed(harm)) } else { Ok(None) };
         }
         if self.now.is_well_for(RETRIAL_TIME) {
             self.return_to_service(site).await;
@@ -394,8 +410,8 @@ async fn restart(site: &mut Site<'_>, record: &UpgradeRecord) -> Next {
     }
 
     site.installed().outbox().show_activity("the machine's services are restarting".to_owned());
-    stop_services(site.installed().statuses(), patience(record)).await.map_err(|error| error.to_string())?;
-    let outcome = restarts::restart_outdated().await.map_err(|error| error.to_string())?;
+    stop_services(site.installed().statuses(), patience(record)).await?;
+    let outcome = restarts::restart_outdated().await?;
     if !outcome.restarted.is_empty() {
         site.note(ServiceStep::Hook, format!("restarted {}", outcome.restarted.join(", "))).await;
     }
