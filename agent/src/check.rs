@@ -5,7 +5,7 @@
 #![cfg(target_os = "linux")]
 
 use std::ffi::OsString;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -60,8 +60,12 @@ pub(crate) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, Problem>
 }
 
 impl CheckReport {
-    fn add_unmet(&mut self, setting: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) {
-        self.lacks.push(UnmetRequirement { setting: setting.into(), why: why.into(), todo: todo.into() });
+    fn add_unmet(&mut self, setting: impl Into<String>, why: impl Display, todo: impl Into<String>) {
+        self.lacks.push(UnmetRequirement {
+            setting: setting.into(),
+            why: why.to_string(),
+            todo: todo.into(),
+        });
     }
 
     fn add_problem(&mut self, setting: &str, problem: Problem) {

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use groundswell_api::messages::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
+use groundswell_api::messages::{AgentStatus, Counters, SwarmView};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_console::ConsoleOptions;
 use groundswell_daemon::control::server::Server;
@@ -113,10 +113,6 @@ impl Backend for Preview {
         Vec::new()
     }
 
-    async fn reload(&self) -> Result<ReloadOutcome, String> {
-        Err("a preview has no configuration".to_owned())
-    }
-
     async fn rollouts(&self) -> Vec<RolloutRecord> {
         Vec::new()
     }
@@ -143,10 +139,6 @@ impl Backend for Preview {
             self.import(digest, content.len() as u64, &mut &content[..]).await?;
         }
         Ok(())
-    }
-
-    async fn set_egress(&self, _: EgressRequest) -> Result<(), String> {
-        Err("a preview sends nothing".to_owned())
     }
 
     fn metrics(&self) -> String {

@@ -25,13 +25,14 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{InputVerdict, Status};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_reporting::notifications::TestError;
 use groundswell_running::service::RunAs;
 use tokio::io::AsyncRead;
 
 use crate::access::reaching;
 use crate::blobs::Blobs;
 use crate::control::stored::Storage;
-use crate::control::{Backend, EventStream, ImportError};
+use crate::control::{Backend, EgressError, EventStream, ImportError, ReleaseImportError, ReloadError};
 use crate::discovery::Discovery;
 use crate::health::{Exchange, correct_beacons, correct_versions};
 use crate::imports::Imports;
@@ -122,7 +123,11 @@ impl Backend for AgentBackend {
         self.blobs.upload_many(blobs).await
     }
 
-    async fn import_releases(&self, facts: Vec<SignedFact>, rollouts: Vec<RolloutId>) -> Result<(), String> {
+    async fn import_releases(
+        &self,
+        facts: Vec<SignedFact>,
+        rollouts: Vec<RolloutId>,
+    ) -> Result<(), ReleaseImportError> {
         self.imports.import(facts, rollouts).await
     }
 
@@ -134,18 +139,17 @@ impl Backend for AgentBackend {
         self.is_device
     }
 
-    async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
+    async fn set_egress(&self, request: EgressRequest) -> Result<(), EgressError> {
         self.blobs.set_egress(request).await
     }
 
-    async fn reload(&self) -> Result<ReloadOutcome, String> {
+    async fn reload(&self) -> Result<ReloadOutcome, ReloadError> {
         let path = self.config_path.clone();
-        let reading = tokio::task::spawn_blocking(move || read_checked_config(&path));
-        let config = reading.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;
+        let config = tokio::task::spawn_blocking(move || read_checked_config(&path)).await??;
         check_users_exist(&config).await?;
 
         let outcome = self.mailbox.ask(|answer| Request::Reload(config, answer)).await;
-        outcome.map_err(|_| "the agent is shutting down".to_owned())
+        outcome.map_err(|_| ReloadError::ShuttingDown)
     }
 
     async fn rollouts(&self) -> Vec<RolloutRecord> {
@@ -199,7 +203,7 @@ impl Backend for AgentBackend {
         self.flags.list()
     }
 
-    async fn test_receiver(&self, name: String) -> Option<Result<(), String>> {
+    async fn test_receiver(&self, name: String) -> Option<Result<(), TestError>> {
         self.outputs.notifier.test(&name).await
     }
 
@@ -223,42 +227,39 @@ fn drop_long_lists(status: &mut Status) {
 }
 
 /// Reads the configuration again, and refuses it if a component, a job or a receiver could not work on this machine.
-fn read_checked_config(path: &Path) -> Result<Box<Config>, String> {
-    let config = Config::read(path).map_err(|error| error.to_string())?;
+fn read_checked_config(path: &Path) -> Result<Box<Config>, ReloadError> {
+    let config = Config::read(path)?;
     for component in &config.components {
         check_program_exists(component, &config.data)?;
-        check_reload(component, &config.data)?;
+        check_reload(component, &config.data)
+            .map_err(|unfit| ReloadError::Component(component.name.clone(), Box::new(unfit)))?;
     }
     for job in &config.maintenance {
-        maintenance::check_job(job)
-            .map_err(|why| format!("maintenance job {}: {why}; nothing was changed", job.name))?;
+        maintenance::check_job(job).map_err(|error| ReloadError::Job(job.name.clone(), error))?;
     }
     for receiver in &config.notifications.receivers {
-        receiver
-            .check_machine()
-            .map_err(|why| format!("receiver {}: {why}; nothing was changed", receiver.name))?;
+        receiver.check_machine().map_err(|error| ReloadError::Receiver(receiver.name.clone(), error))?;
     }
     Ok(Box::new(config))
 }
 
 /// Checks that the active version contains the configured program, so that a typo cannot stop a working service.
-fn check_program_exists(component: &ComponentConfig, data: &Path) -> Result<(), String> {
+fn check_program_exists(component: &ComponentConfig, data: &Path) -> Result<(), ReloadError> {
     let active = data.join("components").join(component.name.as_str()).join("current");
     match component.run.first() {
         Some(program) if program.contains('/') && active.exists() && !active.join(program).exists() => {
-            Err(format!(
-                "component {}: the version that runs has no {program}; nothing was changed",
-                component.name
-            ))
+            Err(ReloadError::NoProgram { component: component.name.clone(), program: program.clone() })
         }
         _ => Ok(()),
     }
 }
 
-async fn check_users_exist(config: &Config) -> Result<(), String> {
+async fn check_users_exist(config: &Config) -> Result<(), ReloadError> {
     for component in &config.components {
         if let Some(user) = RunAs::of(&component.resolve(None)) {
-            user.look_up().await.map_err(|error| format!("component {}: {error}", component.name))?;
+            user.look_up()
+                .await
+                .map_err(|error| ReloadError::Account(component.name.clone(), Box::new(error)))?;
         }
     }
     Ok(())

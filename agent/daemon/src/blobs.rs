@@ -17,7 +17,7 @@ use groundswell_storage::store::blobs::StoreError;
 use tokio::io::{AsyncRead, BufReader};
 use tokio_util::io::SyncIoBridge;
 
-use crate::control::ImportError;
+use crate::control::{EgressError, ImportError};
 use crate::mailbox::{Mailbox, Request};
 use crate::retention::{Arrivals, Shortage};
 use crate::staging::Content;
@@ -144,11 +144,10 @@ impl Blobs {
     }
 
     /// Limits how much of a release this machine sends to its peers.
-    pub(crate) async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
+    pub(crate) async fn set_egress(&self, request: EgressRequest) -> Result<(), EgressError> {
         let blobs = request.digests.iter().filter_map(|digest| Some((*digest, self.size(digest)?))).collect();
         let budget = UploadBudget { release: request.release.0, permille: request.permille, blobs };
-        let outcome = self.content.transfer.set_budget(budget).await.map_err(|error| error.to_string())?;
-        outcome.map_err(|error| error.to_string())
+        Ok(self.content.transfer.set_budget(budget).await??)
     }
 
     fn size(&self, digest: &Digest) -> Option<u64> {

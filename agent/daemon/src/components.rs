@@ -24,6 +24,7 @@ use groundswell_components::outbox::Outbox;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_components::task::{self, Setup};
 use groundswell_components::tenants::Tenants;
+use groundswell_components::unfit::Unfit;
 use groundswell_components::upgrades::MachineView;
 use groundswell_config::{ComponentConfig, Config, runs_as_root_warning};
 use groundswell_measuring::{Demand, Machine};
@@ -205,8 +206,9 @@ impl Components {
         let Some(manifest) = find_manifest(node, &work.component, work.rollout) else { return Ok(()) };
         let Some(handle) = self.handles.get(&work.component) else { return Ok(()) };
         let configs: Vec<&ComponentConfig> = self.handles.values().map(|handle| &handle.config).collect();
-        key_limits::admit(node, work.rollout, &configs, &self.host.data).map_err(DriverError::Refused)?;
-        admit(manifest, &handle.config, node, self.statuses(), &self.host.data).map_err(DriverError::Refused)
+        let refused = |unfit: Unfit| DriverError::Refused(unfit.to_string());
+        key_limits::admit(node, work.rollout, &configs, &self.host.data).map_err(refused)?;
+        admit(manifest, &handle.config, node, self.statuses(), &self.host.data).map_err(refused)
     }
 
     /// Returns what the release's programs will be able to do to its files.

@@ -65,7 +65,7 @@ fn of_replicas_with_state(node: &LocalNode, own: NodeId) -> BTreeMap<RolloutId, 
         let Some(main) = manifests.find(|manifest| manifest.order == group.order) else { continue };
         let mut components = vec![group.component.clone()];
         components.extend(main.requires.iter().map(|required| required.component.clone()));
-        if let Some(definition) = main.definition.as_deref().and_then(|text| Definition::parse(text).ok()) {
+        if let Some(definition) = Definition::of(main) {
             components.extend(definition.config);
         }
 

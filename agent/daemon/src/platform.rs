@@ -60,7 +60,7 @@ pub(crate) async fn refusal(
             "{component} is not in agent.toml: run `swell join --component {component}` there"
         ));
     };
-    would_accept(definition?, &settings, &config.data).await.err()
+    would_accept(definition?, &settings, &config.data).await.err().map(|unfit| unfit.to_string())
 }
 
 /// Runs a program, and returns what it prints from the first digit on.

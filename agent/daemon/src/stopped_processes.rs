@@ -28,6 +28,5 @@ pub(crate) fn stopped_release(node: &Node, component: &ComponentName) -> Option<
     if node.standing(rollout)?.stage != Stage::Stuck || is_in_force(node, rollout) {
         return None;
     }
-    let text = find_manifest(node, component, rollout)?.definition.as_deref()?;
-    Definition::parse(text).ok()?.application.is_some().then_some(rollout)
+    Definition::of(find_manifest(node, component, rollout)?)?.application.is_some().then_some(rollout)
 }

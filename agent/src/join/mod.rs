@@ -11,6 +11,7 @@ mod permissions;
 mod rights;
 mod start;
 
+use std::fmt::Display;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -214,7 +215,7 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, Problem> 
 impl JoinArgs {
     /// Reads the token from `--token-file`, the argument or `$SWELL_TOKEN`, if any of them has one.
     fn read_token(&self) -> Result<Option<Token>, Problem> {
-        let bad = |why: &str| {
+        let bad = |why: &dyn Display| {
             Problem::bad_input(
                 "cannot use the token",
                 why,
@@ -224,14 +225,14 @@ impl JoinArgs {
         let text = match &self.token_file {
             Some(path) => {
                 let bytes = read_token_file(path).map_err(|error| Problem::reading(path, &error))?;
-                Some(text::decode(&bytes).map_err(|why| bad(&why.to_string()))?)
+                Some(text::decode(&bytes).map_err(|why| bad(&why))?)
             }
             None => self
                 .token
                 .clone()
                 .or_else(|| std::env::var("SWELL_TOKEN").ok().filter(|text| !text.is_empty())),
         };
-        text.map(|text| text.parse().map_err(bad)).transpose()
+        text.map(|text| text.parse::<Token>().map_err(|why| bad(&why))).transpose()
     }
 
     /// Checks the token, and writes it and the options to the disk. Returns whether anything changed. `running` is the

@@ -4,6 +4,8 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use groundswell_config::backup::BackupConfig;
+use groundswell_http::secret::SecretError;
+use groundswell_protocol::backoff::Backoff;
 use groundswell_release::disk::read_json;
 use groundswell_running::service::OWN_BINARY;
 use groundswell_units::clock::unix_seconds;
@@ -33,6 +35,16 @@ struct Sent {
 enum Failure {
     Unsent(String),
     Gaps(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LaunchError {
+    #[error("there is no key to encrypt it for: set `recovery_key` in agent.toml")]
+    NoRecoveryKey,
+    #[error(transparent)]
+    Credentials(#[from] SecretError),
+    #[error("`swell fleet backup` cannot be started: {0}")]
+    NotStarted(#[from] std::io::Error),
 }
 
 #[derive(Clone)]
@@ -80,7 +92,7 @@ impl Backups {
         let mut progress = Progress { sent, patience: patience(config), failure: None };
 
         let mut next_run = Instant::now();
-        let mut retry_pause = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, config.every);
         loop {
             *lock(&self.progress) = Some(progress.clone());
             remember(&path, progress.sent.clone()).await;
@@ -90,12 +102,11 @@ impl Backups {
             progress.failure = self.send(config).await.err();
             if let Some(Failure::Unsent(why) | Failure::Gaps(why)) = &progress.failure {
                 tracing::warn!("The fleet's backup has failed: {why}.");
-                next_run = next_run.min(Instant::now() + retry_pause);
-                retry_pause = config.every.min(retry_pause * 2);
+                next_run = next_run.min(Instant::now() + backoff.next_pause());
             } else {
                 progress.sent.unix_s = unix_seconds();
                 progress.sent.has_succeeded = true;
-                retry_pause = RETRY_FIRST;
+                backoff.reset();
             }
         }
     }
@@ -107,7 +118,7 @@ impl Backups {
     }
 
     async fn send(&self, config: &BackupConfig) -> Result<(), Failure> {
-        let output = self.run_command(config).await.map_err(Failure::Unsent)?;
+        let output = self.run_command(config).await.map_err(|error| Failure::Unsent(error.to_string()))?;
         let Ok(report) = serde_json::from_slice::<Report>(&output.stdout) else {
             return Err(Failure::Unsent(error_of(&output)));
         };
@@ -121,11 +132,8 @@ impl Backups {
         Ok(())
     }
 
-    async fn run_command(&self, config: &BackupConfig) -> Result<Output, String> {
-        let recovery_key = self
-            .membership
-            .recovery_key
-            .ok_or("there is no key to encrypt it for: set `recovery_key` in agent.toml")?;
+    async fn run_command(&self, config: &BackupConfig) -> Result<Output, LaunchError> {
+        let recovery_key = self.membership.recovery_key.ok_or(LaunchError::NoRecoveryKey)?;
         let mut command = Command::new(OWN_BINARY);
         command.arg0("swell").args(["fleet", "backup", "--json"]).arg(config.to.to_string());
         command.arg("--keep-days").arg(config.keep_days.to_string());
@@ -136,7 +144,7 @@ impl Backups {
         command.env("AWS_SECRET_ACCESS_KEY", config.secret_key.read()?);
         command.env_remove("AWS_SESSION_TOKEN").env_remove("NOTIFY_SOCKET");
         command.stdin(Stdio::null()).kill_on_drop(true);
-        command.output().await.map_err(|error| format!("`swell fleet backup` cannot be started: {error}"))
+        Ok(command.output().await?)
     }
 }
 

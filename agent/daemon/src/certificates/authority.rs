@@ -12,7 +12,7 @@ use axum::http::header::{CONTENT_TYPE, DATE, RETRY_AFTER};
 use axum::http::{Method, Request, Response, StatusCode, Uri};
 use futures::future::BoxFuture;
 use groundswell_http::Body;
-use groundswell_http::post::{Endpoint, Target, parse_url};
+use groundswell_http::post::{Endpoint, EndpointError, RequestError, Target, UrlError, parse_url};
 use groundswell_http::proxy::{self, Proxy};
 use groundswell_http::secret::Secret;
 use groundswell_protocol::certificates::Cause;
@@ -23,6 +23,7 @@ use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Wanted;
+use super::name::SaveError;
 
 const REQUEST_TIME: Duration = Duration::from_secs(60);
 /// For this long a request is repeated if the authority asks for that. A failed order would cost a minute at least.
@@ -62,9 +63,30 @@ impl Setback {
     }
 }
 
+/// Why a request has got no answer.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Body(#[from] io::Error),
+    #[error("its answer is too long")]
+    TooLong,
+    #[error("no answer within {} s", REQUEST_TIME.as_secs())]
+    TimedOut,
+}
+
 impl From<rcgen::Error> for Setback {
     fn from(error: rcgen::Error) -> Self {
         Self::new(Cause::Local, format!("a key cannot be made or used: {error}"))
+    }
+}
+
+impl From<SaveError> for Setback {
+    fn from(error: SaveError) -> Self {
+        Self::new(Cause::Local, error.to_string())
     }
 }
 
@@ -172,9 +194,8 @@ impl Authority {
 
     async fn send_once(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response<Bytes>, Setback> {
         let response = timeout(REQUEST_TIME, self.fetch(method, url, body)).await;
-        let response =
-            response.unwrap_or_else(|_| Err(format!("no answer within {} s", REQUEST_TIME.as_secs())));
-        let mut response = response.map_err(|why| Setback::unreachable(&why))?;
+        let response = response.unwrap_or(Err(FetchError::TimedOut));
+        let mut response = response.map_err(|error| Setback::unreachable(&error.to_string()))?;
         let wait = retry_after(&response).unwrap_or(0);
         let is_success = response.status().is_success();
         self.wait.store(if is_success { 0 } else { wait }, Ordering::Relaxed);
@@ -195,17 +216,17 @@ impl Authority {
         Err(Setback { wait, ..Setback::new(cause, format!("the CA {verb}: {said}")) })
     }
 
-    async fn fetch(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response<Bytes>, String> {
+    async fn fetch(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response<Bytes>, FetchError> {
         let target = self.target(url)?;
         let mut answer = target.ask(method, (CONTENT_TYPE, "application/jose+json"), body).await?;
-        let body = answer.read(BODY_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let body = answer.read(BODY_BYTES_MAX).await?;
         if body.len() > BODY_BYTES_MAX {
-            return Err("its answer is too long".to_owned());
+            return Err(FetchError::TooLong);
         }
         Ok(answer.into_response().map(|_| Bytes::from(body)))
     }
 
-    fn target(&self, url: &str) -> Result<Target, String> {
+    fn target(&self, url: &str) -> Result<Target, EndpointError> {
         let scheme = if self.directory.starts_with("http://") { "http" } else { "https" };
         let proxy = proxy_for(parse_url(url, &[scheme])?.host_str().unwrap_or_default())?;
         let mut target =
@@ -241,7 +262,7 @@ fn write_roots(roots: &str, folder: &Path) -> io::Result<Arc<NamedTempFile>> {
     Ok(Arc::new(file))
 }
 
-fn proxy_for(host: &str) -> Result<Option<Secret>, String> {
+fn proxy_for(host: &str) -> Result<Option<Secret>, UrlError> {
     let Some((url, exceptions)) = proxy::of_environment() else { return Ok(None) };
     if !Proxy::new(&url, &exceptions)?.is_for(host) {
         return Ok(None);

@@ -25,7 +25,7 @@ use super::authority::{Authority, BODY_BYTES_MAX, Setback};
 pub(super) fn read_key(binding: &AcmeBinding) -> Result<hmac::Key, Setback> {
     let unusable =
         |why: &str| Setback::new(Cause::Local, format!("`hmac_key` in [[acme_binding]] is unusable: {why}"));
-    let text = binding.hmac_key.read().map_err(|why| unusable(&why))?;
+    let text = binding.hmac_key.read().map_err(|why| unusable(&why.to_string()))?;
     let text = text.trim_end_matches('=').replace('+', "-").replace('/', "_");
     let bytes = BASE64URL_NOPAD.decode(text.as_bytes()).map_err(|_| unusable("it is not Base64"))?;
     Ok(hmac::Key::new(hmac::HMAC_SHA256, &bytes))

@@ -120,7 +120,7 @@ impl Driver {
     /// Takes one step. Returns how long nothing is due unless the state changes, or a fault of this machine.
     async fn step(&mut self) -> Result<Span, Setback> {
         // A machine that cannot write would order again after each restart, so it leaves that to the others.
-        self.name.save().await.map_err(|why| Setback::new(Cause::Local, why))?;
+        self.name.save().await?;
         let step = self.decide();
         if matches!(step, Step::Rest(_) | Step::Check(_)) {
             self.permit = None;

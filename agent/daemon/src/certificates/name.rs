@@ -1,15 +1,24 @@
 //! What this machine has for one name, in memory and in a sealed file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use groundswell_protocol::certificates::{Certificate, Failure, Record};
 use groundswell_protocol::identity::NodeId;
-use groundswell_storage::reserve;
+use groundswell_storage::{blocking, reserve};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{Held, Machine, Wanted, lock, sealed};
+
+#[derive(Debug, thiserror::Error)]
+#[error("keys cannot be kept in {folder}: {source}")]
+pub(super) struct SaveError {
+    folder: PathBuf,
+    source: io::Error,
+}
 
 pub(super) struct Name {
     pub(super) host: String,
@@ -159,14 +168,13 @@ impl Name {
     }
 
     /// Brings the file up to date, if it is not.
-    pub(super) async fn save(self: &Arc<Self>) -> Result<(), String> {
+    pub(super) async fn save(self: &Arc<Self>) -> Result<(), SaveError> {
         let name = Arc::clone(self);
-        let written =
-            tokio::task::spawn_blocking(move || name.write()).await.map_err(|error| error.to_string())?;
-        written.map_err(|why| format!("keys cannot be kept in {}: {why}", self.machine.folder.display()))
+        let written = blocking(move || name.write()).await;
+        written.map_err(|source| SaveError { folder: self.machine.folder.clone(), source })
     }
 
-    fn write(&self) -> Result<(), String> {
+    fn write(&self) -> io::Result<()> {
         // The state is read under this lock, so that an older one never overwrites a newer one.
         let mut on_disk = lock(&self.on_disk);
         let stored = self.read(|state| state.stored.clone());
@@ -177,10 +185,11 @@ impl Name {
         let Machine { identity, data, folder, .. } = &*self.machine;
         let path = folder.join(&self.host);
         if stored == Stored::default() {
-            std::fs::remove_file(&path).map_err(|error| error.to_string())?;
+            std::fs::remove_file(&path)?;
         } else {
-            let text = sealed::seal_for_disk(&stored, &self.host, identity).ok_or("sealing failed")?;
-            reserve::write_exact(data, &path, text.as_bytes()).map_err(|error| error.to_string())?;
+            let text = sealed::seal_for_disk(&stored, &self.host, identity)
+                .ok_or_else(|| io::Error::other("sealing failed"))?;
+            reserve::write_exact(data, &path, text.as_bytes())?;
         }
         *on_disk = stored;
         Ok(())

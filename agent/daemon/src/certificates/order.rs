@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_config::AcmeBinding;
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::certificates::{Cause, Certificate, ORDER_SECONDS_MAX};
 use groundswell_settings::certificates::new_key;
 use instant_acme::{
@@ -18,8 +19,7 @@ use super::binding::BoundAuthority;
 use super::name::{Name, Unfinished};
 use super::{Wanted, keys};
 
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(250);
-const POLL_PAUSE_MAX: Duration = Duration::from_secs(4);
+const POLL_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 const UNAUTHORIZED: &str = "urn:ietf:params:acme:error:unauthorized";
 
 /// Returns the certificate, and the order for [`close`].
@@ -162,7 +162,7 @@ async fn resume_or_begin(
         key: key.clone(),
     };
     name.change(|state| state.stored.unfinished = Some(unfinished));
-    name.save().await.map_err(|why| Setback::new(Cause::Local, why))?;
+    name.save().await?;
     Ok((order, key))
 }
 
@@ -171,7 +171,7 @@ async fn complete(order: &mut Order, authority: &Authority, request: &[u8]) -> R
     if order.state().status == OrderStatus::Pending {
         ask_for_validation(order).await?;
     }
-    let mut pause = POLL_PAUSE_MIN;
+    let mut backoff = POLL_PAUSES;
     loop {
         let status = order.state().status;
         match status {
@@ -182,8 +182,7 @@ async fn complete(order: &mut Order, authority: &Authority, request: &[u8]) -> R
             }
             OrderStatus::Invalid => return Err(why_invalid(order).await),
         }
-        sleep(pause.max(authority.asked_poll_pause())).await;
-        pause = (pause * 2).min(POLL_PAUSE_MAX);
+        sleep(backoff.next_pause().max(authority.asked_poll_pause())).await;
         order.refresh().await?;
     }
 }

@@ -14,13 +14,16 @@ use groundswell_api::settings::FlagList;
 use groundswell_api::timeline::Step;
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_components::logs::LogSources;
+use groundswell_network::transfer::TransferUnavailable;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_reporting::notifications::TestError;
 use tokio::io::AsyncRead;
 
+use super::errors::{EgressError, ImportError, ReleaseImportError, ReloadError};
 use super::events::EventStream;
 use super::stored::Storage;
 
@@ -67,8 +70,8 @@ pub trait Backend: Send + Sync {
     async fn import_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError>;
 
     /// Takes the facts of an exported file. The error says why its rollouts are not done by them.
-    async fn import_releases(&self, _: Vec<SignedFact>, _: Vec<RolloutId>) -> Result<(), String> {
-        Err("this agent installs nothing".to_owned())
+    async fn import_releases(&self, _: Vec<SignedFact>, _: Vec<RolloutId>) -> Result<(), ReleaseImportError> {
+        Err(ReleaseImportError::Unsupported)
     }
 
     /// Puts switches on this machine off for a while.
@@ -80,10 +83,14 @@ pub trait Backend: Send + Sync {
     }
 
     /// Sets a release's budget.
-    async fn set_egress(&self, request: EgressRequest) -> Result<(), String>;
+    async fn set_egress(&self, _: EgressRequest) -> Result<(), EgressError> {
+        Err(TransferUnavailable.into())
+    }
 
     /// Reloads the configuration; nothing changes if it is invalid.
-    async fn reload(&self) -> Result<ReloadOutcome, String>;
+    async fn reload(&self) -> Result<ReloadOutcome, ReloadError> {
+        Err(ReloadError::Unsupported)
+    }
 
     /// Returns the rollout history, newest first.
     async fn rollouts(&self) -> Vec<RolloutRecord>;
@@ -133,28 +140,11 @@ pub trait Backend: Send + Sync {
     }
 
     /// Sends a test message. Returns `None` if there is no such receiver.
-    async fn test_receiver(&self, _name: String) -> Option<Result<(), String>> {
+    async fn test_receiver(&self, _name: String) -> Option<Result<(), TestError>> {
         None
     }
 
     async fn log_sources(&self, _: ComponentName) -> Option<LogSources> {
         None
     }
-}
-
-/// Why a blob was not stored.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ImportError {
-    /// The content does not match the digest: the sender's fault.
-    #[error("the content does not match its digest")]
-    Mismatch,
-    /// The sender stopped before the end.
-    #[error("the upload ended early: {0}")]
-    Incomplete(String),
-    /// This machine's disk is full, or the store is at its limit.
-    #[error("{0}")]
-    NoSpace(String),
-    /// This machine's disk failed.
-    #[error("the store failed: {0}")]
-    Local(String),
 }

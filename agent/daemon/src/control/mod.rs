@@ -6,6 +6,7 @@
 pub mod backend;
 #[cfg(test)]
 mod command_tests;
+mod errors;
 pub mod events;
 mod exposition;
 mod routes;
@@ -17,6 +18,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use backend::{Backend, ImportError};
+pub use backend::Backend;
+pub use errors::{EgressError, ImportError, ReleaseImportError, ReloadError};
 pub use events::{EventLog, EventStream};
 pub use socket::check_length as check_socket_path;

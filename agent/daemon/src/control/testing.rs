@@ -16,6 +16,7 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::node::event::{Hold, Refusal, Stage};
 use groundswell_protocol::node::status::{PlanStatus, Quorum, RolloutStatus, Signing, Status, Tally};
+use groundswell_protocol::transfer::egress::BudgetError;
 use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -27,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::events::{EventLog, EventStream};
 use super::server::Server;
-use super::{Backend, ImportError};
+use super::{Backend, EgressError, ImportError, ReloadError};
 
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub const CAPACITY_BYTES: u64 = 1_000_000;
@@ -271,15 +272,15 @@ impl Backend for FakeBackend {
         Ok(())
     }
 
-    async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
+    async fn set_egress(&self, request: EgressRequest) -> Result<(), EgressError> {
         if request.permille < 1000 {
-            return Err("too little".to_owned());
+            return Err(BudgetError::Multiple(request.permille).into());
         }
         self.budgets.lock().unwrap().push(request);
         Ok(())
     }
 
-    async fn reload(&self) -> Result<ReloadOutcome, String> {
+    async fn reload(&self) -> Result<ReloadOutcome, ReloadError> {
         Ok(ReloadOutcome { changed: vec!["transfer".to_owned()], restart: vec!["listen".to_owned()] })
     }
 

@@ -306,6 +306,7 @@ async fn large_budget_is_split_and_out_of_range_budget_is_rejected() {
         server.fake.budgets.lock().unwrap().iter().map(|budget| budget.digests.len()).collect();
     assert_eq!(parts, [DIGESTS_MAX, 3]);
     let refused = server.client.set_egress(release, 500, &digests[..1]).await.unwrap_err();
-    assert_eq!((refused.kind, refused.why.as_str()), (ClientErrorKind::BadInput, "too little"));
+    assert_eq!(refused.kind, ClientErrorKind::BadInput);
+    assert!(refused.why.starts_with("a budget of 500 thousandths"), "{}", refused.why);
     server.stop().await;
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use groundswell_api::calls::CopyView;
 use groundswell_api::snapshots::Unsaved;
 use groundswell_components::status::ComponentStatus;
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::beat;
 use groundswell_state::copies::holders_for;
@@ -44,7 +45,7 @@ pub(super) struct CopySender {
     /// How many copies the last version with state has asked for.
     wanted: u8,
     next_attempt: Instant,
-    retry_pause: Duration,
+    backoff: Backoff,
 }
 
 impl CopySender {
@@ -56,7 +57,7 @@ impl CopySender {
             attempted: None,
             wanted: 0,
             next_attempt: Instant::now(),
-            retry_pause: RETRY_FIRST,
+            backoff: Backoff::new(RETRY_FIRST, OFFER_EVERY),
         }
     }
 
@@ -151,11 +152,10 @@ impl CopySender {
 
     fn schedule_next_attempt(&mut self) {
         if self.view.problem.is_some() {
-            self.next_attempt = Instant::now() + self.retry_pause;
-            self.retry_pause = OFFER_EVERY.min(self.retry_pause * 2);
+            self.next_attempt = Instant::now() + self.backoff.next_pause();
         } else {
             self.next_attempt = Instant::now() + OFFER_EVERY;
-            self.retry_pause = RETRY_FIRST;
+            self.backoff.reset();
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use groundswell_api::calls::request;
 use groundswell_components::custody::Fleet as _;
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::DatasetId;
 use groundswell_state::dataset::DatasetRecord;
@@ -18,8 +19,7 @@ use super::{Datasets, concerns, lock};
 
 /// How often all claims are sent again, since witnesses lose disks too.
 const REPEAT_EVERY: Duration = Duration::from_secs(900);
-const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 const CLAIMS_PER_CALL_MAX: usize = 512;
 
 /// The datasets whose claims each witness has yet to get.
@@ -31,7 +31,7 @@ impl Datasets {
         let mut documents = self.membership.documents();
         let mut pending = Pending::new();
         let mut repeat_at = Instant::now();
-        let mut retry_pause = RETRY_FIRST;
+        let mut backoff = RETRY;
         loop {
             if Instant::now() >= repeat_at {
                 pending.clear();
@@ -42,10 +42,9 @@ impl Datasets {
 
             let mut wake_at = repeat_at;
             if pending.values().all(BTreeSet::is_empty) {
-                retry_pause = RETRY_FIRST;
+                backoff.reset();
             } else {
-                wake_at = wake_at.min(Instant::now() + retry_pause);
-                retry_pause = RETRY_MAX.min(retry_pause * 2);
+                wake_at = wake_at.min(Instant::now() + backoff.next_pause());
             }
             tokio::select! {
                 () = sleep_until(wake_at) => {}

@@ -16,7 +16,7 @@ use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_state::dataset::DatasetRecord;
-use groundswell_state::snapshots::{Snapshot, Snapshots};
+use groundswell_state::snapshots::{Snapshot, SnapshotError, Snapshots};
 use groundswell_storage::blocking;
 
 use super::Failovers;
@@ -26,6 +26,21 @@ use crate::duties::now;
 
 /// How many copies, and how many positions of each component, are remembered.
 const REMEMBERED_MAX: usize = 256;
+
+/// Why the newest snapshots make no copy for a takeover.
+#[derive(Debug, thiserror::Error)]
+enum NoCopy {
+    #[error(transparent)]
+    Unlisted(#[from] SnapshotError),
+    #[error("{0} has no snapshot yet")]
+    NoSnapshot(ComponentName),
+    #[error("{0} has had no snapshot since the agent started")]
+    OfUnknownAge(ComponentName),
+    #[error("the newest snapshot of {component} is not of {version}, the version whose rollout is done")]
+    OtherVersion { component: ComponentName, version: String },
+    #[error("the snapshots of {0} are incomplete; `swell snapshot copies` says why")]
+    Incomplete(ComponentName),
+}
 
 #[derive(Default)]
 pub(super) struct Supply {
@@ -73,7 +88,7 @@ impl Supply {
             book.note(group, |facts| {
                 facts.copies.clone_from(&supply.copies);
                 facts.newest.clone_from(&supply.newest);
-                facts.owner_problem = skipped.or(problem);
+                facts.owner_problem = skipped.or_else(|| problem.map(|problem| problem.to_string()));
                 facts.is_data_accepted = is_accepted;
             });
             supply
@@ -95,7 +110,7 @@ impl Supply {
     }
 
     /// Adds the newest snapshots as a copy, or says why they make none.
-    fn look(&mut self, data: &Path, service: &Service) -> Result<(), String> {
+    fn look(&mut self, data: &Path, service: &Service) -> Result<(), NoCopy> {
         let mut lineage = Vec::new();
         for part in service.parts_with_state() {
             lineage.push((part.version.clone(), self.note_position(data, &part.component).generation));
@@ -115,7 +130,7 @@ impl Supply {
             let earlier =
                 self.seen[&part.component].range(..snapshot.position.unwrap_or_default()).next_back();
             let Some((_, seen_at)) = earlier else {
-                return Err(format!("{} has had no snapshot since the agent started", part.component));
+                return Err(NoCopy::OfUnknownAge(part.component.clone()));
             };
             made = made.min(*seen_at);
             newest.push((part.component.clone(), snapshot.id));
@@ -147,23 +162,21 @@ impl Supply {
     }
 }
 
-fn newest_of(data: &Path, part: &Part, generation: u32) -> Result<Snapshot, String> {
+fn newest_of(data: &Path, part: &Part, generation: u32) -> Result<Snapshot, NoCopy> {
     let Part { component, version, .. } = part;
-    let all = Snapshots::new(data, component.as_str()).list().map_err(|error| error.to_string())?;
+    let all = Snapshots::new(data, component.as_str()).list()?;
     let is_fit = |snapshot: &Snapshot| {
         let is_current = snapshot.position.is_some_and(|position| position.generation == generation);
         is_current && snapshot.copy_of.is_none()
     };
     let Some(snapshot) = all.into_iter().rfind(is_fit) else {
-        return Err(format!("{component} has no snapshot yet"));
+        return Err(NoCopy::NoSnapshot(component.clone()));
     };
     if snapshot.version != *version {
-        return Err(format!(
-            "the newest snapshot of {component} is not of {version}, the version whose rollout is done"
-        ));
+        return Err(NoCopy::OtherVersion { component: component.clone(), version: version.clone() });
     }
     if snapshot.left_out.is_some() {
-        return Err(format!("the snapshots of {component} are incomplete; `swell snapshot copies` says why"));
+        return Err(NoCopy::Incomplete(component.clone()));
     }
     Ok(snapshot)
 }

@@ -95,7 +95,7 @@ impl Plan {
                 plan.coming.insert(group.component().clone());
             }
             if group.is_done
-                && let Some(definition) = definition_of(&group.manifest)
+                && let Some(definition) = Definition::of(&group.manifest)
             {
                 bound.push(Bound { group, definition });
             }
@@ -233,10 +233,6 @@ fn under_way<'a>(node: &'a Node, group: &'a Group) -> impl Iterator<Item = &'a M
     all.map(|(_, manifest)| manifest).filter(|manifest| manifest.select == group.manifest.select)
 }
 
-fn definition_of(manifest: &Manifest) -> Option<Definition> {
-    Definition::parse(manifest.definition.as_deref()?).ok()
-}
-
 fn has_failover(manifest: &Manifest) -> bool {
-    definition_of(manifest).is_some_and(|definition| definition.failover().is_some())
+    Definition::of(manifest).is_some_and(|definition| definition.failover().is_some())
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use groundswell_api::reports::TroubleKind;
-use groundswell_components::tenants::{Tenant, cannot_enforce};
+use groundswell_components::tenants::Tenant;
+use groundswell_components::unfit::Unfit;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::NetworkPolicy;
 use groundswell_running::firewall::FirewallError;
@@ -45,9 +46,10 @@ pub(super) fn list(
     rejections: &Rejections,
     failure: Option<&FirewallError>,
 ) -> Vec<Finding> {
+    let failure = failure.map(|error| Unfit::Firewall(error.clone()).to_string());
     let mut findings = Vec::new();
     for (component, tenant) in tenants.iter().filter(|(_, tenant)| tenant.policies().next().is_some()) {
-        if let Some(why) = failure.map(cannot_enforce).or_else(|| unfiltered_machines(tenant, known)) {
+        if let Some(why) = failure.clone().or_else(|| unfiltered_machines(tenant, known)) {
             findings.push(Finding { kind: TroubleKind::Unenforced, component: component.clone(), why });
         }
     }

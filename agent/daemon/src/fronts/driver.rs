@@ -312,7 +312,7 @@ impl Driver {
                 credentials.renewal_advice = Some(supplied_certificates::renewal_advice(https));
                 match self.supplied.read(&config, name) {
                     Ok(certificate) => credentials.certificate = Some(certificate),
-                    Err(why) => credentials.error = Some(why),
+                    Err(error) => credentials.error = Some(error.to_string()),
                 }
             } else if let Some(held) = ordered.borrow().get(name).cloned() {
                 credentials.certificate = held.certificate;

@@ -88,6 +88,19 @@ pub(super) struct Condition {
     pub(super) problem: Option<String>,
 }
 
+/// Why the front does not serve by the newest table.
+#[derive(Debug, thiserror::Error)]
+enum FrontError {
+    #[error("the front has exited ({}), and is restarted", .0.as_deref().unwrap_or("it was stopped"))]
+    Exited(Option<String>),
+    #[error("the front does not answer, and is restarted if that lasts")]
+    Silent,
+    #[error("the front takes no new clients, and is restarted")]
+    Relieved,
+    #[error("the front still uses an earlier table: {}", .0.as_deref().unwrap_or("it has not read it yet"))]
+    OldTable(Option<String>),
+}
+
 /// The last try to start or adopt a front.
 struct Attempt {
     setup: Setup,
@@ -161,7 +174,7 @@ impl FrontProcess {
                 condition.problem = self.keep_running(setup).await;
                 match self.check().await {
                     Ok(report) => condition.report = Some(report),
-                    Err(why) => condition.problem = condition.problem.or(Some(why)),
+                    Err(error) => condition.problem = condition.problem.or(Some(error.to_string())),
                 }
             }
             Err(error) => condition.problem = Some(format!("the front's table cannot be written: {error}")),
@@ -322,29 +335,27 @@ impl FrontProcess {
     }
 
     /// Has the front take up the table. One that hangs is ended, and so restarted by its runner.
-    async fn check(&mut self) -> Result<Report, String> {
+    async fn check(&mut self) -> Result<Report, FrontError> {
         let Some(report) = self.ask().await else {
             let status = self.supervisor.status().borrow().clone();
             if status.pid.is_none() {
                 self.silent_since = None;
-                let exit = status.last_exit.unwrap_or_else(|| "it was stopped".to_owned());
-                return Err(format!("the front has exited ({exit}), and is restarted"));
+                return Err(FrontError::Exited(status.last_exit));
             }
             if self.silent_since.get_or_insert_with(Instant::now).elapsed() >= ANSWER_WITHIN {
                 self.silent_since = None;
                 self.supervisor.fail("it did not answer the agent");
             }
-            return Err("the front does not answer, and is restarted if that lasts".to_owned());
+            return Err(FrontError::Silent);
         };
         self.silent_since = None;
         if report.relieved_for.is_some() {
             // Its successor has crashed while no agent ran, so it was adopted in that one's place.
             self.supervisor.fail("it had left its clients to a successor that is gone");
-            return Err("the front takes no new clients, and is restarted".to_owned());
+            return Err(FrontError::Relieved);
         }
         if report.serial != self.table.serial {
-            let why = report.error.unwrap_or_else(|| "it has not read it yet".to_owned());
-            return Err(format!("the front still uses an earlier table: {why}"));
+            return Err(FrontError::OldTable(report.error));
         }
         Ok(report)
     }

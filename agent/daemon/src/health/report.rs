@@ -10,6 +10,7 @@ use groundswell_api::reports::{
     ComponentReport, Figures, MachineReport, MachineResources, Period, StateReport, TroubleKind,
 };
 use groundswell_explain::rules::without_data;
+use groundswell_measuring::kernel_files::{field, read};
 use groundswell_protocol::bounds::FULL_MESH_MAX;
 use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
@@ -158,15 +159,12 @@ fn warnings(maintenance: &MaintenanceView, details: &MachineDetails, copies: &[C
 
 /// Returns the load of the last minute in thousandths. The kernel prints it with two decimals.
 fn load_milli() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/loadavg").ok()?;
-    let hundredths: u64 = text.split(' ').next()?.replace('.', "").parse().ok()?;
+    let hundredths: u64 = read("/proc/loadavg").split(' ').next()?.replace('.', "").parse().ok()?;
     Some(hundredths * 10)
 }
 
 fn available_memory_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
+    field(&read("/proc/meminfo"), "MemAvailable:").map(|kib| kib << 10)
 }
 
 /// Overrides what members' beacons say with their reports and troubles. A beacon may be minutes old, and lists only

@@ -14,6 +14,7 @@ use groundswell_release::disk::{read_json, write_json};
 use tokio::sync::watch;
 
 use self::watcher::FolderWatcher;
+use crate::control::ReleaseImportError;
 use crate::mailbox::{Mailbox, Request};
 
 const FILE: &str = "imported.json";
@@ -39,7 +40,7 @@ impl Imports {
         &self,
         facts: Vec<SignedFact>,
         rollouts: Vec<RolloutId>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReleaseImportError> {
         // A refusal does not end the import: an older census or policy may be refused, and do no harm.
         let mut first_refusal = None;
         for fact in facts {
@@ -49,15 +50,12 @@ impl Imports {
         }
 
         let Ok(are_done) = self.mailbox.ask(|answer| Request::Import(rollouts, answer)).await else {
-            return Err("the agent is shutting down".to_owned());
+            return Err(ReleaseImportError::ShuttingDown);
         };
         if are_done {
             return Ok(());
         }
-        Err(match first_refusal {
-            Some(why) => format!("the fleet's rules refuse it: {}", why.words()),
-            None => "the file does not prove that it is done, or it was stopped or replaced since".to_owned(),
-        })
+        Err(first_refusal.map_or(ReleaseImportError::Unproven, ReleaseImportError::Refused))
     }
 
     /// Reads the rollouts that were imported before.
@@ -118,8 +116,9 @@ mod tests {
         let imports = Imports::new(&members.config(0, "").data, mailbox);
         let facts = members.bundle().facts();
         assert_eq!(imports.import(facts.clone(), vec![DONE]).await, Ok(()));
-        assert!(imports.import(facts, vec![OTHER]).await.unwrap_err().contains("rules refuse it"));
-        assert!(imports.import(Vec::new(), vec![OTHER]).await.unwrap_err().contains("does not prove"));
+        let refused = ReleaseImportError::Refused(Refusal::Full);
+        assert_eq!(imports.import(facts, vec![OTHER]).await, Err(refused));
+        assert_eq!(imports.import(Vec::new(), vec![OTHER]).await, Err(ReleaseImportError::Unproven));
     }
 
     #[test]

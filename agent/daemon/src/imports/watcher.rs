@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use groundswell_api::messages::{ErrorAnswer, ImportView};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_release::export::EXTENSION;
 use groundswell_running::service::OWN_BINARY;
 use groundswell_units::formatting::sanitise;
@@ -17,9 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::Imports;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The first pause after a failure, which then doubles. The disk may have been full, or a delta's base still on trial.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+/// The pauses after failures. The disk may have been full, or a delta's base still on trial.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 /// How deep a scan goes. This reaches /media/USER/STICK/FOLDER/FILE.
 const DEPTH_MAX: usize = 4;
 /// How many files and folders a scan looks at, since a stick may hold much else.
@@ -35,7 +35,7 @@ struct ReleaseFile {
 
 #[derive(Clone, Copy)]
 enum FileState {
-    Pending { due: Instant, retry_pause: Duration },
+    Pending { due: Instant, backoff: Backoff },
     Imported,
 }
 
@@ -85,9 +85,9 @@ impl FolderWatcher {
             let has_time = began.elapsed() <= LOOK_EVERY;
             let state = match self.files.get(&file).copied() {
                 // The next scan shows whether it is still growing.
-                None => FileState::Pending { due: Instant::now(), retry_pause: RETRY_AFTER },
-                Some(FileState::Pending { due, retry_pause }) if has_time && due <= Instant::now() => {
-                    self.import(&file.path, retry_pause).await
+                None => FileState::Pending { due: Instant::now(), backoff: RETRY },
+                Some(FileState::Pending { due, backoff }) if has_time && due <= Instant::now() => {
+                    self.import(&file.path, backoff).await
                 }
                 Some(unchanged) => unchanged,
             };
@@ -95,11 +95,11 @@ impl FolderWatcher {
         }
     }
 
-    async fn import(&self, path: &Path, retry_pause: Duration) -> FileState {
+    async fn import(&self, path: &Path, mut backoff: Backoff) -> FileState {
         let file = path.display().to_string();
         self.imports.show(ImportView { file: file.clone(), outcome: None });
 
-        let outcome = run_import_command(path, &self.socket).await;
+        let outcome = run_import_command(path, &self.socket).await.map_err(|error| error.to_string());
         let state = match &outcome {
             Ok(what) => {
                 tracing::info!(file, "Imported: {what}.");
@@ -107,10 +107,7 @@ impl FolderWatcher {
             }
             Err(why) => {
                 tracing::warn!(file, "Not imported: {why}.");
-                FileState::Pending {
-                    due: Instant::now() + retry_pause,
-                    retry_pause: RETRY_AFTER_MAX.min(retry_pause * 2),
-                }
+                FileState::Pending { due: Instant::now() + backoff.next_pause(), backoff }
             }
         };
         self.imports.show(ImportView { file, outcome: Some(outcome) });
@@ -166,16 +163,26 @@ fn release_file(entry: &fs::DirEntry) -> Option<ReleaseFile> {
     Some(ReleaseFile { path, bytes: metadata.len(), modified: metadata.modified().ok() })
 }
 
+#[derive(Debug, thiserror::Error)]
+enum CommandError {
+    #[error(transparent)]
+    NotStarted(#[from] std::io::Error),
+    #[error("{}", describe_failure(stderr))]
+    Failed { stderr: Vec<u8> },
+    #[error(transparent)]
+    BadReport(#[from] serde_json::Error),
+}
+
 /// Imports in a process of its own, since a read from a failing stick may never return. Returns its summary or error.
-async fn run_import_command(file: &Path, socket: &Path) -> Result<String, String> {
+async fn run_import_command(file: &Path, socket: &Path) -> Result<String, CommandError> {
     let mut command = Command::new(OWN_BINARY);
     command.arg0("swell").args(["release", "import", "--json", "--socket"]).args([socket, file]);
     command.env("NO_COLOR", "1").stdin(std::process::Stdio::null()).kill_on_drop(true);
-    let output = command.output().await.map_err(|error| error.to_string())?;
+    let output = command.output().await?;
     if !output.status.success() {
-        return Err(describe_failure(&output.stderr));
+        return Err(CommandError::Failed { stderr: output.stderr });
     }
-    let report: ImportReport = serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
+    let report: ImportReport = serde_json::from_slice(&output.stdout)?;
     Ok(report.summary)
 }
 

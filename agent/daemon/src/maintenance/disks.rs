@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_api::maintenance::{DiskView, FolderSize};
+use groundswell_api::maintenance::{DiskView, FolderSize, Outcome};
 use groundswell_config::FreeSpace;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::{read_json, write_json};
@@ -154,7 +154,7 @@ pub(super) fn check(
     paths: &[PathBuf],
     wanted: Option<FreeSpace>,
     known: &[DiskView],
-) -> Result<String, String> {
+) -> (Outcome, String) {
     let mut disks = measure(own.iter().chain(paths));
     for disk in &mut disks {
         let device = device_of(&disk.path);
@@ -171,11 +171,11 @@ pub(super) fn check(
     }
     problems.extend(disks.iter().filter_map(|disk| shortage(disk, wanted)));
     if !problems.is_empty() {
-        return Err(summary(&problems));
+        return (Outcome::Failed, summary(&problems));
     }
 
     let descriptions: Vec<String> = disks.iter().map(describe).collect();
-    Ok(summary(&descriptions))
+    (Outcome::Ok, summary(&descriptions))
 }
 
 /// Starts a task that measures the agent's disks and those of `paths`, until the sender of `paths` is dropped.

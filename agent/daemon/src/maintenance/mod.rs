@@ -21,4 +21,4 @@ mod warnings;
 mod work;
 
 pub(crate) use jobs::{JobContext, Maintenance, Request, RunResult};
-pub use requirements::check_job;
+pub use requirements::{JobError, check_job};

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use groundswell_api::maintenance::{Outcome, Run, StartedBy};
 use groundswell_config::timetable::Progress;
 use groundswell_release::disk::{read_json, write_json};
+use groundswell_release::problem::Problem;
 use groundswell_units::formatting::truncated_join;
 use serde::{Deserialize, Serialize};
 
@@ -33,10 +34,19 @@ pub(super) fn root(data: &Path) -> PathBuf {
     data.join("maintenance")
 }
 
+/// Why a job's folder or record was not written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RecordError {
+    #[error("cannot create {0}: {1}")]
+    Folder(PathBuf, #[source] std::io::Error),
+    #[error("{}: {}", .0.what, .0.why)]
+    File(#[from] Problem),
+}
+
 /// Creates a folder that only the agent can read, since output may contain secrets.
-pub(super) fn create_folder(folder: &Path) -> Result<(), String> {
+pub(super) fn create_folder(folder: &Path) -> Result<(), RecordError> {
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    created.map_err(|error| format!("cannot create {}: {error}", folder.display()))
+    created.map_err(|error| RecordError::Folder(folder.to_owned(), error))
 }
 
 impl JobRecord {
@@ -51,10 +61,9 @@ impl JobRecord {
         }
     }
 
-    pub(super) fn write(&self, folder: &Path) -> Result<(), String> {
+    pub(super) fn write(&self, folder: &Path) -> Result<(), RecordError> {
         create_folder(folder)?;
-        write_json(&folder.join(FILE), self, 0o600)
-            .map_err(|problem| format!("{}: {}", problem.what, problem.why))
+        Ok(write_json(&folder.join(FILE), self, 0o600)?)
     }
 
     /// Begins anew if the timetable has changed, or if the clock was set far back.

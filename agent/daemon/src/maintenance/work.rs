@@ -9,10 +9,10 @@ use groundswell_api::versions::CleanRequest;
 use groundswell_components::jobs::{BackupOutcome, BackupRequest};
 use groundswell_config::{FreeSpace, JobCommand, JobConfig, JobKind};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_running::service::OWN_BINARY;
 use groundswell_running::service::process::ProcessRunner;
 use groundswell_running::service::runner::{Program, Runner, RunnerKind};
 use groundswell_running::service::systemd::{self, timers};
+use groundswell_running::service::{OWN_BINARY, ServiceError};
 use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::{bytes, count};
 use tokio_util::sync::CancellationToken;
@@ -49,10 +49,19 @@ pub(super) fn obstacle(job: &JobConfig, context: &JobContext) -> Option<String> 
     is_blocked.then(|| format!("{first} is on trial"))
 }
 
-fn own_runner(job: &str, data: &Path) -> Result<ProcessRunner, String> {
+/// Why a job's command was not started.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error(transparent)]
+    Folder(#[from] record::RecordError),
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+}
+
+fn own_runner(job: &str, data: &Path) -> Result<ProcessRunner, StartError> {
     let folder = record::root(data).join(job);
     record::create_folder(&folder)?;
-    ProcessRunner::open_in(folder, job, Path::new(OWN_BINARY)).map_err(|error| error.to_string())
+    Ok(ProcessRunner::open_in(folder, job, Path::new(OWN_BINARY))?)
 }
 
 /// Ends a command that an earlier agent started.
@@ -88,9 +97,11 @@ impl Attempt<'_> {
     pub(super) async fn perform(&self) -> (Outcome, String) {
         let ended = match &self.job.kind {
             // A command is not simply dropped, since it must see to its processes when it is stopped.
-            JobKind::Command(command) => Some(outcome(self.run_command(command).await)),
+            JobKind::Command(command) => Some(
+                self.run_command(command).await.unwrap_or_else(|error| (Outcome::Failed, error.to_string())),
+            ),
             JobKind::CheckDisks { paths, free } => {
-                self.stop.run_until_cancelled(self.check_disks(paths, *free)).await.map(outcome)
+                self.stop.run_until_cancelled(self.check_disks(paths, *free)).await
             }
             _ => self.stop.run_until_cancelled(self.for_each_component()).await,
         };
@@ -214,18 +225,19 @@ impl Attempt<'_> {
         Some(Step::Done(format!("rotated {}, {}", count(rotated.files, "file"), bytes(rotated.bytes))))
     }
 
-    async fn check_disks(&self, paths: &[PathBuf], free: Option<FreeSpace>) -> Result<String, String> {
+    async fn check_disks(&self, paths: &[PathBuf], free: Option<FreeSpace>) -> (Outcome, String) {
         let own = disks::folders(self.context, &self.context.components_of(self.job));
         let paths = paths.to_vec();
         let known = self.disks.clone();
         let checked = tokio::task::spawn_blocking(move || disks::check(&own, &paths, free, &known));
         match tokio::time::timeout(DISKS_TIMEOUT, checked).await {
-            Ok(checked) => checked.map_err(|panic| format!("BUG: the check ended early: {panic}"))?,
-            Err(_) => Err(format!("a disk did not answer within {DISKS_TIMEOUT:?}")),
+            Ok(Ok(found)) => found,
+            Ok(Err(panic)) => (Outcome::Failed, format!("BUG: the check ended early: {panic}")),
+            Err(_) => (Outcome::Failed, format!("a disk did not answer within {DISKS_TIMEOUT:?}")),
         }
     }
 
-    async fn run_command(&self, command: &JobCommand) -> Result<String, String> {
+    async fn run_command(&self, command: &JobCommand) -> Result<(Outcome, String), StartError> {
         let name = &self.job.name;
         let data = &self.context.data;
         let mut program = Program {
@@ -238,7 +250,7 @@ impl Attempt<'_> {
         };
         program.environment.insert("SWELL_JOB".to_owned(), name.clone());
         if let Some(wanted) = super::requirements::run_as(self.job) {
-            program.account = Some(wanted.look_up().await.map_err(|error| error.to_string())?);
+            program.account = Some(wanted.look_up().await?);
         }
 
         let runner: Box<dyn Runner> = if uses_systemd(self.job) {
@@ -247,15 +259,8 @@ impl Attempt<'_> {
             Box::new(own_runner(name, data)?)
         };
         match runner.run_until("run", program, command.timeout, self.stop.clone()).await {
-            Ok(()) => Ok("exit status: 0".to_owned()),
-            Err(failure) => Err(failure.describe().to_string()),
+            Ok(()) => Ok((Outcome::Ok, "exit status: 0".to_owned())),
+            Err(failure) => Ok((Outcome::Failed, failure.describe().to_string())),
         }
-    }
-}
-
-fn outcome(result: Result<String, String>) -> (Outcome, String) {
-    match result {
-        Ok(what) => (Outcome::Ok, what),
-        Err(why) => (Outcome::Failed, why),
     }
 }

@@ -24,6 +24,14 @@ struct Selection {
     versions: Vec<CleanedVersion>,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum CleanError {
+    #[error(transparent)]
+    Slots(#[from] SlotError),
+    #[error("its component.json cannot be read, so all stay: {0}")]
+    Record(#[source] std::io::Error),
+}
+
 impl GarbageCollector {
     /// Cleans the slots of each component that the request is for. Those of `trees` stay, and `chunks` remain in some
     /// slot.
@@ -51,7 +59,7 @@ impl GarbageCollector {
             let component = selection.slots.name().clone();
             match self.remove_others(selection, listed_at) {
                 Ok(versions) => report.versions.extend(versions),
-                Err(error) => add_error(&mut report, &component, &error.to_string()),
+                Err(error) => add_error(&mut report, &component, &error.into()),
             }
         }
         report.freed_bytes =
@@ -64,12 +72,12 @@ impl GarbageCollector {
         component: &ComponentName,
         plan: &RetentionPlan,
         trees: &BTreeSet<Digest>,
-    ) -> Result<Selection, String> {
-        let slots = self.slots.component(component.as_str()).map_err(|error| error.to_string())?;
+    ) -> Result<Selection, CleanError> {
+        let slots = self.slots.component(component.as_str())?;
         let record = match ComponentRecord::read(&self.data, component.as_str()) {
             Ok(record) => record,
             Err(_) if self.request.versions == Some(0) => ComponentRecord::default(),
-            Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
+            Err(error) => return Err(CleanError::Record(error)),
         };
 
         let mut keep: Vec<Digest> = record.still_needed().chain(trees.iter().copied()).collect();
@@ -86,7 +94,7 @@ impl GarbageCollector {
             && let Some(planned) = &mut planned
         {
             if !self.request.dry_run {
-                slots.give_up_previous(&removal).map_err(|error| error.to_string())?;
+                slots.give_up_previous(&removal)?;
             }
             for version in versions.iter_mut().filter(|version| version.reason == Reason::Fallback) {
                 version.reason = Reason::TooLarge;
@@ -153,7 +161,7 @@ fn finished_removal(installed: &Installed, record: &ComponentRecord) -> Option<D
     Some(tree)
 }
 
-fn add_error(report: &mut CleanReport, component: &ComponentName, error: &str) {
+fn add_error(report: &mut CleanReport, component: &ComponentName, error: &CleanError) {
     tracing::warn!(%component, "Old versions were not cleaned up: {error}.");
     report.errors.push(format!("{component}: {error}"));
 }

@@ -27,6 +27,7 @@ use std::sync::{Arc, Weak};
 use groundswell_api::messages::FetchChoiceView;
 use groundswell_components::admission::{check_selinux, load_image};
 use groundswell_components::status::Statuses;
+use groundswell_components::unfit::Unfit;
 use groundswell_components::upgrades;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -112,8 +113,9 @@ impl Staging {
             if let Some(manifest) = manifest
                 && let Some(slot) = stager.slot_path(&work)
             {
-                check_selinux(&manifest, &data).await.map_err(DriverError::Refused)?;
-                load_image(&manifest, &slot, &data).await.map_err(DriverError::Refused)?;
+                let refused = |unfit: Unfit| DriverError::Refused(unfit.to_string());
+                check_selinux(&manifest, &data).await.map_err(refused)?;
+                load_image(&manifest, &slot, &data).await.map_err(refused)?;
                 if manifest.is_upgrade() {
                     let is_needed = upgrades::stage(&manifest, own, &statuses).await;
                     if !is_needed.map_err(|error| DriverError::Refused(error.to_string()))? {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use groundswell_network::transfer::Transfer;
 use groundswell_protocol::transfer::egress::{EgressRecord, EgressReport};
 use groundswell_release::disk::{read_bounded, write_atomic};
+use groundswell_release::problem::Problem;
 
 /// Enough for the most blobs that budgets may cover.
 const FILE_BYTES_MAX: usize = 256 << 20;
@@ -28,7 +29,7 @@ impl Ledger {
                         tracing::warn!("Could not restore the budgets of an earlier run.");
                     }
                 }
-                Err(why) => tracing::warn!(
+                Err(Problem { why, .. }) => tracing::warn!(
                     path = %path.display(),
                     "The budgets of an earlier run cannot be read, so published releases have none: {why}."
                 ),
@@ -64,19 +65,19 @@ impl Ledger {
             // Fails only if the transfer has shut down; its state was saved shortly before.
             let Ok(records) = transfer.budget_records().await else { return };
             let written = tokio::task::spawn_blocking(move || write(&path, &records)).await;
-            if let Ok(Err(why)) = written {
+            if let Ok(Err(Problem { why, .. })) = written {
                 tracing::warn!("Could not save the egress budgets: {why}.");
             }
         })
     }
 }
 
-fn read(path: &std::path::Path) -> Result<Vec<EgressRecord>, String> {
-    let bytes = read_bounded(path, FILE_BYTES_MAX).map_err(|problem| problem.why)?;
-    serde_json::from_slice(&bytes).map_err(|error| error.to_string())
+fn read(path: &std::path::Path) -> Result<Vec<EgressRecord>, Problem> {
+    let bytes = read_bounded(path, FILE_BYTES_MAX)?;
+    serde_json::from_slice(&bytes).map_err(|error| Problem::reading(path, &error.into()))
 }
 
-fn write(path: &std::path::Path, records: &[EgressRecord]) -> Result<(), String> {
-    let bytes = serde_json::to_vec(records).map_err(|error| error.to_string())?;
-    write_atomic(path, &bytes, 0o600).map_err(|problem| problem.why)
+fn write(path: &std::path::Path, records: &[EgressRecord]) -> Result<(), Problem> {
+    let bytes = serde_json::to_vec(records).map_err(|error| Problem::writing(path, &error.into()))?;
+    write_atomic(path, &bytes, 0o600)
 }

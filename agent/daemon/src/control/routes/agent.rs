@@ -61,12 +61,7 @@ pub(super) async fn call(
     let (message, _share) = read_into_share(request, 2 * PART_MAX, "call").await?;
 
     let answers = shared.backend.forward(node, message).await.map_err(|error| {
-        ApiError::new(
-            StatusCode::BAD_GATEWAY,
-            "the node cannot be reached",
-            error.to_string(),
-            "see `swell status`",
-        )
+        ApiError::new(StatusCode::BAD_GATEWAY, "the node cannot be reached", error, "see `swell status`")
     })?;
     let answers = ReaderStream::with_capacity(answers, 64 * 1024);
     Ok(Body::from_stream(answers.take_until(shared.stop.cancelled_owned())))

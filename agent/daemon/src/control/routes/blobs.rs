@@ -34,9 +34,8 @@ pub(super) async fn missing(
 ) -> Result<Json<MissingAnswer>, ApiError> {
     let todo = "send {\"digests\": [...]} with at most 100,000 digests of 64 hexadecimal digits";
     let body = read_body(request, JSON_BODY_MAX, "list of digests").await?;
-    let DigestList { digests } = serde_json::from_slice(&body).map_err(|error| {
-        ApiError::bad_request("the list of digests cannot be read", error.to_string(), todo)
-    })?;
+    let DigestList { digests } = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::bad_request("the list of digests cannot be read", error, todo))?;
     if digests.len() > DIGESTS_MAX {
         let why = format!("it names {} digests", digests.len());
         return Err(ApiError::new(
@@ -56,7 +55,7 @@ pub(super) async fn import(
     request: Request,
 ) -> Result<StatusCode, ApiError> {
     let digest: Digest = digest.parse().map_err(|error: NotHex| {
-        ApiError::bad_request("the blob digest is invalid", error.to_string(), "name it by its BLAKE3 digest")
+        ApiError::bad_request("the blob digest is invalid", error, "name it by its BLAKE3 digest")
     })?;
     let bytes = blob_length(request.headers())?;
     let mut body = StreamReader::new(with_stall_timeout(request.into_body())).take(bytes);
@@ -89,7 +88,7 @@ pub(super) async fn import_compressed(
     let _turn = DECOMPRESSED.acquire().await;
     let plain = blocking(move || decompress(&body, batch::BODY_MAX)).await.map_err(|error| {
         let todo = "send it with `swell release publish`";
-        ApiError::bad_request("the batch of blobs cannot be decompressed", error.to_string(), todo)
+        ApiError::bad_request("the batch of blobs cannot be decompressed", error, todo)
     })?;
     store_batch(&shared, &Bytes::from(plain)).await
 }
@@ -118,7 +117,7 @@ pub(super) async fn egress(
     let body = read_body(request, JSON_BODY_MAX, "budget").await?;
     let request: EgressRequest = serde_json::from_slice(&body).map_err(|error| {
         let todo = "send {\"release\": ..., \"permille\": 1050, \"digests\": [...]}";
-        ApiError::bad_request("the budget cannot be read", error.to_string(), todo)
+        ApiError::bad_request("the budget cannot be read", error, todo)
     })?;
     if request.digests.len() > DIGESTS_MAX {
         let why = format!("{} digests are named, more than {DIGESTS_MAX}", request.digests.len());
@@ -166,5 +165,5 @@ fn import_error(what: &str, error: &ImportError) -> ApiError {
             (StatusCode::INTERNAL_SERVER_ERROR, "look at the agent's log and its disk, then try again")
         }
     };
-    ApiError::new(status, what, error.to_string(), todo)
+    ApiError::new(status, what, error, todo)
 }

@@ -33,7 +33,7 @@ static BODIES: LazyLock<Budget> = LazyLock::new(|| Budget::new(4 * PART_MAX, 64 
 pub(super) async fn read_json<T: DeserializeOwned>(request: Request, example: &str) -> Result<T, ApiError> {
     const BYTES_MAX: usize = 4 * 1024;
     let body = read_body(request, BYTES_MAX, "request").await?;
-    serde_json::from_slice(&body).map_err(|error| ApiError::unreadable(error.to_string(), example))
+    serde_json::from_slice(&body).map_err(|error| ApiError::unreadable(error, example))
 }
 
 /// Reads a body of at most `max` bytes. `name` describes it in errors.
@@ -67,7 +67,7 @@ pub(super) async fn read_into_share(
     // One byte beyond the limit tells a body that is too large from one that just fits.
     let mut body = Vec::with_capacity(expected + 1);
     (&mut reader).take(max as u64 + 1).read_to_end(&mut body).await.map_err(|error| {
-        ApiError::bad_request(&format!("the {name} cannot be read"), error.to_string(), "send it again")
+        ApiError::bad_request(&format!("the {name} cannot be read"), error, "send it again")
     })?;
     if body.len() > max {
         drain(reader, DOCUMENT_DRAIN).await;

@@ -65,7 +65,7 @@ fn action_error(verb: &str, name: &str, error: &ActionError) -> ApiError {
             (StatusCode::BAD_GATEWAY, format!("see `swell component list` and `swell logs {name}`"))
         }
     };
-    ApiError::new(status, &format!("cannot {verb} {name}"), error.to_string(), &todo)
+    ApiError::new(status, &format!("cannot {verb} {name}"), error, &todo)
 }
 
 pub(super) async fn history(
@@ -107,7 +107,7 @@ fn compare_versions(
     Ok(VersionDiff { from: from.clone(), to: to.clone(), diff })
 }
 
-fn cannot_compare(why: String, todo: &str) -> ApiError {
+fn cannot_compare(why: impl Display, todo: &str) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "cannot compare the versions", why, todo)
 }
 

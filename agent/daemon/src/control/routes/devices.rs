@@ -17,7 +17,7 @@ pub(super) async fn import(
     let what = "the release was not imported";
     let body = read_body(request, HEAD_BYTES_MAX, "import").await?;
     let (facts, rollouts) = codec::decode(&body)
-        .map_err(|error| ApiError::bad_request(what, error.to_string(), "use `swell release import`"))?;
+        .map_err(|error| ApiError::bad_request(what, error, "use `swell release import`"))?;
     // This gives its memory back to other requests while the import runs.
     drop(body);
 

@@ -1,5 +1,7 @@
 //! The answer to a request that has failed: an HTTP status, and in JSON what happened, why, and what to do.
 
+use std::fmt::Display;
+
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use groundswell_api::messages::{ErrorAnswer, ErrorView};
@@ -11,17 +13,17 @@ pub(super) struct ApiError {
 }
 
 impl ApiError {
-    pub(super) fn new(status: StatusCode, what: &str, why: impl Into<String>, todo: &str) -> Self {
-        let error = ErrorView { what: what.to_owned(), why: why.into(), todo: todo.to_owned() };
+    pub(super) fn new(status: StatusCode, what: &str, why: impl Display, todo: &str) -> Self {
+        let error = ErrorView { what: what.to_owned(), why: why.to_string(), todo: todo.to_owned() };
         Self { status, error }
     }
 
-    pub(super) fn bad_request(what: &str, why: impl Into<String>, todo: &str) -> Self {
+    pub(super) fn bad_request(what: &str, why: impl Display, todo: &str) -> Self {
         Self::new(StatusCode::BAD_REQUEST, what, why, todo)
     }
 
     /// Refuses a body or a query that cannot be parsed, and shows one that can.
-    pub(super) fn unreadable(why: String, example: &str) -> Self {
+    pub(super) fn unreadable(why: impl Display, example: &str) -> Self {
         Self::bad_request("the request cannot be read", why, &format!("write it like {example}"))
     }
 }

@@ -22,7 +22,7 @@ pub(super) async fn submit(
     let body = read_body(request, FACT_BODY_MAX, "fact").await?;
     let fact: SignedFact = codec::decode(&body).map_err(|error| {
         let todo = "send the file that `swell release sign` or `swell fleet` wrote, unchanged";
-        ApiError::bad_request("the body is not a signed fact", error.to_string(), todo)
+        ApiError::bad_request("the body is not a signed fact", error, todo)
     })?;
     devices::check_submission(&shared, &fact)?;
 
@@ -74,7 +74,7 @@ pub(super) async fn release(
 }
 
 pub(super) fn parse_rollout(text: &str) -> Result<RolloutId, ApiError> {
-    text.parse().map(RolloutId).map_err(|error: NotHex| {
-        ApiError::bad_request("the rollout id is invalid", error.to_string(), "use its full id")
-    })
+    text.parse()
+        .map(RolloutId)
+        .map_err(|error: NotHex| ApiError::bad_request("the rollout id is invalid", error, "use its full id"))
 }

@@ -53,7 +53,7 @@ pub(super) async fn audit_log(
         Err(error) => {
             let status = StatusCode::INSUFFICIENT_STORAGE;
             let todo = "look at the agent's disk, or ask another agent";
-            return Err(ApiError::new(status, "the history cannot be read", error.to_string(), todo));
+            return Err(ApiError::new(status, "the history cannot be read", error, todo));
         }
     };
     let headers = [(CONTENT_TYPE, "application/x-ndjson".to_owned()), (CONTENT_LENGTH, bytes.to_string())];

@@ -25,7 +25,7 @@ pub(super) async fn run(
         }
         Some(Err(error)) => {
             let todo = "try again when that has finished";
-            Err(ApiError::new(StatusCode::CONFLICT, &what, error.to_string(), todo))
+            Err(ApiError::new(StatusCode::CONFLICT, &what, error, todo))
         }
         None => {
             let why = "the agent is shutting down, or the job was removed";

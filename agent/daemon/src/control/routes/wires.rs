@@ -20,12 +20,7 @@ pub(super) async fn open(
     })?;
     let upgraded = upgrade::of_request(request);
     let mut far = shared.backend.wire(node).await.map_err(|error| {
-        ApiError::new(
-            StatusCode::BAD_GATEWAY,
-            "the node cannot be reached",
-            error.to_string(),
-            "see `swell status`",
-        )
+        ApiError::new(StatusCode::BAD_GATEWAY, "the node cannot be reached", error, "see `swell status`")
     })?;
 
     tokio::spawn(async move {

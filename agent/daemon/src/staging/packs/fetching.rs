@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::calls::Caller;
 use groundswell_api::calls::packs::{Pack, PackList, PackRequest};
 use groundswell_network::transfer::{Transfer, Want};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -181,7 +182,7 @@ impl Task {
     ) -> io::Error {
         let mut known = 0;
         let mut failures = 0;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while known < count {
             request.known = Some(known);
             match self.packs.peers.ask(source, &request).await {
@@ -195,8 +196,7 @@ impl Task {
                 Err(error) if failures + 1 == FAILURES_MAX => return error.into(),
                 Err(_) => failures += 1,
             }
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep(backoff.next_pause()).await;
         }
 
         // The source keeps its packs for as long as it is asked. If it is gone, others may have them.
