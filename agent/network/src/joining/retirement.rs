@@ -190,7 +190,7 @@ mod tests {
     use groundswell_protocol::trust::inventory::Description;
     use groundswell_protocol::trust::policy::RoleName;
     use groundswell_protocol::version::AgentVersion;
-    use groundswell_release::census::{enrol, retire};
+    use groundswell_release::census::{enrol, set_members};
     use groundswell_release::policy::{RolePlan, create_fleet};
 
     use super::*;
@@ -208,7 +208,7 @@ mod tests {
         let mut during = before.clone();
         enrol(&mut during, &[machine(1).enrolment()], AgentVersion::OWN, &[key(root)]).unwrap();
         let mut after = during.clone();
-        retire(&mut after, &[key(1).public()], AgentVersion::OWN, &[key(root)]).unwrap();
+        set_members(&mut after, &members, AgentVersion::OWN, false, &[key(root)]).unwrap();
         [before, during, after]
     }
 

@@ -8,11 +8,12 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use groundswell_config::addresses::{node_of, transport_of};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-use super::dial_limits::{AddressChangeLimiter, HostBackoff, LONG_ABSENCE_FAILURES, doubled, stretched};
+use super::dial_limits::{AddressChangeLimiter, HostBackoff, LONG_ABSENCE_FAILURES, stretched};
 use super::settings::{ADDRESSES_MAX, ip_of, other_transport, port_of};
 
 /// How many nodes the book holds. Beyond this, a new node evicts another.
@@ -482,7 +483,7 @@ fn backoff(failures: u32, is_isolated: bool, random: u64) -> Duration {
     } else {
         stretched(RETRY_MAX, failures)
     };
-    let base = doubled(RETRY_FIRST, failures).min(longest);
+    let base = Backoff::new(RETRY_FIRST, longest).after(failures);
     // From 75 to 125.
     let percent = 75 + u32::try_from(random % 51).unwrap_or(0);
     base * percent / 100

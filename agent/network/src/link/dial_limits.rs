@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use groundswell_protocol::backoff::Backoff;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
 /// Dials to a silent host before backoff starts: a fleet's machines boot in any order.
 const TRIES_FREE: u32 = 32;
 /// The backoff doubles with each further dial.
-const BACKOFF_FIRST: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 const HOSTS_MAX: usize = 4_096;
 /// Address changes allowed in a burst; one more is allowed every `CHANGE_INTERVAL`.
 const CHANGE_BURST: u32 = 8;
@@ -24,19 +24,12 @@ pub(super) const LONG_ABSENCE_FAILURES: u32 = 16;
 const STRETCH_FAILURES: u32 = 8;
 /// A pause grows to at most this many times the usual one.
 const STRETCH_FACTOR_MAX: u32 = 20;
-/// Keeps the shift in [`doubled`] from overflowing.
-const DOUBLINGS_MAX: u32 = 16;
 
 /// Returns the longest pause between tries. It grows during a long absence, since a peer that returns dials by itself.
 pub(super) fn stretched(usual: Duration, failures: u32) -> Duration {
     let further_failures = failures.saturating_sub(LONG_ABSENCE_FAILURES);
     let counted = further_failures.min((STRETCH_FACTOR_MAX - 1) * STRETCH_FAILURES);
     usual + usual * counted / STRETCH_FAILURES
-}
-
-/// Returns `first` doubled so many `times`, for an exponential backoff.
-pub(super) fn doubled(first: Duration, times: u32) -> Duration {
-    first.saturating_mul(1 << times.min(DOUBLINGS_MAX))
 }
 
 /// Backoff for hosts that were dialled and have not answered.
@@ -62,7 +55,7 @@ impl HostBackoff {
         }
         silent.tries = silent.tries.saturating_add(1);
         if let Some(more) = silent.tries.checked_sub(TRIES_FREE) {
-            silent.due = now + doubled(BACKOFF_FIRST, more).min(BACKOFF_MAX);
+            silent.due = now + BACKOFF.after(more);
         }
         true
     }

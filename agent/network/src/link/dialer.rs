@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::{self, BoxFuture, Either, FutureExt as _};
 use groundswell_config::addresses::StreamAddress;
+use groundswell_http::post::RequestError;
 use groundswell_http::proxy::Proxy;
 use groundswell_http::{Stream, tcp, tls};
 use libp2p::core::Endpoint;
@@ -31,6 +32,27 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// How long each way may take, so that a silent one does not hide the other's error.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(9);
 pub(super) const NEW_PORT: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
+
+/// Why one way to a peer has failed.
+#[derive(Debug, thiserror::Error)]
+enum AttemptError {
+    #[error(transparent)]
+    Tcp(#[from] io::Error),
+    #[error(transparent)]
+    Tunnel(#[from] RequestError),
+    #[error("{0}: perhaps a captive portal answers, or a port without TLS")]
+    Tls(#[from] tls::TlsError),
+    #[error("the connection was closed before the handshake ended")]
+    Closed,
+    #[error(
+        "no agent's WebSocket is there, but perhaps a captive portal, or a reverse proxy that does not pass `Upgrade` on ({cause})"
+    )]
+    NoWebSocket { cause: String },
+    #[error("what answers is not an agent, but perhaps a captive portal or a web server")]
+    NoAgent,
+    #[error("no answer in time")]
+    TimedOut,
+}
 
 /// Opens TCP and WebSocket connections. Clones share whether the proxy or the direct way worked last.
 #[derive(Clone, Default)]
@@ -88,12 +110,12 @@ impl Dialer {
         proxy: Option<&Proxy>,
         to: &StreamAddress,
         keypair: &Keypair,
-    ) -> Result<Connected, String> {
+    ) -> Result<Connected, AttemptError> {
         let connected = async {
             let (host, port) =
                 proxy.map_or((to.host.trim_matches(['[', ']']), to.port), Proxy::host_and_port);
-            let socket = tcp::connect(host, port).await.map_err(|error| error.to_string())?;
-            socket.set_nodelay(true).map_err(|error| error.to_string())?;
+            let socket = tcp::connect(host, port).await?;
+            socket.set_nodelay(true)?;
             let mut stream: Box<dyn Stream> = match &self.meter {
                 Some(meter) => Box::new(meter.wrap(socket)),
                 None => Box::new(socket),
@@ -102,13 +124,11 @@ impl Dialer {
                 stream = proxy.tunnel(stream, &to.host, to.port).await?;
             }
             if to.has_tls {
-                stream = tls::wrap_unverified(stream, &to.host).await.map_err(|why| {
-                    format!("{why}: perhaps a captive portal answers, or a port without TLS")
-                })?;
+                stream = tls::wrap_unverified(stream, &to.host).await?;
             }
-            handshake(stream, to, keypair).await.map_err(|error| describe_handshake(&root_cause(&error), to))
+            handshake(stream, to, keypair).await.map_err(|error| explain_handshake(&root_cause(&error), to))
         };
-        timeout(ATTEMPT_TIMEOUT, connected).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+        timeout(ATTEMPT_TIMEOUT, connected).await.unwrap_or(Err(AttemptError::TimedOut))
     }
 }
 
@@ -129,18 +149,16 @@ async fn handshake(stream: Box<dyn Stream>, to: &StreamAddress, keypair: &Keypai
 }
 
 /// Explains a failed handshake to the operator. `cause` is the message of a library or of the system.
-fn describe_handshake(cause: &str, to: &StreamAddress) -> String {
+fn explain_handshake(cause: &str, to: &StreamAddress) -> AttemptError {
     let cause = cause.trim_end_matches('.');
     let lowercase = cause.to_lowercase();
     let was_closed = ["reset", "end of file", "eof", "pipe"].iter().any(|word| lowercase.contains(word));
     if was_closed {
-        return "the connection was closed before the handshake ended".to_owned();
+        return AttemptError::Closed;
     }
     match &to.path {
-        Some(_) => format!(
-            "no agent's WebSocket is there, but perhaps a captive portal, or a reverse proxy that does not pass `Upgrade` on ({cause})"
-        ),
-        None => "what answers is not an agent, but perhaps a captive portal or a web server".to_owned(),
+        Some(_) => AttemptError::NoWebSocket { cause: cause.to_owned() },
+        None => AttemptError::NoAgent,
     }
 }
 

@@ -25,13 +25,15 @@ pub(super) async fn deliver(
     origin: &Origin,
 ) -> Result<Option<String>, SendError> {
     let post = async |endpoint: &Endpoint, body: Value| {
-        endpoint.read()?.post("application/json", body.to_string().into()).await
+        let target = endpoint.read().map_err(|error| error.to_string())?;
+        target.post("application/json", body.to_string().into()).await
     };
     match channel {
         Channel::Webhook(endpoint) => post(endpoint, formats::json(&messages[0], origin)).await?,
         Channel::Slack(endpoint) => post(endpoint, formats::slack(messages, origin)).await?,
         Channel::PagerDuty { endpoint, key } => {
-            post(endpoint, formats::pagerduty(&messages[0], origin, &key.read()?)).await?;
+            let key = key.read().map_err(|error| error.to_string())?;
+            post(endpoint, formats::pagerduty(&messages[0], origin, &key)).await?;
         }
         Channel::Email(mail) => {
             let (subject, text) = formats::digest(messages, origin);

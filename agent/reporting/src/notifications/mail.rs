@@ -1,7 +1,8 @@
 //! Sends one mail by SMTP.
 
 use groundswell_config::receivers::{Mail, SMTP_SCHEMES};
-use groundswell_http::post::{SendError, TIMEOUT, host_of, parse_url};
+use groundswell_http::post::{SendError, TIMEOUT, UrlError, host_of, parse_url};
+use groundswell_http::secret::SecretError;
 use groundswell_http::tls;
 use lettre::address::Envelope;
 use lettre::message::{Mailbox, SinglePart};
@@ -14,6 +15,19 @@ use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, timeout_at};
 
 type Transport = AsyncSmtpTransport<Tokio1Executor>;
+
+/// Why a mail cannot even be offered to its server.
+#[derive(Debug, thiserror::Error)]
+enum SetupError {
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Authorities(#[from] tls::TlsError),
+    #[error(transparent)]
+    Tls(#[from] Error),
+}
 
 /// Chooses the name for `EHLO`. Servers refuse one without a dot, `localhost` and `[127.0.0.1]`.
 fn own_name(hostname: &str, hosts: &str, sender_domain: &str) -> String {
@@ -46,18 +60,18 @@ fn is_full_name(name: &str) -> bool {
 }
 
 /// Trusts the machine's authorities instead of those that `lettre` bundles.
-fn tls_parameters(host: &str) -> Result<TlsParameters, String> {
+fn tls_parameters(host: &str) -> Result<TlsParameters, SetupError> {
     let mut builder = TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
     for root in tls::authorities(tls::file_of_environment())? {
         if let Ok(certificate) = Certificate::from_der(root.to_vec()) {
             builder = builder.add_root_certificate(certificate);
         }
     }
-    builder.build().map_err(|error| error.to_string())
+    Ok(builder.build()?)
 }
 
 /// Returns the transport for the configured server, and that server as `host:port`.
-fn transport(mail: &Mail) -> Result<(Transport, String), String> {
+fn transport(mail: &Mail) -> Result<(Transport, String), SetupError> {
     let url = parse_url(&mail.server.read()?, &SMTP_SCHEMES)?;
     let host = host_of(&url);
     let (port, security) = match url.scheme() {
@@ -127,8 +141,8 @@ struct Failure {
 pub(super) async fn send(mail: &Mail, subject: String, text: String) -> Result<Option<String>, SendError> {
     let from = with_ascii_domain(&mail.from.email);
     let recipients: Vec<Address> = mail.to.iter().map(|to| with_ascii_domain(&to.email)).collect();
-    let letter = compose(mail, subject, text)?;
-    let (transport, server) = transport(mail)?;
+    let letter = compose(mail, subject, text).map_err(|error| error.to_string())?;
+    let (transport, server) = transport(mail).map_err(|error| error.to_string())?;
     let deadline = Instant::now() + TIMEOUT;
 
     let Err(failure) = submit(&transport, &from, recipients.clone(), &letter, deadline).await else {
@@ -152,15 +166,14 @@ pub(super) async fn send(mail: &Mail, subject: String, text: String) -> Result<O
     Ok(if refused.is_empty() { None } else { Some(refused.join("; ")) })
 }
 
-fn compose(mail: &Mail, subject: String, text: String) -> Result<Vec<u8>, String> {
+fn compose(mail: &Mail, subject: String, text: String) -> Result<Vec<u8>, lettre::error::Error> {
     let from = Mailbox::new(mail.from.name.clone(), with_ascii_domain(&mail.from.email));
     let id = format!("<{:016x}@{}>", getrandom::u64().unwrap_or_default(), from.email.domain());
     let mut head = lettre::Message::builder().from(from).subject(subject).message_id(Some(id));
     for to in &mail.to {
         head = head.to(Mailbox::new(to.name.clone(), with_ascii_domain(&to.email)));
     }
-    let letter = head.singlepart(SinglePart::plain(text)).map_err(|error| error.to_string())?;
-    Ok(letter.formatted())
+    Ok(head.singlepart(SinglePart::plain(text))?.formatted())
 }
 
 async fn submit(

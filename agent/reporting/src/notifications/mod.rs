@@ -25,4 +25,4 @@ mod state;
 mod tests;
 mod troubles;
 
-pub use sender::Notifier;
+pub use sender::{Notifier, TestError};

@@ -9,10 +9,12 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::receivers::{Answer, Item, ReceiverView, Step};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_config::receivers::{Channel, EventKind, NotificationsConfig, Receiver, Severity};
+use groundswell_http::post::SendError;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_release::disk::write_atomic;
+use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_seconds;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
@@ -30,6 +32,15 @@ const SAVE_CLOCK_EVERY: Duration = Duration::from_secs(60);
 const ASK_AGAIN_S: u64 = 3;
 /// More than so many at once become one message, where people read them.
 const SEPARATE_MAX: usize = 3;
+
+/// Why a test message has not reached all of a receiver.
+#[derive(Debug, thiserror::Error)]
+pub enum TestError {
+    #[error("{}", .0.why)]
+    NotSent(SendError),
+    #[error("it reached only some: {refused}")]
+    ReachedSome { refused: String },
+}
 
 /// Turns the agent's status into messages, and sends them. Clones share the state.
 #[derive(Clone)]
@@ -137,7 +148,7 @@ impl Notifier {
     }
 
     /// Sends at once and from this machine, whatever the receiver's rules. `None` if there is no such receiver.
-    pub async fn test(&self, name: &str) -> Option<Result<(), String>> {
+    pub async fn test(&self, name: &str) -> Option<Result<(), TestError>> {
         let (receiver, origin) = self.receiver(name)?;
         let text = format!(
             "Machine {} can reach the receiver {name}. It gets {}.",
@@ -155,8 +166,8 @@ impl Notifier {
         for message in messages {
             match deliver(&receiver.channel, &[message], &origin).await {
                 Ok(None) => {}
-                Ok(Some(refused)) => return Some(Err(format!("it reached only some: {refused}"))),
-                Err(error) => return Some(Err(error.why)),
+                Ok(Some(refused)) => return Some(Err(TestError::ReachedSome { refused })),
+                Err(error) => return Some(Err(TestError::NotSent(error))),
             }
         }
         self.change(|outbox, now| outbox.retry_now(name, now));
@@ -164,10 +175,9 @@ impl Notifier {
     }
 
     /// Writes the state to disk, and blocks meanwhile. After a failure the messages are still sent from memory.
-    pub fn save(&self) -> Result<(), String> {
-        let bytes = self.state().encode().map_err(|error| error.to_string())?;
+    pub fn save(&self) -> Result<(), Problem> {
+        let bytes = self.state().encode().map_err(|error| Problem::writing(&self.path, &error.into()))?;
         write_atomic(&self.path, &bytes, 0o600)
-            .map_err(|problem| format!("{}: {}", problem.what, problem.why))
     }
 
     async fn keep_saved(self) {
@@ -178,8 +188,8 @@ impl Notifier {
                 let notifier = self.clone();
                 let failure =
                     tokio::task::spawn_blocking(move || notifier.save()).await.ok().and_then(Result::err);
-                if !has_failed && let Some(why) = &failure {
-                    tracing::warn!("Messages that wait would not outlast a restart: {why}.");
+                if !has_failed && let Some(Problem { what, why, .. }) = &failure {
+                    tracing::warn!("Messages that wait would not outlast a restart: {what}: {why}.");
                 }
                 has_failed = failure.is_some();
                 tokio::time::sleep(POLL / 5).await;

@@ -84,7 +84,7 @@ pub(super) async fn export(
     attributes: Vec<KeyValue>,
     spans: Vec<Span>,
 ) -> Result<(), SendError> {
-    let mut target = endpoint.read()?;
+    let mut target = endpoint.read().map_err(|error| error.to_string())?;
     let path = target.url.path().trim_end_matches('/').trim_end_matches("/v1/traces").to_owned();
     target.url.set_path(&format!("{path}/v1/traces"));
 

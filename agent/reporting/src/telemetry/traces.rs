@@ -13,6 +13,7 @@ use groundswell_api::receivers::{Item, Step};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::{describe_event, rollout_of, stage_name};
 use groundswell_http::post::{Endpoint, SendError};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
@@ -142,21 +143,22 @@ impl Tracer {
 
     /// Sends finished spans for as long as the agent runs, and backs off while that fails.
     pub async fn run(self, fleet: impl Witnesses) {
-        let mut pause = SEND_EVERY;
+        let pauses = Backoff::new(SEND_EVERY, RETRY_MAX);
+        let mut failures = 0_u32;
         loop {
             while self.state().endpoint.is_none() {
                 self.configured.notified().await;
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(pauses.after(failures)).await;
             self.state().queue_finished(self.node);
             match self.send(&fleet).await {
-                Ok(()) => pause = SEND_EVERY,
+                Ok(()) => failures = 0,
                 Err(error) => {
-                    if pause == SEND_EVERY {
+                    if failures == 0 {
                         let port = "`traces` takes OTLP over HTTP, usually on port 4318";
                         tracing::warn!("Traces cannot be sent: {}; {port}.", error.why);
                     }
-                    pause = (pause * 2).min(RETRY_MAX);
+                    failures = failures.saturating_add(1);
                 }
             }
         }

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::network::{Notice, NoticeKind};
 use groundswell_config::addresses::{Transport, node_of, transport_of};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::identity::NodeId;
 use libp2p::core::transport::TransportError;
 use libp2p::swarm::{ConnectionDenied, DialError, ListenError};
 use libp2p::{Multiaddr, PeerId};
 
 use super::super::connections::Connection;
-use super::super::dial_limits::doubled;
 use super::super::gate::NotAdmitted;
 use super::super::listeners::clock_is_plausible;
 use super::super::securing::root_cause;
@@ -176,7 +176,8 @@ impl SwarmTask {
 
     fn spread_next_dial(&mut self, node: NodeId, rejections: u32) {
         let members = u32::try_from(self.overlaid.members.len()).unwrap_or(u32::MAX);
-        let spread = doubled(SPREAD_FIRST, rejections).min(SPREAD_PER_MEMBER * members).min(SPREAD_MAX);
+        let spread =
+            Backoff::new(SPREAD_FIRST, SPREAD_MAX.min(SPREAD_PER_MEMBER * members)).after(rejections);
         let thousandths = u32::try_from(self.random.below(1_000)).unwrap_or(0);
         self.book.postpone(&node, Instant::now() + spread * thousandths / 1_000);
     }

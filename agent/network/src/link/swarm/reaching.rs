@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::overlay::message::Contact;
 
 use super::super::CONNECT_TIMEOUT;
-use super::super::dial_limits::doubled;
 use super::SwarmTask;
 
 const DEMANDS_MAX: usize = 256;
@@ -142,7 +142,7 @@ impl SwarmTask {
             self.overlay.tell(|overlay, now| overlay.look_up(now, node));
         }
         demand.has_moved = false;
-        demand.due = now + doubled(RETRY_FIRST, demand.tries).min(RETRY_MAX);
+        demand.due = now + Backoff::new(RETRY_FIRST, RETRY_MAX).after(demand.tries);
         demand.tries = demand.tries.saturating_add(1);
         true
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use groundswell_config::addresses::{node_of, peer_of};
+use groundswell_protocol::backoff::Backoff;
 use groundswell_protocol::identity::NodeId;
 use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
@@ -14,7 +15,7 @@ use libp2p::swarm::ConnectionId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::{Multiaddr, PeerId, relay};
 
-use super::super::dial_limits::{doubled, stretched};
+use super::super::dial_limits::stretched;
 use super::super::usage::InUse;
 use super::SwarmTask;
 
@@ -147,7 +148,7 @@ impl SwarmTask {
             }
             wanted.tries += 1;
             let failures = u32::try_from(wanted.tries.saturating_sub(relays.len())).unwrap_or(u32::MAX);
-            wanted.due = now + doubled(NEXT_RELAY_AFTER, failures).min(stretched(PAUSE_MAX, failures));
+            wanted.due = now + Backoff::new(NEXT_RELAY_AFTER, stretched(PAUSE_MAX, failures)).after(failures);
         }
         wanted.values().map(|wanted| wanted.due).filter(|due| *due > now).min()
     }
