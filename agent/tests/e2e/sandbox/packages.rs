@@ -62,8 +62,9 @@ impl Root {
     }
 }
 
-async fn check(files: &[PathBuf]) -> Result<(), String> {
-    package::check(files, &[]).await
+/// Returns why the files are refused, if they are.
+async fn refusal_of(files: &[PathBuf]) -> Option<String> {
+    package::check(files, &[]).await.err().map(|error| error.to_string())
 }
 
 #[test]
@@ -108,29 +109,29 @@ async fn check_names_what_would_fail() {
         root.package("lib", "1.10", "Provides: api (= 3), mta", ""),
         root.package("user", "1", "Depends: lib (<< 2)", ""),
     ];
-    assert_eq!(check(&present).await, Ok(()));
+    assert_eq!(refusal_of(&present).await, None);
     root.install(&present).finish().expect("installed");
     let good = [root.package("app", "1", "Depends: absent|lib(>=1.9),\n api (>= 3), mta", "")];
-    assert_eq!(check(&good).await, Ok(()));
+    assert_eq!(refusal_of(&good).await, None);
     for (name, fields, expected) in [
         ("app", "Depends: lib(>=2), absent", "app needs lib (>= 2), app needs absent"),
         ("app", "Pre-Depends: mta (>= 1)", "app needs mta"),
         ("app", "Architecture: m68k", "built for m68k"),
         ("lib", "", "the installed user needs lib (<< 2)"),
     ] {
-        assert_contains(&check(&[root.package(name, "2", fields, "")]).await.expect_err(expected), expected);
+        assert_contains(&refusal_of(&[root.package(name, "2", fields, "")]).await.expect(expected), expected);
     }
     assert_contains(
-        &check(&[good[0].clone(), good[0].clone()]).await.expect_err("twice"),
+        &refusal_of(&[good[0].clone(), good[0].clone()]).await.expect("twice"),
         "two files of app",
     );
     let status = root.0.join("var/lib/dpkg/status");
     write(&status, &read(&status).replace("install ok", "hold ok"));
-    assert_contains(&check(&present).await.expect_err("held"), "lib is on hold");
+    assert_contains(&refusal_of(&present).await.expect("held"), "lib is on hold");
     let bytes = fs::read(&good[0]).expect("the package");
     for length in [0, bytes.len() - 40] {
         fs::write(&good[0], &bytes[..length]).expect("cut");
-        assert_contains(&check(&good).await.expect_err("cut"), "no valid Debian package");
+        assert_contains(&refusal_of(&good).await.expect("cut"), "no valid Debian package");
     }
 }
 
@@ -148,14 +149,14 @@ async fn no_other_package_is_broken_removed_or_robbed() {
         ("9", "", "", "other 1 breaks app 9"),
     ] {
         let files = [root.package("app", version, fields, script)];
-        assert_contains(&check(&files).await.expect_err(expected), expected);
+        assert_contains(&refusal_of(&files).await.expect(expected), expected);
         assert_contains(&root.install(&files).finish().expect_err(expected), expected);
     }
     assert_eq!(read(root.0.join("var/lib/dpkg/status")), before);
     let harmless = root.package("app", "4", "Breaks: other (<< 1), mta (<< 5)\nReplaces: other", "");
-    assert_eq!(check(&[harmless]).await, Ok(()));
+    assert_eq!(refusal_of(&[harmless]).await, None);
     let together = [root.package("app", "5", "Breaks: other (<< 2)", ""), root.package("other", "2", "", "")];
-    assert_eq!(check(&together).await, Ok(()));
+    assert_eq!(refusal_of(&together).await, None);
     root.install(&together).finish().expect("both at once");
 }
 
@@ -171,7 +172,7 @@ async fn a_renamed_or_split_package_goes_forward_and_back_and_a_replaced_one_is_
     ];
     root.install(&old).finish().expect("installed");
     for (new, expected) in [(renamed, "app 1 was removed"), (split, "app 1 was replaced by 2")] {
-        assert_eq!(package::check(&new, &old).await, Ok(()));
+        package::check(&new, &old).await.expect("allowed");
         root.switch(&old, &new).finish().expect("forward");
         assert_contains(&find_replaced(&old).await.expect("compared").expect(expected), expected);
         root.switch(&new, &old).finish().expect("back");

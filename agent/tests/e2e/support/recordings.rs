@@ -41,15 +41,12 @@ pub(crate) fn recipes(machine: &Machine, rollout: RolloutId) -> Vec<Recipe> {
     recipes
 }
 
-/// Replays all recordings of these machines. Fails on the first that is unreadable or replays differently.
-pub(crate) fn replay_all(machines: &[Machine]) -> Result<(), String> {
+/// Replays all recordings of these machines. Panics at the first that is unreadable or replays differently.
+pub(crate) fn replay_all(machines: &[Machine]) {
     for path in machines.iter().flat_map(list) {
-        let failed = |why: String| format!("{}: {why}", path.display());
-        let recording = std::fs::read(&path).map_err(|error| failed(error.to_string()))?;
-        let replayed = replay(&recording, |_, _, _| {}).map_err(|error| failed(error.to_string()))?;
-        if let Some(difference) = replayed.difference {
-            return Err(failed(format!("{difference:#?}")));
-        }
+        let name = path.display();
+        let recording = std::fs::read(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let replayed = replay(&recording, |_, _, _| {}).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert!(replayed.difference.is_none(), "{name} replays differently: {:#?}", replayed.difference);
     }
-    Ok(())
 }
