@@ -2,26 +2,20 @@
 
 use groundswell_application::Release;
 use groundswell_project::compose::Mark;
-use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::definition::Completes;
 use groundswell_release::problem::Problem;
 
-use super::{Findings, Level};
-use crate::catalog::{Agent, model};
-use crate::context::Context;
+use super::{Deployed, Findings, Level};
 
 const CHECK: &str = "compose";
 
-pub(super) fn check(findings: &mut Findings, node: &Status, context: &Context) {
-    if let Err(error) = add_findings(findings, node, context) {
-        findings.add(CHECK, Level::NotChecked, error.why, error.todo);
-    }
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    findings.add_from(CHECK, deployed, add_findings);
 }
 
-fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let fleet = model::read(Agent { daemon: &daemon, node })?;
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let fleet = &deployed.fleet;
     for component in fleet.components() {
         if fleet.installed(component, &Select::default()).into_iter().any(loses_files) {
             let what = format!(

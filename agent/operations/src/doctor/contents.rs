@@ -7,7 +7,6 @@ use std::path::Path;
 use groundswell_application::{Fleet, Release, Role};
 use groundswell_delta::EntryKind;
 use groundswell_project::django;
-use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::audiences;
@@ -16,11 +15,10 @@ use groundswell_release::contents::name_some;
 use groundswell_release::problem::Problem;
 use groundswell_settings::secrets;
 
-use super::{Findings, Level};
+use super::{Deployed, Findings, Level};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::ReleasedFiles;
-use crate::catalog::{Agent, model, title_of};
-use crate::context::Context;
+use crate::catalog::title_of;
 use crate::secret_readers::{Readership, is_directory};
 
 const CHECK: &str = "credentials";
@@ -28,22 +26,17 @@ const CHECK: &str = "credentials";
 const FILES_READ_MAX: usize = 32;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-pub(super) fn check(findings: &mut Findings, node: &Status, context: &Context) {
-    if let Err(error) = add_findings(findings, node, context) {
-        findings.add(CHECK, Level::NotChecked, error.why, error.todo);
-    }
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    findings.add_from(CHECK, deployed, add_findings);
     findings.ok_unless_found(CHECK, "no release is seen to carry one unsealed");
 }
 
-fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let bundle = daemon.bundle()?;
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let Deployed { agent, ref fleet, bundle, .. } = *deployed;
     let Some(census) = bundle.census() else { return Ok(()) };
-    let agent = Agent { daemon: &daemon, node };
-    let fleet = model::read(agent)?;
     let everybody = Select::default();
     for component in fleet.components() {
-        let past = Predecessors::at(agent, component, &everybody, &bundle);
+        let past = Predecessors::at(agent, component, &everybody, bundle);
         // A process has the files of its application, and variables have a check of their own.
         let mut releases = fleet.installed(component, &everybody);
         releases.retain(|release| !release.is_removal() && !matches!(release.role(), Role::VariablesOf(_)));
@@ -61,7 +54,7 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
             };
             check_files(findings, release, &files);
             check_django(findings, release, &files);
-            check_secrets(findings, release, &files, census, &fleet);
+            check_secrets(findings, release, &files, census, fleet);
         }
     }
     Ok(())

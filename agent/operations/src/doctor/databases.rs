@@ -2,7 +2,6 @@
 
 use groundswell_application::variables::environments_by_size;
 use groundswell_project::postgres::{self, SCRIPT};
-use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -10,30 +9,28 @@ use groundswell_release::problem::Problem;
 use groundswell_settings::database_url::Tls;
 use groundswell_settings::variables::{Value, Variables, component_of};
 
-use super::{Findings, Level};
+use super::{Deployed, Findings, Level};
 use crate::catalog::variables::Record;
-use crate::catalog::{Agent, model};
-use crate::context::Context;
 
 const CHECK: &str = "databases";
 
-pub(super) fn check(findings: &mut Findings, node: &Status, context: &Context) {
-    if let Err(error) = add_findings(findings, node, context) {
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    if let Err(error) =
+        deployed.as_ref().map_err(Problem::clone).and_then(|deployed| add_findings(findings, deployed))
+    {
         findings.add(CHECK, Level::NotChecked, format!("{}: {}", error.what, error.why), error.todo);
     }
 }
 
-fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let agent = Agent { daemon: &daemon, node };
-    let fleet = model::read(agent)?;
-    let bundle = daemon.bundle()?;
-    for environment in environments_by_size(&fleet, &Select::default()) {
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let Deployed { agent, ref fleet, bundle, .. } = *deployed;
+    let node = agent.node;
+    for environment in environments_by_size(fleet, &Select::default()) {
         for name in fleet.components() {
             let Some(release) = fleet.installed(name, &environment).first().copied() else { continue };
             let Some(client) = postgres::client_of(&release.definition) else { continue };
             let Some(component) = component_of(name) else { continue };
-            let variables = Record::read(&component, agent, &bundle)?.variables(&environment)?;
+            let variables = Record::read(&component, agent, bundle)?.variables(&environment)?;
             let is_url = |variable: &String| variable.starts_with(postgres::VARIABLE);
             if !variables.keys().chain(release.definition.environment.keys()).any(is_url) {
                 // It admits no client until it has a URL.

@@ -1,27 +1,21 @@
 //! The check of `swell doctor` on what a later environment would inherit, and which keys would count for it.
 
-use groundswell_protocol::node::Status;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::truncated_list;
 
-use super::{Findings, Level};
-use crate::catalog::{Agent, model};
-use crate::context::Context;
+use super::{Deployed, Findings, Level};
 use crate::stale_limits;
 
 const CHECK: &str = "environments";
 const COMPONENTS_SHOWN: usize = 12;
 
-pub(super) fn check(findings: &mut Findings, node: &Status, context: &Context) {
-    if let Err(error) = add_findings(findings, node, context) {
-        findings.add(CHECK, Level::NotChecked, error.why, error.todo);
-    }
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    findings.add_from(CHECK, deployed, add_findings);
     findings.ok_unless_found(CHECK, "a later one starts empty");
 }
 
-fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let fleet = model::read(Agent { daemon: &daemon, node })?;
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let Deployed { fleet, bundle, .. } = deployed;
     let unconfined = fleet.unconfined();
     if !unconfined.is_empty() {
         // A manifest does not say whether its signer meant that.
@@ -33,7 +27,6 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
         findings.add(CHECK, Level::Warning, what, remedy);
     }
 
-    let bundle = daemon.bundle()?;
     for limit in fleet.dangling_limits(&bundle.newest_policy().named_keys) {
         findings.add(CHECK, Level::Warning, stale_limits::describe(&limit), stale_limits::remedy(&limit));
     }

@@ -9,10 +9,12 @@ use groundswell_explain::health::components::{coverage, installations};
 use groundswell_explain::{Wording, older_agents};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::problem::Problem;
 use groundswell_units::formatting::{count, span, truncated_list, when};
 
-use super::{Findings, Level};
+use super::{Deployed, Findings, Level};
 use crate::context::Context;
+use crate::daemon::Daemon;
 
 const DAY: u64 = 86_400;
 /// How far a clock may be off. Logs are merged by time, and windows open by it.
@@ -20,17 +22,23 @@ const CLOCK_TOLERANCE_MS: u64 = 5_000;
 /// How many findings one check lists, so that a large fleet still gets a short report.
 const FINDINGS_MAX: usize = 12;
 
-pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Context) {
+pub(super) fn check(
+    findings: &mut Findings,
+    agent: &AgentStatus,
+    daemon: &Daemon,
+    deployed: &Result<Deployed<'_>, Problem>,
+    context: &Context,
+) {
     let wording = context.wording(&agent.node);
     check_troubles(findings, agent, &wording);
     super::voters::check(findings, agent, &wording);
     check_expiry(findings, agent, &wording);
     super::hosts::check(findings, agent, &wording);
-    super::environments::check(findings, &agent.node, context);
-    super::variables::check(findings, &agent.node, context);
-    super::ports::check(findings, &agent.node, context);
-    super::databases::check(findings, &agent.node, context);
-    super::compose::check(findings, &agent.node, context);
+    super::environments::check(findings, deployed);
+    super::variables::check(findings, deployed);
+    super::ports::check(findings, deployed);
+    super::databases::check(findings, deployed);
+    super::compose::check(findings, deployed);
     check_agents(findings, agent, &wording);
     check_names(findings, agent, &wording);
     if let Some(coverage) = coverage(agent) {
@@ -55,7 +63,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, context: &Cont
     super::neighbours::check(findings, agent, &wording);
     check_rules(findings, agent);
     check_machines(findings, agent, &wording);
-    super::setup::check(findings, agent, &wording, context);
+    super::setup::check(findings, agent, daemon, &wording, context);
     check_receivers(findings, agent, &wording);
 }
 

@@ -16,10 +16,14 @@ mod voters;
 
 use std::path::Path;
 
+use groundswell_application::Fleet;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use serde::Serialize;
 
+use crate::catalog::{Agent, model};
 use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::losses;
 
 /// How serious a finding is. The report is sorted in this order.
@@ -47,7 +51,28 @@ pub struct Findings {
     pub findings: Vec<Finding>,
 }
 
+/// What is deployed. It is read once for all checks on releases.
+struct Deployed<'a> {
+    agent: Agent<'a>,
+    fleet: Fleet,
+    bundle: &'a FleetBundle,
+    context: &'a Context,
+}
+
 impl Findings {
+    /// Runs a check on what is deployed. If that or the check's own questions fail, it counts as not checked.
+    fn add_from(
+        &mut self,
+        check: &'static str,
+        deployed: &Result<Deployed<'_>, Problem>,
+        run: fn(&mut Self, &Deployed<'_>) -> Result<(), Problem>,
+    ) {
+        if let Err(error) = deployed.as_ref().map_err(Problem::clone).and_then(|deployed| run(self, deployed))
+        {
+            self.add(check, Level::NotChecked, error.why, error.todo);
+        }
+    }
+
     fn add(&mut self, check: &'static str, level: Level, what: impl Into<String>, remedy: impl Into<String>) {
         self.findings.push(Finding { check, level, what: what.into(), remedy: Some(remedy.into()) });
     }
@@ -69,18 +94,22 @@ impl Findings {
 pub fn examine(keys_backup: Option<&Path>, context: &Context) -> Result<Findings, Problem> {
     let mut findings = Findings::default();
     // The operator's side is worth checking without an agent too.
-    let agent =
-        context.daemon().and_then(|daemon| Ok((daemon.fleet_status(&*context.observer)?, daemon.bundle()?)));
-    let agent_bundle = agent.as_ref().ok().map(|(_, bundle)| bundle);
+    let ask = |daemon: Daemon| -> Result<_, Problem> {
+        Ok((daemon.fleet_status(&*context.observer)?, daemon.bundle()?, daemon))
+    };
+    let agent = context.daemon().and_then(ask);
+    let agent_bundle = agent.as_ref().ok().map(|(_, bundle, _)| bundle);
     keys::check(&mut findings, agent_bundle, keys_backup, context)?;
     match &agent {
-        Ok((agent, bundle)) => {
-            for loss in losses::refused_releases(&agent.node, bundle.newest_policy()) {
+        Ok((status, bundle, daemon)) => {
+            for loss in losses::refused_releases(&status.node, bundle.newest_policy()) {
                 findings.add("signatures", Level::Problem, loss.what, loss.remedy);
             }
-            fleet::check(&mut findings, agent, context);
-            state::check(&mut findings, &agent.node, &context.wording(&agent.node), context);
-            contents::check(&mut findings, &agent.node, context);
+            let agent = Agent { daemon, node: &status.node };
+            let deployed = model::read(agent).map(|fleet| Deployed { agent, fleet, bundle, context });
+            fleet::check(&mut findings, status, daemon, &deployed, context);
+            state::check(&mut findings, &deployed);
+            contents::check(&mut findings, &deployed);
         }
         Err(error) => findings.add(
             "fleet",

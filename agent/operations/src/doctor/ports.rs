@@ -1,27 +1,20 @@
 //! The check of `swell doctor` on who can connect to the fleet's services.
 
-use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::problem::Problem;
 
-use super::{Finding, Findings, Level};
-use crate::catalog::{Agent, model};
-use crate::context::Context;
+use super::{Deployed, Finding, Findings, Level};
 use crate::ingress::{Concern, clients, endpoints, machines, old_defaults};
 
 const CHECK: &str = "ports";
 
-pub(super) fn check(findings: &mut Findings, node: &Status, context: &Context) {
-    if let Err(error) = add_findings(findings, node, context) {
-        findings.add(CHECK, Level::NotChecked, error.why, error.todo);
-    }
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    findings.add_from(CHECK, deployed, add_findings);
     findings.ok_unless_found(CHECK, "no release declares one");
 }
 
-fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let agent = Agent { daemon: &daemon, node };
-    let fleet = model::read(agent)?;
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let Deployed { agent, ref fleet, context, .. } = *deployed;
     let everybody = Select::default();
     let mut releases = Vec::new();
     for component in fleet.components() {
@@ -34,12 +27,12 @@ fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Re
     let names = context.names();
     let concerns = [
         old_defaults::in_force(&releases),
-        clients::unknown(&releases, &fleet),
-        clients::sharing_a_user(&fleet),
+        clients::unknown(&releases, fleet),
+        clients::sharing_a_user(fleet),
         machines::unprotected(&releases, agent, &names),
         releases
             .iter()
-            .flat_map(|release| machines::unfiltered_clients(release, &fleet, agent, &names))
+            .flat_map(|release| machines::unfiltered_clients(release, fleet, agent, &names))
             .collect(),
     ];
     for Concern { what, remedy } in concerns.into_iter().flatten() {

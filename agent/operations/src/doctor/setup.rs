@@ -11,15 +11,18 @@ use groundswell_units::formatting::count;
 
 use super::{Findings, Level};
 use crate::context::Context;
+use crate::daemon::Daemon;
 
 const CHECK: &str = "setup";
 
-pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Wording, context: &Context) {
+pub(super) fn check(
+    findings: &mut Findings,
+    agent: &AgentStatus,
+    daemon: &Daemon,
+    wording: &Wording,
+    context: &Context,
+) {
     let machines: Vec<NodeId> = agent.health.reports.iter().map(|report| report.node).collect();
-    let daemon = match context.daemon() {
-        Ok(daemon) => daemon,
-        Err(error) => return findings.add(CHECK, Level::NotChecked, &error.why, &error.todo),
-    };
 
     let mut faults = BTreeMap::<MachineFault, Vec<NodeId>>::new();
     let mut silent = Vec::new();

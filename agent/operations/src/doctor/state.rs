@@ -11,8 +11,8 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::definition::StateTable;
 use groundswell_release::problem::Problem;
 
-use super::{Findings, Level};
-use crate::catalog::{Agent, model};
+use super::{Deployed, Findings, Level};
+use crate::catalog::Agent;
 use crate::context::Context;
 use crate::copies::{RecoveryKey, Survey, current_copies};
 use crate::members::{may_answer, members_of};
@@ -23,33 +23,24 @@ const CHECK: &str = "state";
 /// What each member that has answered says of its own state.
 type Views = BTreeMap<NodeId, Vec<CopyView>>;
 
-pub(super) fn check(findings: &mut Findings, node: &Status, wording: &Wording, context: &Context) {
-    if let Err(error) = add_findings(findings, node, wording, context) {
-        findings.add(CHECK, Level::NotChecked, error.why, error.todo);
-    }
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    findings.add_from(CHECK, deployed, add_findings);
     findings.ok_unless_found(CHECK, "no machine that answers has data that is not declared");
 }
 
-fn add_findings(
-    findings: &mut Findings,
-    node: &Status,
-    wording: &Wording,
-    context: &Context,
-) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let agent = Agent { daemon: &daemon, node };
-    let fleet = model::read(agent)?;
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let Deployed { agent: Agent { daemon, node }, ref fleet, context, .. } = *deployed;
+    let wording = &context.wording(node);
     let mut keepers: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
     let members = node.members.iter().filter(|member| may_answer(member, node));
     let asked: Vec<NodeId> = members.map(|member| member.enrolment.node).collect();
-    let replies = daemon.ask_each(&asked, &request::State);
-    let views: Views = replies.into_iter().filter_map(|(node, reply)| Some((node, reply.ok()?))).collect();
+    let views: Views = daemon.answers(&asked, &request::State);
     for (machine, own) in &views {
         for view in own.iter().filter(|view| view.is_undeclared) {
             keepers.entry(view.component.clone()).or_default().push(*machine);
         }
     }
-    check_recovery_keys(findings, Survey::of(&daemon, &asked), &views, node, wording, context);
+    check_recovery_keys(findings, Survey::of(daemon, &asked), &views, node, wording, context);
 
     for component in fleet.components() {
         let releases = fleet.installed(component, &Select::default());
@@ -70,7 +61,7 @@ fn add_findings(
         }
 
         for release in releases {
-            if migrates_only_a_part(&release.definition, machines_per_environment(release, &fleet)) {
+            if migrates_only_a_part(&release.definition, machines_per_environment(release, fleet)) {
                 let what = format!(
                     "each machine of {component} {} has its own state, and `migrate` ran on only one",
                     release.manifest.version

@@ -3,7 +3,6 @@
 use groundswell_application::Role;
 use groundswell_application::variables::environments_by_size;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
@@ -13,33 +12,28 @@ use groundswell_settings::variables::Value;
 use groundswell_settings::variables::plain::Storage;
 use groundswell_units::formatting::truncated_list;
 
-use super::{Findings, Level};
+use super::{Deployed, Findings, Level};
+use crate::catalog::Agent;
 use crate::catalog::variables::{Record, fetch_folder};
-use crate::catalog::{Agent, model};
 use crate::context::Context;
 use crate::secrets_key;
 
 const CHECK: &str = "variables";
 const NAMES_SHOWN: usize = 8;
 
-pub(super) fn check(findings: &mut Findings, node: &Status, context: &Context) {
-    if let Err(error) = add_findings(findings, node, context) {
-        findings.add(CHECK, Level::NotChecked, error.why, error.todo);
-    }
+pub(super) fn check(findings: &mut Findings, deployed: &Result<Deployed<'_>, Problem>) {
+    findings.add_from(CHECK, deployed, add_findings);
     findings.ok_unless_found(CHECK, "all their values are sealed");
 }
 
-fn add_findings(findings: &mut Findings, node: &Status, context: &Context) -> Result<(), Problem> {
-    let daemon = context.daemon()?;
-    let agent = Agent { daemon: &daemon, node };
-    let fleet = model::read(agent)?;
-    let bundle = daemon.bundle()?;
+fn add_findings(findings: &mut Findings, deployed: &Deployed<'_>) -> Result<(), Problem> {
+    let Deployed { agent, ref fleet, bundle, context } = *deployed;
     for component in fleet.components() {
         let Some(newest) = fleet.releases(component).first() else { continue };
         let Role::VariablesOf(application) = newest.role() else { continue };
-        let record = Record::read(component, agent, &bundle)?;
+        let record = Record::read(component, agent, bundle)?;
 
-        for environment in environments_by_size(&fleet, &Select::default()) {
+        for environment in environments_by_size(fleet, &Select::default()) {
             let Some(current) = record.current(&environment) else { continue };
             let title = format!("{application}{}", audiences::suffix(&environment));
             if let Some(key) = other_key(current, agent, context) {
