@@ -7,11 +7,13 @@ use groundswell_operations::backups::{Place, parse_at};
 use groundswell_operations::context::Context;
 use groundswell_operations::operation::{Finished, Plan, Proposal};
 use groundswell_operations::recovery::restore::{Readiness, Restore};
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_state::restore_points::At;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
+use super::lines::render_lines;
 use super::recovered;
 use crate::operate::{self, Command, Consent, Question};
 use crate::options::SecretsKeyArgs;
@@ -71,25 +73,35 @@ pub(super) fn run(args: RestoreArgs, context: &Context, screen: Screen) -> Resul
         without_state: args.without_state,
         recovery: args.recovery.key(),
         secrets_key: args.secrets_key.key(),
-        backup: None,
+        ..Restore::default()
     };
-    if request.prepare(&args.scratch, context)? == Readiness::DirectoryOnly {
-        return report_directory_only(&context.directory);
+    if let Readiness::DirectoryOnly(bundle) = request.prepare(&args.scratch, context)? {
+        if !args.dry_run {
+            request.write_directory(&context.directory)?;
+        }
+        return Ok(report_directory_only(&bundle, &context.directory, args.dry_run));
     }
     operate::run(request, Consent { yes: args.yes, dry_run: args.dry_run }, context, screen)
 }
 
-/// Reports a run that has restored only the fleet directory, and says how to go on.
-fn report_directory_only(directory: &FleetDirectory) -> Result<CommandOutput, Problem> {
-    let bundle = directory.read_bundle()?;
-    let text = format!(
-        "{} has the documents of fleet {} {}; no machine was changed\nnext: put your keys in {}, run `swell fleet token`, join the new machines, and run this again with --agent\n",
-        directory.path().display(),
-        bundle.newest_policy().name,
-        bundle.fleet().0.short(),
-        directory.keys_path().display()
-    );
-    Ok(CommandOutput::new(text, &serde_json::json!({ "fleet": bundle.fleet(), "directory_only": true })))
+/// Reports a run that can restore only the fleet directory, and says how to go on.
+fn report_directory_only(
+    bundle: &FleetBundle,
+    directory: &FleetDirectory,
+    is_dry_run: bool,
+) -> CommandOutput {
+    let path = directory.path().display();
+    let documents =
+        format!("the documents of fleet {} {}", bundle.newest_policy().name, bundle.fleet().0.short());
+    let text = if is_dry_run {
+        format!("{path} would get {documents}\nnothing was changed\n")
+    } else {
+        format!(
+            "{path} has {documents}; no machine was changed\nnext: put your keys in {}, run `swell fleet token`, join the new machines, and run this again with --agent\n",
+            directory.keys_path().display()
+        )
+    };
+    CommandOutput::new(text, &serde_json::json!({ "fleet": bundle.fleet(), "directory_only": true }))
 }
 
 impl Command for Restore {
@@ -105,13 +117,13 @@ impl Command for Restore {
 
     fn preview(proposal: &Proposal<Self>, _: &Context, _: Screen) -> Result<CommandOutput, Problem> {
         let plan = proposal.plan();
-        let text = recovered::describe_steps(&plan.outline()) + "nothing was changed\n";
+        let text = render_lines(&plan.outline().steps) + "nothing was changed\n";
         Ok(CommandOutput::new(text, &recovered::to_json(&plan.succession)))
     }
 
     fn report(finished: Finished<Self>, _: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { plan, outcome, .. } = finished;
-        let text = recovered::describe_steps(&plan.outline()) + &outcome.remembered;
+        let text = render_lines(&plan.outline().steps) + &outcome.remembered;
         Ok(recovered::output(text, &plan.succession, &outcome.recovered, screen))
     }
 }

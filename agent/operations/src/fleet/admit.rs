@@ -70,7 +70,7 @@ impl Operation for Admit {
     type Outcome = ();
 
     fn gather(&self, context: &Context) -> Result<Facts, Problem> {
-        let editor = Editor::connect(context)?;
+        let editor = Editor::connect(None, context)?;
         let _spinner = context.observer.spinner("looking for waiting machines");
         let waiting = editor.applicants()?;
         let (chosen, _) = self.choice.split(&waiting)?;

@@ -17,6 +17,7 @@ use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
+use super::documents::Documents;
 use super::member_list::{self, Changes, NextList, members_of};
 use super::store::Store;
 use super::{departures, handover};
@@ -52,7 +53,7 @@ impl Applicant {
     }
 
     /// Counts the machine against its token.
-    pub(super) fn use_token(&self, admitted: &mut Admitted) -> Result<(), Problem> {
+    pub fn use_token(&self, admitted: &mut Admitted) -> Result<(), Problem> {
         if let Some(why) = self.problem.or(admitted.check(&self.request).err()) {
             let todo = match why {
                 BadToken::UsedUp => format!(
@@ -69,16 +70,24 @@ impl Applicant {
 }
 
 impl Editor {
-    pub fn connect(context: &Context) -> Result<Self, Problem> {
-        let editor = Self::open(&context.directory, context.daemon()?)?;
+    /// What a backup has `saved` counts as if the directory had it, and is written with the first change.
+    pub fn connect(saved: Option<&Documents>, context: &Context) -> Result<Self, Problem> {
+        let editor = Self::open(&context.directory, saved, context.daemon()?)?;
         // Each change hands over what was signed without an agent too.
         departures::check(&editor.daemon, &editor.bundle, context)?;
         Ok(editor)
     }
 
-    pub fn open(directory: &FleetDirectory, daemon: Daemon) -> Result<Self, Problem> {
+    pub fn open(
+        directory: &FleetDirectory,
+        saved: Option<&Documents>,
+        daemon: Daemon,
+    ) -> Result<Self, Problem> {
         let store = Store::read(directory)?;
-        let mut bundle = store.bundle.clone();
+        let Documents { mut bundle, names: admitted } = match saved {
+            Some(saved) => saved.added_to(directory)?,
+            None => Documents { bundle: store.bundle.clone(), names: Admitted::read(directory)? },
+        };
         let status = daemon.status()?;
         if status.node.fleet != bundle.fleet() {
             return Err(other_fleet());
@@ -95,7 +104,7 @@ impl Editor {
         if status.node.policy > 0 {
             bundle = handover::newest(Some(&daemon), bundle)?;
         }
-        Ok(Self { admitted: Admitted::read(directory)?, daemon, status, bundle, may_be_behind: false, store })
+        Ok(Self { admitted, daemon, status, bundle, may_be_behind: false, store })
     }
 
     /// Keeps other commands out of the directory until the editing ends. Fails if one has changed it since it was read.
@@ -161,11 +170,6 @@ impl Editor {
             .check(self.bundle.fleet(), self.bundle.newest_policy(), unix_seconds())
             .and_then(|()| self.admitted.check(&request));
         Some(Applicant { request, from: waiting.from, problem: checked.err() })
-    }
-
-    /// Counts the machine against its token. Nothing is written before [`Self::change`].
-    pub fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
-        applicant.use_token(&mut self.admitted)
     }
 
     /// Plans the next census, and applies it. `coming` has the entries that are new or changed.

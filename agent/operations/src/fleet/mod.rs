@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `member_list` | plans and signs every new member list |
 //! | `store` | locks and writes the fleet directory, unless another command has changed it meanwhile |
+//! | `documents` | adds what a backup has to the fleet directory |
 //! | `handover` | exchanges documents with the agent |
 //! | `editor` | lists the machines that wait, and signs them into the census |
 //! | `enrol`, `holder` | the requests for a member's entry, and for a key's name and limit |
@@ -27,6 +28,7 @@
 pub mod admit;
 pub mod agent;
 pub mod departures;
+pub mod documents;
 pub mod editor;
 mod ended_rollouts;
 pub mod enrol;

@@ -32,7 +32,6 @@ use super::backup;
 use super::orders::MissingOrders;
 use super::pairing::Losses;
 use super::reseal;
-use super::restore::restore_directory;
 use super::scratch::Scratch;
 use super::succession::Resources;
 use super::upload::upload_releases;
@@ -40,6 +39,7 @@ use crate::backups::{OpenBackup, Place, backup_error};
 use crate::context::Context;
 use crate::copies::{RecoveryKey, named_owner};
 use crate::daemon::Daemon;
+use crate::fleet::documents::Documents;
 use crate::fleet::editor::Editor;
 use crate::fleet::token::{Invitee, Terms};
 use crate::secrets_key::SecretsKey;
@@ -138,13 +138,13 @@ fn scratch_directory(
     real: &FleetDirectory,
 ) -> Result<FleetDirectory, Problem> {
     let directory = FleetDirectory::at(&scratch.path.join("fleet"));
-    restore_directory(&directory, saved, &contents.machines)?;
+    Documents { bundle: saved.clone(), names: contents.machines.clone() }.write(&directory)?;
     if real.bundle_path().exists() {
         // The keys may have been rotated since.
         let newest = real.read_bundle()?.newer_of(saved).map_err(|why| {
             Problem::refused("the fleet directory and the backup disagree", why, "name another --dir")
         })?;
-        restore_directory(&directory, &newest, &Admitted::default())?;
+        Documents { bundle: newest, names: Admitted::default() }.write(&directory)?;
     }
     Ok(directory)
 }
@@ -213,7 +213,7 @@ impl Drill<'_> {
         })?;
         self.finish_step(format!("{MACHINES} new machines asked to join"));
 
-        let mut editor = Editor::open(directory, Daemon::at(&sockets[0])?)?;
+        let mut editor = Editor::open(directory, None, Daemon::at(&sockets[0])?)?;
         self.replace_members(&mut editor, &agents[0], members)?;
 
         let mut gaps =

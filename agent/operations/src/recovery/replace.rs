@@ -101,7 +101,7 @@ impl Operation for Replace {
     type Outcome = Recovered;
 
     fn gather(&self, context: &Context) -> Result<Facts, Problem> {
-        let editor = Editor::connect(context)?;
+        let editor = Editor::connect(None, context)?;
         let keys = context.keys(RoleName::Enrol)?;
         let backup =
             self.backup.as_deref().map(BackupFolder::for_reading).transpose().map_err(backup_error)?;

@@ -36,6 +36,7 @@ use crate::context::Context;
 use crate::copies::RecoveryKey;
 use crate::fleet::agent;
 use crate::fleet::departures::expected_state;
+use crate::fleet::documents::Documents;
 use crate::fleet::editor::Editor;
 use crate::members::list;
 use crate::operation::{Operation, Plan};
@@ -54,12 +55,13 @@ pub struct Restore {
     pub secrets_key: SecretsKey,
     /// It is fetched once, however often the fleet is asked.
     pub backup: Option<OpenBackup>,
+    /// What the backup, or else the agent, has for the fleet directory.
+    pub documents: Option<Documents>,
 }
 
-#[derive(PartialEq, Eq)]
 pub enum Readiness {
-    /// The operator has yet to put keys into the directory, or to name an agent.
-    DirectoryOnly,
+    /// The operator has yet to put keys into the directory, or to name an agent. It is to get this bundle.
+    DirectoryOnly(Box<FleetBundle>),
     Ready,
 }
 
@@ -100,29 +102,35 @@ pub struct Restored {
 }
 
 impl Restore {
-    /// Opens the backup, and adds its documents, or else the agent's, to the fleet directory. It changes no machine.
+    /// Opens the backup, and reads its documents, or else the agent's. It changes no machine and no fleet directory.
     pub fn prepare(&mut self, scratch: &Path, context: &Context) -> Result<Readiness, Problem> {
         let directory = &context.directory;
         let is_ready = directory.bundle_path().exists() && context.has_agent()?;
         let extent = if is_ready { Extent::All } else { Extent::Documents };
-        if let Some(place) = &self.place {
+        let documents = if let Some(place) = &self.place {
             let backup = place.open(self.at, extent, scratch, &self.recovery, context)?;
-            let OpenBackup { folder, contents, .. } = &backup;
-            restore_directory(
-                directory,
-                &folder.bundle(contents).map_err(backup_error)?,
-                &contents.machines,
-            )?;
-            directory.merge_exported(&contents.exported)?;
-            self.backup = Some(backup);
+            let OpenBackup { folder, contents, .. } = &*self.backup.insert(backup);
+            Documents {
+                bundle: folder.bundle(contents).map_err(backup_error)?,
+                names: contents.machines.clone(),
+            }
         } else {
-            restore_directory(
-                directory,
-                &context.daemon_for_new_directory()?.bundle()?,
-                &Admitted::default(),
-            )?;
-        }
-        Ok(if is_ready { Readiness::Ready } else { Readiness::DirectoryOnly })
+            Documents { bundle: context.daemon_for_new_directory()?.bundle()?, names: Admitted::default() }
+        };
+        let Documents { bundle, .. } = documents.added_to(directory)?;
+        self.documents = Some(documents);
+        Ok(if is_ready { Readiness::Ready } else { Readiness::DirectoryOnly(Box::new(bundle)) })
+    }
+
+    /// Takes the place of the operation if only the directory can be restored.
+    pub fn write_directory(&self, directory: &FleetDirectory) -> Result<(), Problem> {
+        self.documents.as_ref().expect("BUG: a restore is prepared first").write(directory)?;
+        self.write_exported(directory)
+    }
+
+    fn write_exported(&self, directory: &FleetDirectory) -> Result<(), Problem> {
+        let Some(backup) = &self.backup else { return Ok(()) };
+        directory.merge_exported(&backup.contents.exported)
     }
 
     fn folder(&self) -> Option<&BackupFolder> {
@@ -154,7 +162,7 @@ impl Operation for Restore {
     type Outcome = Restored;
 
     fn gather(&self, context: &Context) -> Result<Facts, Problem> {
-        let editor = Editor::connect(context)?;
+        let editor = Editor::connect(self.documents.as_ref(), context)?;
         let status = &editor.status.node;
         if let Some((at, place)) = self.at.zip(self.place.as_ref()) {
             let _spinner = context.observer.spinner("asking the members");
@@ -191,6 +199,8 @@ impl Operation for Restore {
         for order in &facts.orders.as_ref().map_err(Problem::clone)?.orders {
             outline.steps.push(format!("repeat  {}", literal(&order.describe(&facts.wording))));
         }
+        // A token that is good for too few machines is refused before anybody is asked.
+        succession.record(&mut facts.situation.losses.roster.names.clone())?;
         Ok(RestorePlan { succession, outline })
     }
 
@@ -208,6 +218,7 @@ impl Operation for Restore {
             backup: folder,
         };
         succession.begin(&mut editor)?;
+        self.write_exported(&context.directory)?;
         resources.run(&succession.steps(), &mut editor)?;
 
         let mut notes = notes_on_running_rollouts(&editor.status.node);
@@ -322,8 +333,7 @@ fn check_no_data_stays(
     let saved = backup.map(BackupFolder::state).unwrap_or_default();
     let mut living = Vec::new();
     let mut components = BTreeSet::new();
-    for (node, views) in editor.daemon.ask_each(&members, &request::State) {
-        let Ok(views) = views else { continue };
+    for (node, views) in editor.daemon.answers(&members, &request::State) {
         let mut own: BTreeSet<_> = views.into_iter().map(|view| view.component).collect();
         // An agent that is starting lists nothing yet.
         let heads = saved.iter().map(|found| &found.copy.head).filter(|head| head.owner == node);
@@ -373,26 +383,4 @@ fn notes_on_running_rollouts(status: &Status) -> Vec<String> {
         ));
     }
     notes
-}
-
-/// Writes saved documents and names into a fleet directory. It adds to what is there, and never goes back.
-pub(super) fn restore_directory(
-    directory: &FleetDirectory,
-    saved: &FleetBundle,
-    machines: &Admitted,
-) -> Result<(), Problem> {
-    std::fs::create_dir_all(directory.path()).map_err(|error| Problem::writing(directory.path(), &error))?;
-    let _lock = directory.lock()?;
-    let own = if directory.bundle_path().exists() { directory.read_bundle()? } else { saved.clone() };
-    let bundle = own.newer_of(saved).map_err(|why| {
-        Problem::refused(
-            format!("cannot restore into {}", directory.path().display()),
-            why,
-            "name another --dir",
-        )
-    })?;
-    let mut admitted = Admitted::read(directory)?;
-    admitted.merge(machines);
-    admitted.write(directory)?;
-    bundle.write(&directory.bundle_path())
 }

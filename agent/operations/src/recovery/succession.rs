@@ -23,12 +23,12 @@ use groundswell_units::formatting::{bytes, when};
 use crate::backups::{SavedCopies, timestamp};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryKey, undone};
+use crate::courier::{Authority, Courier};
 use crate::daemon::Daemon;
 use crate::fleet::editor::{Applicant, Editor};
 use crate::incomplete;
 use crate::members::{Machine, fingerprint};
 use crate::risks::Risk;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::{self, Cargo, Executor, Site, Step};
 
 /// The fleet as planning sees it.
@@ -228,8 +228,10 @@ pub(super) struct Resources<'a> {
 impl Resources<'_> {
     pub(super) fn run(&self, steps: &[Step], editor: &mut Editor) -> Result<(), Problem> {
         let policy = editor.bundle.newest_policy().clone();
-        let authority =
-            self.operator_keys.map_or(Authority::Enrol(&policy, self.enrol_keys), Authority::Operator);
+        let authority = match self.operator_keys {
+            Some(keys) => Authority::Operator(keys, ""),
+            None => Authority::Enrol(&policy, self.enrol_keys),
+        };
         let backup = self.backup.map(SavedCopies::of);
         let Self { context, daemon, .. } = *self;
         let mut executor =
@@ -365,17 +367,22 @@ impl Succession {
         self.replaced.iter().any(|(_, new)| new.is_working_member())
     }
 
-    /// Locks the directory, counts each new machine against its token, and records whose state it takes.
+    /// Locks the directory, and has the editor's record of machines follow this plan.
     pub(super) fn begin(&self, editor: &mut Editor) -> Result<(), Problem> {
         editor.lock()?;
+        self.record(&mut editor.admitted)
+    }
+
+    /// Counts each new machine against its token, and records whose state it takes. Fails if a token is good for fewer.
+    pub(super) fn record(&self, admitted: &mut Admitted) -> Result<(), Problem> {
         let successors = self.replaced.iter().map(|(_, new)| new);
         for new in successors.chain(&self.admitted) {
             if let Some(applicant) = &new.applicant {
-                editor.use_token(applicant)?;
+                applicant.use_token(admitted)?;
             }
         }
         for (lost, new) in self.replaced.iter().filter(|(lost, _)| !lost.state.is_empty()) {
-            editor.admitted.record_replacement(lost.named.node, new.named.node);
+            admitted.record_replacement(lost.named.node, new.named.node);
         }
         Ok(())
     }

@@ -66,6 +66,8 @@ fn an_approved_file_for_others_reaches_nobody_and_its_sequence_is_not_used_again
     assert_eq!(fleet.status("a").node.rollouts.len(), 0);
     assert!(fleet.ok(&format!("{build} --release-version 2 --out 2.release @a")).contains("sequence 2"));
     fleet.ok("fleet backup saved @a");
+    fleet.says("fleet restore saved --dir again --dry-run", 0, &["again would get", "nothing was changed"]);
+    assert!(!fleet.path("again").exists());
     fleet.ok("fleet restore saved --dir again");
     assert_eq!(fleet.read("again/exported.json"), fleet.read("fleet/exported.json"));
 }

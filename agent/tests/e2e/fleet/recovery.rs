@@ -87,6 +87,25 @@ fn a_fleet_comes_back_from_one_machine() {
 }
 
 #[test]
+fn a_restore_that_is_only_shown_or_not_confirmed_leaves_the_directory_alone() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    let bundle = fleet.path("fleet/fleet.bundle");
+    let earlier = fs::read(&bundle).unwrap();
+    fleet.ok("fleet enrol b --labels zone=later @a");
+    fleet.ok("fleet backup backup @a");
+    fs::write(&bundle, &earlier).unwrap();
+    fleet.destroy("b");
+
+    fleet.says("fleet restore backup --dry-run @a", 0, &["retire  b", "nothing was changed"]);
+    assert_eq!(fs::read(&bundle).unwrap(), earlier);
+    fleet.says("fleet restore backup @a", 2, &["nothing was restored"]);
+    assert_eq!(fs::read(&bundle).unwrap(), earlier);
+
+    fleet.ok("fleet restore backup --yes @a");
+    assert_eq!(fleet.json("fleet show")["census"], 3);
+}
+
+#[test]
 #[ignore = "long"]
 fn a_fleet_comes_back_from_a_backup_and_its_keys() {
     let mut fleet = fleet_with_state();
