@@ -120,3 +120,42 @@ fn check_in_force(silence: &Silence<'_>, status: &Status, wording: &Wording) -> 
     };
     Err(Problem::not_found("nothing was lifted", why, todo))
 }
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::health::sample::fleet;
+    use groundswell_release::sample::rollout;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn request((has_component, machine): (bool, Option<usize>), lift: bool) -> SetSilence {
+        SetSilence {
+            component: has_component.then(|| ComponentName::new("web").unwrap()),
+            machine: machine.map(|index| format!("m{index}")),
+            length: Duration::from_secs(3_600),
+            lift,
+            reason: String::new(),
+            trust: AgentTrust::default(),
+        }
+    }
+
+    fn subject() -> impl Strategy<Value = (bool, Option<usize>)> {
+        (any::<bool>(), prop::option::of(0..2_usize))
+    }
+
+    proptest! {
+            #[test]
+            fn exactly_the_silence_that_was_set_can_be_lifted(set in subject(), lifted in subject()) {
+                let mut agent = fleet();
+                agent.node.rollouts.push(rollout("web", 1));
+                let mut view = FleetView { wording: Wording::of(&agent.node), agent };
+                let demand = request(set, false).plan(&view).unwrap().demand;
+                let directive =
+                    Directive { register: 0, policy: 1, counter: 1, demand, is_lifted: false, reason: String::new() };
+                view.agent.node.placement.directives.push(directive);
+
+                prop_assert_eq!(request(lifted, true).plan(&view).is_ok(), lifted == set);
+            }
+    }
+}

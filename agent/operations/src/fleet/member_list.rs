@@ -26,7 +26,7 @@ pub struct Changes {
     /// The entries that are new or changed. Of a machine that is here twice, the last counts.
     pub coming: Vec<Enrolment>,
     pub leaving: BTreeSet<NodeId>,
-    /// The least version of the agent, or `None` for the present one. It cannot change while machines both come and leave.
+    /// The least version of the agent, or `None` for the present one.
     pub needs_agent: Option<AgentVersion>,
 }
 
@@ -37,7 +37,6 @@ pub struct NextList {
     pub change: CensusChange,
     /// The list as agents will see it. It gets its place in the chain when it is signed.
     pub census: Census,
-    leaving: BTreeSet<NodeId>,
     steps: Vec<String>,
 }
 
@@ -82,7 +81,7 @@ pub fn plan(bundle: &FleetBundle, names: &Admitted, changes: &Changes) -> Result
     }
     let census = unsigned_census(&members, needs_agent);
     let change = CensusChange::between(bundle.census().map(Arc::as_ref), &census);
-    Ok(NextList { members, change, census, leaving: changes.leaving.clone(), steps })
+    Ok(NextList { members, change, census, steps })
 }
 
 fn check_are_members(leaving: &BTreeSet<NodeId>, bundle: &FleetBundle) -> Result<(), Problem> {
@@ -148,14 +147,7 @@ impl NextList {
         keys: &[S],
     ) -> Result<FleetBundle, Problem> {
         let mut signed = bundle.clone();
-        let needs_agent = self.census.needs_agent;
-        if needs_agent == present_min_agent(bundle) {
-            census::exchange(&mut signed, &self.members, &self.leaving, may_be_behind, keys)?;
-        } else if self.leaving.is_empty() {
-            census::enrol(&mut signed, &self.members, needs_agent, keys)?;
-        } else {
-            census::retire(&mut signed, &Vec::from_iter(self.leaving.iter().copied()), needs_agent, keys)?;
-        }
+        census::set_members(&mut signed, &self.members, self.census.needs_agent, may_be_behind, keys)?;
         Ok(signed)
     }
 }
@@ -202,8 +194,8 @@ mod tests {
         ) {
             let (keys, bundle) = small_fleet();
             let leaving: BTreeSet<NodeId> = leaving.into_iter().map(|number| enrolment(number).node).collect();
-            let may_raise = coming.is_empty() || leaving.is_empty();
-            let changes = Changes { coming, leaving, needs_agent: (raises && may_raise).then_some(AgentVersion::OWN) };
+
+            let changes = Changes { coming, leaving, needs_agent: raises.then_some(AgentVersion::OWN) };
             let next = plan(&bundle, &Admitted::default(), &changes).unwrap();
             let signed = next.sign(&bundle, false, &[keys.enrol]).unwrap();
 
@@ -220,6 +212,15 @@ mod tests {
                 prop_assert_eq!(next.members.iter().find(|member| member.node == node).cloned(), expected);
             }
         }
+    }
+
+    #[test]
+    fn a_label_with_a_space_is_never_signed() {
+        let (keys, bundle) = small_fleet();
+        let coming = vec![Enrolment { zone: "rack 7".to_owned(), ..enrolment(4) }];
+        let next = plan(&bundle, &Admitted::default(), &Changes { coming, ..Changes::default() }).unwrap();
+        let refusal = next.sign(&bundle, false, &[keys.enrol]).err().unwrap();
+        assert_eq!(refusal.kind, ProblemKind::Usage);
     }
 
     #[test]

@@ -136,3 +136,64 @@ impl Operation for SyncDocuments {
         Ok(Synced { policy: bundle.newest_policy().version, census, advice })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use groundswell_protocol::node::SignedBy;
+    use groundswell_protocol::node::record::Ending;
+    use groundswell_protocol::node::status::RolloutStatus;
+    use groundswell_release::observer::Unobserved;
+    use groundswell_release::policy::{Rotation, rotate};
+    use groundswell_release::sample;
+    use groundswell_release::testing::small_fleet;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::context::Choices;
+
+    /// The directory's policy voids signatures. Each release is done or not, and signed by a key that stays or not.
+    fn facts(releases: &[(bool, bool)], accepts_lost_orders: bool) -> Facts {
+        let (keys, mut bundle) = small_fleet();
+        let voiding = Rotation { ended: Some(Vec::new()), ..Rotation::default() };
+        rotate(&mut bundle, &voiding, 4_000_000_000, &[&keys.root]).unwrap();
+
+        let mut status = sample::status(Vec::new());
+        for (index, &(is_done, key_stays)) in releases.iter().enumerate() {
+            let key = if key_stays { keys.release.public() } else { sample::node(9) };
+            status.rollouts.push(RolloutStatus {
+                ending: is_done.then_some(Ending::Done),
+                signed_by: vec![SignedBy { key, role: "release".to_owned(), name: None }],
+                ..sample::rollout(&format!("web{index}"), 1)
+            });
+        }
+        let context = Context::new(Choices::default(), Arc::new(Unobserved), None);
+        Facts {
+            store: None,
+            daemon: Daemon::at(Path::new("never-asked.sock")).unwrap(),
+            keys: Vec::new(),
+            losses: Losses::find(&status, &bundle),
+            orders: Orders::gather(&status, &bundle, &context),
+            bundle,
+            accepts_lost_orders,
+        }
+    }
+
+    proptest! {
+            #![proptest_config(ProptestConfig::with_cases(32))]
+
+            #[test]
+            fn only_force_lets_a_policy_void_releases_and_each_is_then_named(
+                releases in prop::collection::vec(any::<(bool, bool)>(), 0..3),
+                force: bool,
+                accepts_lost_orders: bool,
+            ) {
+                let void = releases.iter().filter(|(_, key_stays)| !key_stays).count();
+                let planned = SyncDocuments { trust_agent: false, force }.plan(&facts(&releases, accepts_lost_orders));
+                let risks = planned.ok().map(|plan| plan.outline().risks.len());
+                prop_assert_eq!(risks, (force || void == 0).then_some(void));
+            }
+    }
+}
