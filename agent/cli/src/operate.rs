@@ -22,6 +22,8 @@ pub(crate) struct Question {
 
 /// How an operation appears on a terminal.
 pub(crate) trait Command: Operation + Sized {
+    /// Whether the plan is shown before it is applied. If not, the question or the report says all that matters.
+    const ANNOUNCES: bool = true;
     /// Whether the report repeats the plan, which is then announced only to somebody who may be asked.
     const REPORT_HAS_PLAN: bool = false;
 
@@ -34,7 +36,7 @@ pub(crate) trait Command: Operation + Sized {
     /// Shows the plan before it is applied.
     fn announce(proposal: &Proposal<Self>, _: &Context, screen: Screen) -> Result<(), Problem> {
         let lines = proposal.plan().outline().lines();
-        if !lines.is_empty() && (!screen.json || prompt::is_interactive()) {
+        if Self::ANNOUNCES && !lines.is_empty() && (!screen.json || prompt::is_interactive()) {
             prompt::print_note(&lines.join("\n"));
         }
         Ok(())

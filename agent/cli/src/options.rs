@@ -1,5 +1,6 @@
 //! Options and values that all or several commands take.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,7 +155,7 @@ pub(crate) struct ReasonArgs {
 fn parse_selected(text: &str) -> Result<(LabelKey, String), BadValue> {
     let (key, value) =
         text.split_once('=').ok_or_else(|| BadValue("write a label like team=shop".to_owned()))?;
-    Ok((key.parse().map_err(BadValue)?, parse_label(value).map_err(BadValue)?))
+    Ok((key.parse().map_err(BadValue::of)?, parse_label(value).map_err(BadValue::of)?))
 }
 
 impl AudienceArgs {
@@ -185,6 +186,11 @@ impl AudienceArgs {
 pub(crate) struct BadValue(pub(crate) String);
 
 impl BadValue {
+    /// Takes the words of a library's error.
+    pub(crate) fn of(error: impl Display) -> Self {
+        Self(error.to_string())
+    }
+
     /// Lists the values that there are, and names the one that was probably meant.
     pub(crate) fn among(plural: &str, names: &[&str], near: Option<&str>) -> Self {
         let suggestion = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
@@ -244,7 +250,7 @@ fn whole_days(text: &str) -> Option<u32> {
 
 /// Parses a version argument. Rejects versions newer than this program, whose features it cannot know.
 pub(crate) fn parse_agent(text: &str) -> Result<AgentVersion, BadValue> {
-    let version: AgentVersion = text.parse().map_err(|error| BadValue(format!("{error}")))?;
+    let version: AgentVersion = text.parse().map_err(BadValue::of)?;
     if text.contains(['-', '+']) {
         return Err(BadValue(format!("pre-release and build suffixes are not supported: write {version}")));
     }

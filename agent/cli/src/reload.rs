@@ -18,7 +18,7 @@ configuration with mistakes changes nothing.")]
 pub struct ReloadArgs;
 
 pub(crate) fn run(context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let reloaded = context.machine_daemon()?.reload()?;
+    let reloaded = context.machine_daemon()?.request(async |client| client.reload().await)?;
     let mut text = String::new();
     if reloaded.changed.is_empty() && reloaded.restart.is_empty() {
         text.push_str("nothing has changed\n");

@@ -9,7 +9,7 @@ use groundswell_api::Client;
 use groundswell_api::calls::{CallError, Caller, Reply, Request};
 use groundswell_api::command::CommandTarget;
 use groundswell_api::jury::needs_overlay;
-use groundswell_api::messages::{AgentStatus, ReloadOutcome, SubmitOutcome};
+use groundswell_api::messages::{AgentStatus, SubmitOutcome};
 use groundswell_api::runtime::single_threaded;
 use groundswell_api::silence::lacks_beacons;
 use groundswell_protocol::bounds::JURY_MAX;
@@ -20,7 +20,7 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
-use groundswell_release::observer::Observer;
+use groundswell_release::observer::{Observer, Unobserved};
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::Recipient;
 use groundswell_units::clock::unix_seconds;
@@ -72,7 +72,13 @@ impl Daemon {
 
     /// Asks several members, up to [`CALLS_AT_ONCE`] at a time. The replies are in the order of `nodes`.
     pub fn ask_each<R: Request>(&self, nodes: &[NodeId], request: &R) -> Vec<(NodeId, Reply<R>)> {
-        self.ask_each_counting(nodes, request, |_| {})
+        self.survey(nodes, request, &Unobserved)
+    }
+
+    /// Asks like [`Self::ask_each`], and leaves out the members that give no answer.
+    pub fn answers<R: Request>(&self, nodes: &[NodeId], request: &R) -> BTreeMap<NodeId, R::Answer> {
+        let replies = self.ask_each(nodes, request).into_iter();
+        replies.filter_map(|(node, reply)| Some((node, reply.ok()?))).collect()
     }
 
     /// Asks like [`Self::ask_each`], and shows how many have replied.
@@ -83,17 +89,6 @@ impl Daemon {
         observer: &dyn Observer,
     ) -> Vec<(NodeId, Reply<R>)> {
         let progress = observer.meter();
-        self.ask_each_counting(nodes, request, |done| {
-            progress.step("machines asked", done as u64, nodes.len() as u64);
-        })
-    }
-
-    fn ask_each_counting<R: Request>(
-        &self,
-        nodes: &[NodeId],
-        request: &R,
-        show_count: impl Fn(usize),
-    ) -> Vec<(NodeId, Reply<R>)> {
         let calls = nodes.iter().enumerate();
         let calls = calls.map(|(index, node)| async move { (index, self.client.ask(*node, request).await) });
         // If replies were taken in order, each dead machine would hold up all that come after it.
@@ -101,7 +96,7 @@ impl Daemon {
         let mut replies = BTreeMap::new();
         while let Some((index, reply)) = self.runtime.block_on(calls.next()) {
             replies.insert(index, (nodes[index], reply));
-            show_count(replies.len());
+            progress.step("machines asked", replies.len() as u64, nodes.len() as u64);
         }
         replies.into_values().collect()
     }
@@ -206,11 +201,6 @@ impl Daemon {
         own: Option<&FleetBundle>,
     ) -> Result<CommandTarget, Problem> {
         Ok(self.runtime.block_on(CommandTarget::look_up(&self.client, claimed, own))?)
-    }
-
-    /// Makes the agent reload its configuration.
-    pub fn reload(&self) -> Result<ReloadOutcome, Problem> {
-        Ok(self.runtime.block_on(self.client.reload())?)
     }
 
     /// Submits a signed document. Returns whether it was new to the agent.

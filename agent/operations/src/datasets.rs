@@ -124,8 +124,7 @@ impl Datasets {
         let mut answered = BTreeSet::new();
         // A call to a dead machine takes long, so those are tried only if they are needed.
         for machines in [likely, unlikely] {
-            for (node, answer) in daemon.ask_each(&machines, &request) {
-                let Ok(claims) = answer else { continue };
+            for (node, claims) in daemon.answers(&machines, &request) {
                 for claim in claims.iter().filter_map(open_claim) {
                     ledger.merge(claim, ());
                 }
@@ -225,8 +224,7 @@ impl Traces {
 
         let mut traces = Self { found: BTreeSet::new(), silent: machines };
         let request = request::HasState { component: component.clone() };
-        for (node, answer) in agent.daemon.ask_each(&asked, &request) {
-            let Ok(has_state) = answer else { continue };
+        for (node, has_state) in agent.daemon.answers(&asked, &request) {
             traces.silent.remove(&node);
             if has_state {
                 traces.found.insert(node);

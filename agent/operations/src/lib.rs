@@ -24,7 +24,7 @@
 //! | checking, signing and publishing it | [`publishing`]; [`following`] waits for its outcome |
 //! | moving state | the steps and the executor of [`transit`] |
 //! | changing the member list | `fleet/member_list.rs` plans, and `fleet/store.rs` writes |
-//! | orders to machines, and standing orders | [`orders`], [`operator`], `replicas/directive.rs` |
+//! | orders to machines, and standing orders | [`orders`] finds the machines and [`courier`] signs; [`operator`], `replicas/directive.rs` |
 //!
 //! [`catalog`], [`datasets`], [`copies`] and [`backups`] look up which releases and which data exist.
 //!
@@ -58,6 +58,7 @@ pub mod certificates;
 pub mod component;
 pub mod context;
 pub mod copies;
+pub mod courier;
 pub mod daemon;
 pub mod datasets;
 pub mod delivery;

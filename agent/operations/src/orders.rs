@@ -1,11 +1,7 @@
-//! Orders to a single machine, such as "restart this component": finds the machines and signs for each.
-//!
-//! The operator signs a permit, which holds the order and a challenge from the machine. Any agent then passes it on.
-//! Throughout this module, `what` is the headline of the error if a step fails.
+//! Finds the machines that orders are for, and the key that reads their output. [`crate::courier`] signs and gives an order.
 
-use groundswell_api::calls::permit::{ExplainedPermit, Order, Permit, REPEAT_AFTER, REPETITIONS_MAX};
-use groundswell_api::calls::request::{Challenge, Obey};
-use groundswell_api::calls::{CallError, Request};
+use groundswell_api::calls::CallError;
+use groundswell_api::calls::request::Obey;
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
@@ -21,10 +17,7 @@ use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::nearest::nearest;
-use groundswell_release::observer::Observer;
-use groundswell_release::problem::{Problem, ProblemKind};
-use groundswell_release::signed::Signed;
-use groundswell_release::signers::choose_signers_for;
+use groundswell_release::problem::Problem;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -167,93 +160,6 @@ pub fn reader_key(subject: Subject<'_>, daemon: &Daemon, context: &Context) -> R
         );
         Problem::not_found("cannot sign the request", why, "name your key with --key")
     })
-}
-
-/// An order, and the keys that sign it.
-pub struct Command<'a> {
-    pub machine: &'a Machine,
-    pub order: Order,
-    /// The signer's words for the history, which may be empty.
-    pub reason: &'a str,
-    pub signers: Vec<&'a AnySigner>,
-    pub what: &'a str,
-}
-
-impl<'a> Command<'a> {
-    /// Prepares an order that changes something, which takes as many keys as the operator role asks for.
-    pub fn of_operators(
-        daemon: &Daemon,
-        machine: &'a Machine,
-        order: Order,
-        reason: &'a str,
-        what: &'a str,
-        keys: &'a [AnySigner],
-    ) -> Result<Self, Problem> {
-        let bundle = daemon.bundle()?;
-        let environment = bundle.environment_of(&machine.node);
-        let subject = Subject::new(environment.as_slice(), order.component());
-        let signers = choose_signers_for(bundle.newest_policy(), RoleName::Operator, subject, keys, what)?;
-        Ok(Self { machine, order, reason, signers, what })
-    }
-
-    /// Returns a request that carries the order once. `A` is the type of its answers.
-    pub fn sign<A>(&self, daemon: &Daemon, observer: &dyn Observer) -> Result<Obey<A>, Problem> {
-        let Self { machine, what, .. } = self;
-        let asking = observer.spinner(&format!("waiting for {machine}"));
-        let challenge = daemon.ask(machine.node, &Challenge);
-        let challenge =
-            challenge.map_err(|error| call_error_with_name(what, &error, &machine.to_string()))?;
-        // A key may ask something on the terminal.
-        drop(asking);
-
-        let permit = Permit { node: machine.node, challenge, order: self.order.clone() };
-        let signed = if self.reason.is_empty() {
-            Signed::new(&permit, &self.signers)?
-        } else {
-            Signed::new(&ExplainedPermit { permit, reason: self.reason.to_owned() }, &self.signers)?
-        };
-        Ok(Obey::permitted(signed))
-    }
-
-    /// Signs the order, and shows `label` until its answer has come. If the machine's agent restarts meanwhile, an order
-    /// that may be carried out twice is given again (L15).
-    pub fn give<A>(&self, daemon: &Daemon, label: &str, observer: &dyn Observer) -> Result<A, Problem>
-    where
-        Obey<A>: Request<Answer = A>,
-    {
-        let mut repetitions_left = if self.order.is_repeatable() { REPETITIONS_MAX } else { 0 };
-        loop {
-            let request = self.sign::<A>(daemon, observer)?;
-            let _spinner = observer.spinner(label);
-            match daemon.ask(self.machine.node, &request) {
-                Ok(answer) => return Ok(answer),
-                Err(error) if error.is_interruption() && repetitions_left > 0 => repetitions_left -= 1,
-                Err(error) => return Err(self.failure(&error)),
-            }
-            std::thread::sleep(REPEAT_AFTER);
-        }
-    }
-
-    /// Converts the error of the order's call.
-    pub fn failure(&self, error: &CallError) -> Problem {
-        let mut failure = call_error_with_name(self.what, error, &self.machine.to_string());
-        if error.is_interruption() {
-            failure.kind = ProblemKind::Unreachable;
-        }
-        if failure.kind == ProblemKind::Unreachable && !self.order.is_repeatable() {
-            failure.todo = format!(
-                "it was not repeated, since {} may have carried it out: look at `swell history` there first",
-                self.machine
-            );
-        }
-        // The operators' signatures were checked here, so the refusal must be the component's.
-        if failure.kind == ProblemKind::Refused
-            && matches!(self.order, Order::Act { .. } | Order::Task { .. })
-        {
-            "check the command against the definition".clone_into(&mut failure.todo);
-        }
-        failure
-    }
 }
 
 /// Converts the error of a call, and calls the machine `name` in it.

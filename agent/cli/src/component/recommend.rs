@@ -3,7 +3,7 @@
 use clap::Args;
 use groundswell_explain::replicas::name;
 use groundswell_operations::context::Context;
-use groundswell_operations::replicas::{find_group, informed_status};
+use groundswell_operations::replicas::informed_group;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::placement::usage::{Forecast, Recommendation};
 use groundswell_release::problem::Problem;
@@ -28,12 +28,8 @@ pub struct RecommendArgs {
 }
 
 pub(crate) fn run(args: &RecommendArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let daemon = context.daemon()?;
-    let component = &args.group.component;
-    let named = args.group.audience.select();
-    let audience = find_group(component, &named, &daemon.status()?.node, WHAT)?.audience.clone();
-    let status = informed_status(&daemon, &audience, WHAT, context)?;
-    let group = find_group(component, &named, &status, WHAT)?;
+    let GroupArgs { component, audience } = &args.group;
+    let (group, _) = &informed_group(component, &audience.select(), &context.daemon()?, WHAT, context)?;
     let Some(recommendation) = &group.recommendation else {
         let why = format!("no replica of {} has been measured yet", name(group));
         return Err(Problem::waiting(WHAT, why, "ask again when they have run for two minutes"));

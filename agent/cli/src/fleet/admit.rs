@@ -110,9 +110,7 @@ fn ask(listing: &Admission, screen: Screen) -> Choice {
 }
 
 impl Command for Admit {
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Admission { chosen, left, own_labels, notes, .. } = &finished.plan;

@@ -111,7 +111,7 @@ pub(super) fn parse_named(text: &str) -> Result<(String, Option<PublicKey>), Bad
 
 pub(super) fn parse_host(text: &str) -> Result<String, BadValue> {
     let below = text.strip_prefix("*.");
-    let host = below.unwrap_or(text).parse::<Host>().map_err(BadValue)?;
+    let host = below.unwrap_or(text).parse::<Host>().map_err(BadValue::of)?;
     if !host.path.is_empty() {
         return Err(BadValue("leave the path out: a key gets the whole name".to_owned()));
     }

@@ -12,6 +12,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::{bytes, count};
 
+use super::lines::render_notes;
 use crate::recovery_key::RecoveryArgs;
 
 /// Backs up everything that is needed to restore the fleet, except keys
@@ -79,9 +80,7 @@ fn render(report: &BackupReport, place: &Place, screen: Screen) -> CommandOutput
         text +=
             &format!("saved in {place}, with {} fetched; it holds no keys\n", bytes(report.fetched_bytes));
     }
-    for note in &report.notes {
-        text += &format!("note: {note}\n");
-    }
+    text += &render_notes(&report.notes);
     for gap in &report.gaps {
         text += &screen.bad(&format!("missing: {gap}\n"));
     }

@@ -42,6 +42,8 @@ pub(super) fn run(args: ConfineArgs, context: &Context, screen: Screen) -> Resul
 }
 
 impl Command for Confine {
+    const ANNOUNCES: bool = false;
+
     fn question(proposal: &Proposal<Self>) -> Option<Question> {
         let steps = proposal.plan().outline().steps;
         if steps.is_empty() || !prompt::is_interactive() {
@@ -51,10 +53,6 @@ impl Command for Confine {
             text: render_lines(&steps) + "Sign that?",
             otherwise: "nothing was confined".to_owned(),
         })
-    }
-
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
     }
 
     fn preview(proposal: &Proposal<Self>, _: &Context, _: Screen) -> Result<CommandOutput, Problem> {

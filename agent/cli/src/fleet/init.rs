@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_operations::context::Context;
 use groundswell_operations::fleet::init::{CreateFleet, Roles};
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::joining::Token;
@@ -105,9 +105,7 @@ pub(super) fn run(args: InitArgs, context: &Context, screen: Screen) -> Result<C
 }
 
 impl Command for CreateFleet {
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { operation, outcome: created, .. } = finished;

@@ -114,6 +114,8 @@ pub(super) fn retire(args: RetireArgs, context: &Context, screen: Screen) -> Res
 }
 
 impl Command for ChangeMembers {
+    const ANNOUNCES: bool = false;
+
     fn question(proposal: &Proposal<Self>) -> Option<Question> {
         let relabel = &proposal.plan().relabel;
         if !relabel.may_surprise || !prompt::is_interactive() {
@@ -123,10 +125,6 @@ impl Command for ChangeMembers {
             text: render_lines(&relabel.notes) + "Change the members?",
             otherwise: UNCHANGED.to_owned(),
         })
-    }
-
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
     }
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {

@@ -1,16 +1,11 @@
 //! The output that `swell fleet replace` and `restore` share.
 
-use groundswell_explain::outline::Outline;
 use groundswell_operations::recovery::{Lost, Newcomer, Recovered, Succession};
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::literal;
 use serde_json::{Value, json};
 
 use crate::saving;
-
-pub(super) fn describe_steps(outline: &Outline) -> String {
-    outline.steps.iter().map(|step| format!("{step}\n")).collect()
-}
 
 pub(super) fn to_json(succession: &Succession) -> Value {
     let names = |members: &[Lost]| members.iter().map(|lost| lost.named.clone()).collect::<Vec<_>>();

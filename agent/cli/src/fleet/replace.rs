@@ -11,6 +11,7 @@ use groundswell_release::problem::Problem;
 use groundswell_state::restore_points::At;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
+use super::lines::render_lines;
 use super::recovered;
 use crate::operate::{self, Command, Consent, Question};
 use crate::options::{BadValue, SecretsKeyArgs};
@@ -52,7 +53,7 @@ pub struct ReplaceArgs {
 }
 
 fn parse_directory(text: &str) -> Result<PathBuf, BadValue> {
-    match text.parse::<Place>().map_err(|error| BadValue(error.to_string()))? {
+    match text.parse::<Place>().map_err(BadValue::of)? {
         Place::Folder(path) => Ok(path),
         Place::Bucket(_) => {
             Err(BadValue("name a directory; `swell fleet restore` reads a backup in S3".to_owned()))
@@ -87,7 +88,7 @@ impl Command for Replace {
         let Finished { plan, outcome, .. } = finished;
         let text = match &plan.done_before {
             Some((old, new)) => format!("{} was replaced by {} already\n", old.with_id(), new.with_id()),
-            None => recovered::describe_steps(&plan.outline()),
+            None => render_lines(&plan.outline().steps),
         };
         Ok(recovered::output(text, &plan.succession, &outcome, screen))
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use groundswell_operations::context::Context;
 use groundswell_operations::fleet::holder::{HolderChange, Removal};
 use groundswell_operations::fleet::rotate::Rotate;
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
@@ -147,9 +147,7 @@ pub(super) fn run(args: RotateArgs, context: &Context, screen: Screen) -> Result
 }
 
 impl Command for Rotate {
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, context: &Context, _: Screen) -> Result<CommandOutput, Problem> {
         let rotated = &finished.outcome;

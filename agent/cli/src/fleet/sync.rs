@@ -41,6 +41,8 @@ pub(super) fn run(args: &SyncArgs, context: &Context, screen: Screen) -> Result<
 }
 
 impl Command for SyncDocuments {
+    const ANNOUNCES: bool = false;
+
     fn question(proposal: &Proposal<Self>) -> Option<Question> {
         let orders = proposal.plan().orders().join(" and ");
         if orders.is_empty() {
@@ -50,10 +52,6 @@ impl Command for SyncDocuments {
             text: format!("The agent reports {orders}. If that is true, sign it with the new operator keys?"),
             otherwise: format!("nothing was handed over, and {orders} was not signed again"),
         })
-    }
-
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
     }
 
     fn report(finished: Finished<Self>, context: &Context, _: Screen) -> Result<CommandOutput, Problem> {

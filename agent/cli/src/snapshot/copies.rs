@@ -4,7 +4,7 @@ use clap::Args;
 use groundswell_operations::context::Context;
 use groundswell_operations::copies::{FoundCopy, Survey, named_owner};
 use groundswell_operations::members::describe_members;
-use groundswell_operations::operation::{Finished, Proposal};
+use groundswell_operations::operation::Finished;
 use groundswell_operations::snapshot::fetch::{self, CopyProblem, Fetch, Overview};
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
@@ -93,9 +93,7 @@ pub(super) fn fetch(args: FetchArgs, context: &Context, screen: Screen) -> Resul
 
 impl Command for Fetch {
     /// It replaces nothing, so its result says enough.
-    fn announce(_: &Proposal<Self>, _: &Context, _: Screen) -> Result<(), Problem> {
-        Ok(())
-    }
+    const ANNOUNCES: bool = false;
 
     fn report(finished: Finished<Self>, _: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let Finished { operation: Self { component, .. }, plan, outcome: id, .. } = finished;

@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use groundswell_config::backup::S3Address;
+use groundswell_config::backup::{S3Address, S3AddressError};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_release::problem::Problem;
 use groundswell_state::backup::s3::{Bucket, Extent, Reader, RecordName};
@@ -43,8 +43,8 @@ pub struct OpenBackup {
 pub enum BadPlace {
     #[error("name a directory, or an s3:// address")]
     Empty,
-    #[error("{0}")]
-    Address(<S3Address as FromStr>::Err),
+    #[error(transparent)]
+    Address(#[from] S3AddressError),
 }
 
 impl FromStr for Place {
@@ -53,7 +53,7 @@ impl FromStr for Place {
     fn from_str(text: &str) -> Result<Self, BadPlace> {
         // A mistyped address must not become a folder on this disk.
         if text.to_lowercase().starts_with("s3:") || text.contains("://") {
-            return Ok(Self::Bucket(Box::new(text.parse().map_err(BadPlace::Address)?)));
+            return Ok(Self::Bucket(Box::new(text.parse::<S3Address>()?)));
         }
         if text.is_empty() {
             return Err(BadPlace::Empty);

@@ -23,6 +23,7 @@ use super::effects::Subject;
 use crate::catalog::Agent;
 use crate::catalog::model::resolve;
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::daemon::Daemon;
 use crate::members::{self, Machine};
 use crate::operation::{Operation, Plan};
@@ -239,8 +240,9 @@ impl Act {
         let label = label(&self.action);
         let what = format!("{label} {component} on {machine} failed");
         let order = Order::Act { component: component.clone(), action: self.action.clone() };
-        let command = orders::Command::of_operators(daemon, machine, order, &self.reason, &what, keys)?;
-        command.give(daemon, &format!("{label} on {machine}"), &*context.observer)
+        let courier =
+            Courier { context, daemon, authority: Authority::Operator(keys, &self.reason), what: &what };
+        courier.give(machine, order, &format!("{label} on {machine}"))
     }
 }
 

@@ -11,6 +11,7 @@ use groundswell_release::problem::Problem;
 
 use super::actions::check_exists;
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::members::{self, Machine};
 use crate::operation::{Operation, Plan};
 use crate::orders::{self, FleetView};
@@ -99,9 +100,8 @@ impl Operation for StartAsIs {
 
         let keys = context.keys(RoleName::Operator)?;
         let order = Order::Act { component: component.clone(), action: Action::StartAsIs };
-        let what = plan.failure();
-        let command = orders::Command::of_operators(&daemon, machine, order, &self.reason, &what, &keys)?;
-        command.give(&daemon, &label, &*context.observer)
+        let authority = Authority::Operator(&keys, &self.reason);
+        Courier { context, daemon: &daemon, authority, what: &plan.failure() }.give(machine, order, &label)
     }
 }
 
@@ -133,5 +133,40 @@ impl StartAsIs {
         }
         let why = format!("--as-is is for one machine, and this could mean {}", members::list(&machines));
         Err(Problem::usage(failure(component), why, "name one with --machine"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::Wording;
+    use groundswell_explain::health::sample::fleet;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+            /// The agent is that of `m0`, and five machines have the component.
+            #[test]
+            fn it_never_guesses_among_other_machines_and_only_the_agents_own_needs_no_key(
+                named in prop::collection::btree_set(0..5_usize, 0..3),
+                is_agent_meant: bool,
+            ) {
+                let agent = fleet();
+                let facts = AsIsFacts { fleet: FleetView { wording: Wording::of(&agent.node), agent }, is_agent_meant };
+                let request = StartAsIs {
+                    component: ComponentName::new("web").unwrap(),
+                    machines: named.iter().map(|index| format!("m{index}")).collect(),
+                    audience: Select::default(),
+                    reason: String::new(),
+                };
+
+                let expected = match request.machines.as_slice() {
+                    [] if is_agent_meant => Some(("m0".to_owned(), false)),
+                    [only] => Some((only.clone(), true)),
+                    _ => None,
+                };
+                let planned = request.plan(&facts).ok().map(|plan| (plan.machine.to_string(), plan.needs_key));
+                prop_assert_eq!(planned, expected);
+            }
     }
 }

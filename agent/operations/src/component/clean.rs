@@ -8,9 +8,10 @@ use groundswell_release::problem::Problem;
 use groundswell_units::formatting::{bytes, count};
 
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::members::Machine;
 use crate::operation::{Operation, Plan};
-use crate::orders::{self, FleetView};
+use crate::orders::FleetView;
 
 pub struct Clean {
     pub request: CleanRequest,
@@ -71,8 +72,8 @@ impl Operation for Clean {
         let keys = context.keys(RoleName::Operator)?;
         let what = format!("cannot clean {machine}");
         let order = Order::Clean { request: plan.request.clone() };
-        let command = orders::Command::of_operators(&daemon, machine, order, &self.reason, &what, &keys)?;
-        command.give(&daemon, "cleaning", &*context.observer)
+        let authority = Authority::Operator(&keys, &self.reason);
+        Courier { context, daemon: &daemon, authority, what: &what }.give(machine, order, "cleaning")
     }
 }
 

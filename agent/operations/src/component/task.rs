@@ -17,9 +17,10 @@ use groundswell_release::problem::Problem;
 use groundswell_units::formatting::{literal, truncated_list};
 
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::members::{Machine, may_answer};
 use crate::operation::{Operation, Plan};
-use crate::orders::{self, FleetView};
+use crate::orders::FleetView;
 
 /// Takes each line of a task's output as it comes, without control characters.
 pub type OutputSink = Box<dyn Fn(&str)>;
@@ -92,8 +93,9 @@ impl Operation for RunTask {
         let what = format!("cannot run the task {task} on {machine}");
         let order = Order::Task { component: component.clone(), name: task.clone() };
         let keys = context.keys(RoleName::Operator)?;
-        let command = orders::Command::of_operators(&daemon, machine, order, &self.reason, &what, &keys)?;
-        let request = command.sign(&daemon, &*context.observer)?;
+        let authority = Authority::Operator(&keys, &self.reason);
+        let courier = Courier { context, daemon: &daemon, authority, what: &what };
+        let request = courier.sign(machine, &order)?;
 
         let mut output = Vec::new();
         let on_line = |line: String| match &self.sink {
@@ -105,7 +107,7 @@ impl Operation for RunTask {
             Ok(()) => None,
             // This is the task's result, and no failure to start it.
             Err(error) if error.kind() == CallErrorKind::Failed => Some(error.to_string()),
-            Err(error) => return Err(command.failure(&error)),
+            Err(error) => return Err(courier.failure(machine, &order, &error)),
         };
         Ok(TaskOutcome { failure, output })
     }
@@ -158,5 +160,53 @@ impl RunTask {
             return Err(Problem::not_found(what, why, "see `swell status`, or name a --machine"));
         };
         Ok(fleet.machine(member.enrolment.node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::Wording;
+    use groundswell_explain::health::sample::fleet;
+    use groundswell_protocol::node::record::Ending;
+    use groundswell_protocol::node::status::RolloutStatus;
+    use groundswell_release::sample::rollout;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+            #[test]
+            fn a_task_never_guesses_its_environment_and_goes_to_a_machine_that_answers(
+                machines in prop::collection::vec((prop::sample::select(vec!["live", "test"]), any::<bool>()), 5),
+                rings in prop::sample::subsequence(vec!["live", "test"], 0..=1),
+            ) {
+                let mut agent = fleet();
+                agent.node.rollouts.push(RolloutStatus { ending: Some(Ending::Done), ..rollout("web", 1) });
+                for (member, (ring, is_on)) in agent.node.members.iter_mut().zip(machines) {
+                    member.enrolment.ring = ring.to_owned();
+                    member.linked = is_on;
+                    member.silent_ms = None;
+                }
+                let request = RunTask {
+                    component: ComponentName::new("web").unwrap(),
+                    task: "reindex".to_owned(),
+                    machine: None,
+                    audience: Select { rings: rings.into_iter().map(str::to_owned).collect(), ..Select::default() },
+                    reason: String::new(),
+                    sink: None,
+                };
+                let view = FleetView { wording: Wording::of(&agent.node), agent };
+
+                let status = &view.agent.node;
+                let mut meant = Vec::from_iter(&status.members);
+                meant.retain(|member| request.audience.selects(&member.enrolment));
+                let is_clear = meant.iter().all(|member| member.enrolment.ring == meant[0].enrolment.ring);
+                meant.retain(|member| may_answer(member, status));
+                let planned = request.plan(&view);
+                prop_assert_eq!(planned.is_ok(), is_clear && !meant.is_empty());
+                if let Ok(plan) = planned {
+                    prop_assert!(meant.iter().any(|member| member.enrolment.node == plan.machine.node));
+                }
+            }
     }
 }

@@ -20,8 +20,8 @@ use groundswell_units::formatting::literal;
 use super::UNDEPLOYED;
 use super::parts::Parts;
 use super::session::Session;
+use crate::courier::{Authority, Courier};
 use crate::members::{Machine, describe_members, may_answer};
-use crate::orders::{Command, call_error_with_name};
 
 const CHOICES: &str = "add --take-over to move in with that data, or --no-take-over to start without it; both need the enrol key";
 const TERMS: &str = "a takeover stops the project until its new services run, and starts the old containers again if it fails; they and their volumes stay until you remove them";
@@ -299,7 +299,11 @@ impl Takeover {
         // The keys that `--key` names are those of the release.
         let keys =
             if context.has_named_keys() { context.all_keys(None)? } else { context.keys(RoleName::Enrol)? };
-        let signers = choose_signers(session.fleet.newest_policy(), RoleName::Enrol, &keys, UNDEPLOYED)?;
+        let policy = session.fleet.newest_policy();
+        // A missing key is reported before any copying is announced.
+        choose_signers(policy, RoleName::Enrol, &keys, UNDEPLOYED)?;
+        let courier =
+            Courier { context, daemon, authority: Authority::Enrol(policy, &keys), what: UNDEPLOYED };
         let names = context.wording(&session.node).names;
         for MachineOrder { node, project, decision } in &self.orders {
             let machine = Machine::of(*node, &names);
@@ -307,12 +311,10 @@ impl Takeover {
                 context.observer.say(&format!("copying ahead on {machine}; nothing is stopped yet"));
             }
             let order = Order::TakeOver { project: project.clone(), decision: decision.clone() };
-            let command =
-                Command { machine: &machine, order, reason: "", signers: signers.clone(), what: UNDEPLOYED };
-            let request = command.sign::<()>(daemon, &*context.observer)?;
+            let request = courier.sign::<()>(&machine, &order)?;
             daemon.ask(*node, &request).map_err(|error| Problem {
                 todo: format!("fix that on {machine}, and deploy again; the Compose project is unchanged"),
-                ..call_error_with_name(UNDEPLOYED, &error, &machine.to_string())
+                ..courier.call_error(&machine, &error)
             })?;
         }
         Ok(())

@@ -75,14 +75,13 @@ impl Departures {
         // Nobody waits for answers that could change nothing.
         let reachable = leaving.iter().filter(|member| !is_accepted && may_answer(member, status));
         let reachable: Vec<NodeId> = reachable.map(|member| member.enrolment.node).collect();
-        let replies = daemon.ask_each(&reachable, &request::State);
+        let answers = daemon.answers(&reachable, &request::State);
 
         let mut holdings = Vec::new();
         let mut remedies = Vec::new();
         for member in leaving {
             let node = member.enrolment.node;
-            let reply = replies.iter().find(|(asked, _)| *asked == node);
-            let views = reply.and_then(|(_, views)| views.as_ref().ok());
+            let views = answers.get(&node);
             let reported = views.map(|views| views.iter().map(|view| view.component.clone()).collect());
             let name = wording.names.argument(&node);
             let own = audiences::as_named(status, &environment(&member.enrolment.ring));

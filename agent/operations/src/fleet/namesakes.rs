@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_explain::health::member;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
@@ -88,8 +89,7 @@ fn data_on(node: NodeId, daemon: &Daemon) -> Result<Option<ComponentName>, Probl
     let agent = Agent { daemon, node: status };
     let components: BTreeSet<&ComponentName> =
         status.rollouts.iter().map(|rollout| &rollout.component).collect();
-    let own = status.members.iter().find(|member| member.enrolment.node == node);
-    let rings = Vec::from_iter(own.map(|member| member.enrolment.ring.clone()));
+    let rings = Vec::from_iter(member(status, &node).map(|member| member.enrolment.ring.clone()));
     for component in components {
         let holders = all_holders(status, component);
         if holders.iter().any(|(holder, _)| *holder == node) {

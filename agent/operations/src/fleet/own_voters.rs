@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use groundswell_api::messages::AgentStatus;
+use groundswell_explain::health::member;
 use groundswell_protocol::committee::OWN_VOTERS_SINCE;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
@@ -33,8 +34,7 @@ pub(super) fn check_step(
     let mut older = Vec::new();
     let mut unknown = Vec::new();
     for voter in census.electors().filter(|voter| !leaving.contains(voter)) {
-        let member = agent.node.members.iter().find(|member| member.enrolment.node == voter);
-        match member.and_then(|member| member.agent) {
+        match member(&agent.node, &voter).and_then(|member| member.agent) {
             None => unknown.push(voter),
             Some(version) if version < OWN_VOTERS_SINCE => older.push(voter),
             Some(_) => {}

@@ -24,6 +24,7 @@ use serde::Serialize;
 use super::verdict::{Outcome, Verdict, awaits_retry, has_failed, has_version_before, passed};
 use crate::catalog::{Agent, model};
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::members::Machine;
 use crate::orders;
 
@@ -246,8 +247,8 @@ impl Followed {
         let key =
             orders::reader_key(Subject::new(environment.as_slice(), Some(&component)), daemon, context)?;
         let order = Order::LastLines { component };
-        let command = orders::Command { machine, order, reason: "", signers: vec![&key], what: "" };
-        command.give(daemon, &format!("reading the output on {machine}"), &*context.observer)
+        let courier = Courier { context, daemon, authority: Authority::Key(&key), what: "" };
+        courier.give(machine, order, &format!("reading the output on {machine}"))
     }
 
     /// Stops a release that has failed, so that it does not go live later when nobody expects that.

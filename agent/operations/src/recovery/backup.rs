@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, CopyView, request};
 use groundswell_config::backup::DEFAULT_KEEP_DAYS;
+use groundswell_explain::health::member;
 use groundswell_history::rollouts::file::ROLLOUTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
@@ -486,9 +487,7 @@ impl Backup<'_> {
 
         let answering: Vec<NodeId> =
             members.iter().copied().filter(|node| silent.binary_search(node).is_err()).collect();
-        let replies = self.daemon.ask_each(&answering, &request::State);
-        let views: Views =
-            replies.into_iter().filter_map(|(node, reply)| Some((node, reply.ok()?))).collect();
+        let views: Views = self.daemon.answers(&answering, &request::State);
         for head in &heads {
             if self.is_left_behind(head, &heads, &views) {
                 contents.unused.push((head.owner, head.component.clone()));
@@ -551,7 +550,7 @@ impl Backup<'_> {
 
     /// Returns the gap that a saved copy leaves, if it is stale or incomplete.
     fn describe_shortfall(&self, head: &Head, views: &Views, names: &Admitted) -> Option<String> {
-        let member = self.status.members.iter().find(|member| member.enrolment.node == head.owner)?;
+        let member = member(&self.status, &head.owner)?;
         let owner = match views.get(&head.owner) {
             Some(own) => {
                 let view = own.iter().find(|view| view.component == head.component);
@@ -578,8 +577,7 @@ impl Backup<'_> {
     fn is_left_behind(&self, head: &Head, heads: &[Head], views: &Views) -> bool {
         let has_ended =
             views.get(&head.owner).map(|own| own.iter().all(|view| view.component != head.component));
-        let Some(owner) = self.status.members.iter().find(|member| member.enrolment.node == head.owner)
-        else {
+        let Some(owner) = member(&self.status, &head.owner) else {
             return false;
         };
         let has_copy = |node: &NodeId| {

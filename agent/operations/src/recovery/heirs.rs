@@ -16,9 +16,9 @@ use super::successors::Successors;
 use crate::catalog::{Agent, is_under_way_or_done, rollouts_of};
 use crate::context::Context;
 use crate::copies::FoundCopy;
+use crate::courier::{Authority, Courier};
 use crate::fleet::editor::Editor;
 use crate::replicas::homes::{all_holders, is_drained};
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::{Executor, HandOver, Step};
 
 /// Returns the groups of which this machine has a replica with state.

@@ -265,13 +265,8 @@ impl<'a> Watch<'a> {
             }
         }
 
-        let mut answers = BTreeMap::new();
-        for (node, reply) in self.daemon.ask_each(&nodes, &request::Report) {
-            if let Ok((report, troubles)) = reply {
-                answers.insert(node, Answer { report, troubles: troubles.all });
-            }
-        }
-        answers
+        let reports = self.daemon.answers(&nodes, &request::Report).into_iter();
+        reports.map(|(node, (report, troubles))| (node, Answer { report, troubles: troubles.all })).collect()
     }
 
     /// Looks for the index of each release that no machine runs. That tells a lost release from a slow download.
@@ -309,10 +304,8 @@ impl<'a> Watch<'a> {
             });
             let question =
                 request::Accepts { component: component.clone(), definition: None, platforms: Vec::new() };
-            for (node, reply) in self.daemon.ask_each(&nodes, &question) {
-                if let Ok(refusal) = reply {
-                    self.refusals.insert((node, component.clone()), refusal);
-                }
+            for (node, refusal) in self.daemon.answers(&nodes, &question) {
+                self.refusals.insert((node, component.clone()), refusal);
             }
         }
     }

@@ -32,9 +32,9 @@ use crate::catalog::Agent;
 use crate::catalog::plain_values::OwnKeys;
 use crate::catalog::released_files::{Holders, digest_of};
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::fleet::editor::Editor;
 use crate::secrets_key::SecretsKey;
-use crate::transit::courier::{Authority, Courier};
 
 type OpenedKey = Result<Box<dyn KeySource>, Problem>;
 

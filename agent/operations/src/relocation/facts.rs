@@ -28,14 +28,13 @@ use crate::catalog::model::present_releases;
 use crate::catalog::{Agent, definition_of, rollouts_of};
 use crate::context::Context;
 use crate::copies::{FoundCopy, copies_of, likely_holders};
+use crate::courier::{Authority, Courier, SILENCE_TIMEOUT, poll};
 use crate::datasets::Datasets;
 use crate::members::{Machine, may_answer};
 use crate::orders::find_member;
 use crate::replicas::homes::{all_holders, definition_of_group};
-use crate::replicas::{find_group, find_held, informed_status, offers_of};
+use crate::replicas::{find_held, informed_group, offers_of};
 use crate::risks::Risk;
-use crate::transit::courier::{Authority, Courier};
-use crate::transit::{SILENCE_TIMEOUT, poll};
 
 /// For so long the new machine may still be ending a replica that has just left it.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(120);
@@ -93,11 +92,7 @@ impl Facts {
     pub(super) fn gather(request: &Move, context: &Context) -> Result<Self, Problem> {
         let daemon = &context.daemon()?;
         let what = &request.what();
-        let Move { component, audience, .. } = request;
-        let audience_of_group =
-            find_group(component, audience, &daemon.status()?.node, what)?.audience.clone();
-        let status = informed_status(daemon, &audience_of_group, what, context)?;
-        let group = find_group(component, audience, &status, what)?.clone();
+        let (group, status) = informed_group(&request.component, &request.audience, daemon, what, context)?;
         let wording = context.wording(&status);
         let to = match &request.to {
             Some(text) => find_member(text, &status, context)?,

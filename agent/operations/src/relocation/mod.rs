@@ -28,9 +28,9 @@ pub use self::plan::{MovePlan, Moving, Origin};
 use crate::agent_trust::AgentTrust;
 use crate::context::Context;
 use crate::copies::RecoveryKey;
+use crate::courier::{Authority, Courier};
 use crate::moves;
 use crate::operation::Operation;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::{Executor, Record};
 
 pub struct Move {
@@ -69,7 +69,7 @@ impl Operation for Move {
         let keys = if plan.moving.is_empty() { Vec::new() } else { context.keys(RoleName::Operator)? };
         let what = &self.what();
         let mut executor =
-            Executor::new(Courier { context, daemon, authority: Authority::Operator(&keys), what });
+            Executor::new(Courier { context, daemon, authority: Authority::Operator(&keys, ""), what });
         executor.trust = self.trust.clone();
         executor.recovery = Some(&self.recovery);
         executor.run(&plan.steps)

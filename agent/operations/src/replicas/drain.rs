@@ -166,7 +166,7 @@ fn wait_for_replacements(
 
 /// Returns the components on the machine that a drain does not move, since they have no replicas.
 fn components_without_replicas<'a>(machine: &Machine, status: &'a Status) -> Vec<&'a ComponentName> {
-    let Some(member) = status.members.iter().find(|member| member.enrolment.node == machine.node) else {
+    let Some(member) = member(status, &machine.node) else {
         return Vec::new();
     };
     let mut components = Vec::new();

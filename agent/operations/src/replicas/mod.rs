@@ -134,15 +134,23 @@ pub fn informed_status(
     }
 }
 
+/// Finds a group like [`find_group`], and returns it with an [`informed_status`].
+pub fn informed_group(
+    component: &ComponentName,
+    audience: &Select,
+    daemon: &Daemon,
+    what: &str,
+    context: &Context,
+) -> Result<(GroupStatus, Status), Problem> {
+    let own_audience = find_group(component, audience, &daemon.status()?.node, what)?.audience.clone();
+    let status = informed_status(daemon, &own_audience, what, context)?;
+    Ok((find_group(component, audience, &status, what)?.clone(), status))
+}
+
 /// Asks machines what they can offer to a replica. Those that do not answer are left out.
 pub fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
-    let mut offers = BTreeMap::new();
-    for (node, answer) in daemon.ask_each(machines, &request::Offer) {
-        if let Ok(Some(offer)) = answer {
-            offers.insert(node, offer);
-        }
-    }
-    offers
+    let answers = daemon.answers(machines, &request::Offer).into_iter();
+    answers.filter_map(|(node, offer)| Some((node, offer?))).collect()
 }
 
 /// Finds a machine of the group that may not start it on the data that it has. Only that machine knows why.

@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use super::{groups_of, has_replica_on, informed_status, offers_of, wait_while};
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::daemon::Daemon;
 use crate::members::may_answer;
 use crate::operation::{Operation, Plan};
@@ -228,8 +229,8 @@ fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<N
     let order = Order::Vacate { component: step.component.clone() };
     let label = format!("moving {} from {machine}", step.component);
     let keys = context.keys(RoleName::Operator)?;
-    let command = orders::Command::of_operators(daemon, &machine, order, "", &what, &keys)?;
-    command.give::<()>(daemon, &label, &*context.observer)?;
+    let courier = Courier { context, daemon, authority: Authority::Operator(&keys, ""), what: &what };
+    courier.give::<()>(&machine, order, &label)?;
 
     let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);
     let after = wait_while(daemon, &Select::default(), &label, &what, context, is_pending)?;
@@ -241,4 +242,62 @@ fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<N
 fn holders_in(status: &Status, id: GroupId) -> BTreeSet<NodeId> {
     let groups = status.placement.groups.iter().filter(|group| group.id == id);
     groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::health::sample::bound_group;
+    use groundswell_protocol::digest::Digest;
+    use groundswell_protocol::placement::message::ReplicaState;
+    use groundswell_protocol::placement::status::ReplicaStatus;
+    use groundswell_release::testing::enrolment;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn replica(node: NodeId) -> ReplicaStatus {
+        ReplicaStatus {
+            node,
+            seat: Some(0),
+            state: ReplicaState::Ready,
+            is_leaving: false,
+            is_restarting: false,
+            is_silent: false,
+            usage: None,
+        }
+    }
+
+    proptest! {
+            #![proptest_config(ProptestConfig::with_cases(64))]
+
+            /// Each machine may have the replica, has some others, and may be drained.
+            #[test]
+            fn a_replica_moves_at_most_once_and_only_to_an_emptier_machine_that_takes_it(
+                machines in prop::collection::vec((any::<bool>(), 0..4_u32, any::<bool>()), 1..6),
+            ) {
+                let mut group = GroupStatus { fixed: None, ..bound_group("web", &[]) };
+                let mut members = Vec::new();
+                let mut offers = BTreeMap::new();
+                for (number, (has_it, others, is_drained)) in (1..).zip(machines) {
+                    let member = enrolment(number);
+                    let mut offer = Offer { replicas: others, is_drained, ..Offer::default() };
+                    if has_it {
+                        offer.add(&group.component, &group.rules);
+                        group.replicas.push(replica(member.node));
+                    }
+                    offers.insert(member.node, offer);
+                    members.push(member);
+                }
+                let census = Census::new(1, 1, Digest([0; 32]), &members);
+
+                let mut holders: BTreeSet<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
+                let mut unmoved = holders.clone();
+                let others = |node: &NodeId| offers[node].replicas - u32::from(has_replica_on(&group, *node));
+                for Move { from, to, .. } in plan_moves(&census, &[&group], offers.clone()) {
+                    let to = to.unwrap();
+                    prop_assert!(unmoved.remove(&from) && holders.remove(&from) && holders.insert(to));
+                    prop_assert!(!offers[&to].is_drained && others(&to) < others(&from));
+                }
+            }
+    }
 }

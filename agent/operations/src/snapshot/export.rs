@@ -13,8 +13,8 @@ use super::points::Points;
 use super::unpacking::Unpacking;
 use crate::context::Context;
 use crate::copies::RecoveryKey;
+use crate::courier::{Authority, Courier};
 use crate::transit::Site;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::destination::{Destination, Output};
 use crate::transit::places::Keeping;
 use crate::transit::stream::{self, Stream};
@@ -41,7 +41,7 @@ pub fn export(
     let described = stream::subject(&site, &subject.scope);
     let what = &format!("cannot export {described}");
     let key: AnySigner = Box::new(recovery.unlock(what, NAME_THE_KEY, context)?);
-    let courier = Courier { context, daemon, authority: Authority::Recovery(&key), what };
+    let courier = Courier { context, daemon, authority: Authority::Key(&key), what };
     let contents = Stream::new(site, subject.scope.clone())?.export(snapshot, destination, courier)?;
     Ok(Exported { subject: described, contents })
 }
@@ -74,7 +74,7 @@ pub fn write_point(moment: &Moment, output: &Output, context: &Context) -> Resul
             Kept::Snapshot { id, .. } => {
                 let site = Site::new(component, place.keeper(&past.what())?);
                 let what = &format!("cannot export {}", stream::subject(&site, scope));
-                let courier = Courier { context, daemon, authority: Authority::Recovery(&key), what };
+                let courier = Courier { context, daemon, authority: Authority::Key(&key), what };
                 Stream::new(site, scope.clone())?.export(Some(*id), destination, courier)
             }
             Kept::Members(found) => {

@@ -12,12 +12,12 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryKey, Survey, named_owner, owner_of};
+use crate::courier::{Authority, Courier};
 use crate::datasets::claims_for;
 use crate::incomplete;
 use crate::members::{Machine, find, members_of};
 use crate::operation::{Operation, Plan};
 use crate::risks::Risk;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::{self, Cargo, Executor, Site, Step};
 
 /// All copies that members keep.

@@ -11,8 +11,8 @@ use groundswell_release::signers::choose_signers;
 
 use super::Subject;
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::operation::Operation;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::source::Source;
 use crate::transit::stream::{self, Stream};
 use crate::transit::{Data, Executor, Record, Site, Step};

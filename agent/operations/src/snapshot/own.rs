@@ -6,12 +6,12 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::daemon::Daemon;
 use crate::incomplete;
 use crate::members::Machine;
 use crate::operation::Operation;
 use crate::risks::Risk;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::{Data, Executor, Record, Site, Step};
 
 /// Replaces a component's state with one of these snapshots.

@@ -21,13 +21,13 @@ use super::points::Points;
 use crate::backups::timestamp;
 use crate::catalog::{Agent, model};
 use crate::context::Context;
+use crate::courier::{Authority, Courier};
 use crate::daemon::Daemon;
 use crate::datasets::machines_using;
 use crate::members::Machine;
 use crate::operation::{Operation, Plan};
 use crate::orders::call_error_with_name;
 use crate::risks::Risk;
-use crate::transit::courier::{Authority, Courier};
 use crate::transit::{self, Data, Executor, Record, Step};
 
 pub struct Restore(pub Moment);

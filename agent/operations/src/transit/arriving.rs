@@ -16,11 +16,11 @@ use groundswell_state::copies::{CopyError, StateCopy};
 use groundswell_state::restore_points::Kept;
 use groundswell_units::formatting::bytes;
 
-use super::courier::Courier;
 use super::places::{Keeping, RestoreFrom, may_be_damage};
-use super::{Cargo, Data, Executor, Site, poll};
+use super::{Cargo, Data, Executor, Site};
 use crate::backups::copy_error;
 use crate::copies::FoundCopy;
+use crate::courier::{Courier, poll};
 use crate::last_lines::{LineReader, ready_keys};
 use crate::members::Machine;
 

@@ -15,13 +15,13 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 
-use super::courier::Courier;
 use super::source::Source;
 use super::step::{HandOver, Step};
 use super::stream::Stream;
 use crate::agent_trust::AgentTrust;
 use crate::backups::SavedCopies;
 use crate::copies::RecoveryKey;
+use crate::courier::Courier;
 use crate::fleet::editor::Editor;
 use crate::members::Machine;
 use crate::replicas::directive::DirectiveRequest;

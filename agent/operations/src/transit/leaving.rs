@@ -13,8 +13,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::literal;
 
-use super::{Executor, POLL_INTERVAL, Site, poll};
+use super::{Executor, Site};
 use crate::copies::{FoundCopy, copies_of};
+use crate::courier::{POLL_INTERVAL, poll};
 use crate::incomplete;
 use crate::members::Machine;
 use crate::risks::Risk;

@@ -14,10 +14,10 @@ use groundswell_state::copies::frames::{FRAME_BYTES, FrameReader, FrameWriter, t
 use groundswell_units::formatting::literal;
 
 use super::Site;
-use super::courier::Courier;
 use super::destination::Destination;
 use super::source::Source;
 use crate::context::Context;
+use crate::courier::Courier;
 use crate::incomplete;
 use crate::risks::Risk;
 
