@@ -58,7 +58,7 @@ pub fn file_stem(component: &ComponentName, version: &str) -> String {
 
 /// Returns a release's definition, if it has one that this program can read.
 pub fn definition_of(manifest: &Manifest) -> Option<Definition> {
-    Definition::parse(manifest.definition.as_deref()?).ok()
+    Definition::of(manifest)
 }
 
 /// Returns the application, if the release is that of a further process.

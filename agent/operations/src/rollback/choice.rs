@@ -104,8 +104,8 @@ impl<'a> Choice<'a> {
 
     pub(super) fn basis(&self) -> Basis {
         let mut steps = Vec::new();
-        for Step { component, target, audience } in &self.steps {
-            let highest = orders_to_exceed(component.node, &component.name, audience).into_iter().max();
+        for Step { name, node, target, audience, .. } in &self.steps {
+            let highest = orders_to_exceed(node, name, audience).into_iter().max();
             steps.push((target.rollout, audience.clone(), highest));
         }
         Basis { steps, ending: self.processes.ending.clone() }
@@ -113,7 +113,7 @@ impl<'a> Choice<'a> {
 
     /// Returns `None` for a process that ends.
     pub(super) fn step_of(&self, component: &ComponentName) -> Option<&Step<'a>> {
-        self.steps.iter().find(|step| step.component.name == *component)
+        self.steps.iter().find(|step| step.name == *component)
     }
 }
 
@@ -143,9 +143,9 @@ pub(super) fn find_without_files(
     let plan = find_releases(request, fleet)?;
     let mut components = BTreeSet::new();
     for planned in plan.certificates.into_values().flatten().chain(plan.steps) {
-        let Step { component, target, .. } = Step::new(planned, request, fleet)?;
-        if !component.seems_available(&target) {
-            components.insert(component.name);
+        let step = Step::new(planned, request, fleet)?;
+        if !step.seems_available() {
+            components.insert(step.name);
         }
     }
     Ok(components)

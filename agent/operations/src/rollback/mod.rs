@@ -4,10 +4,10 @@
 //! releases, `plan.rs` says what they will do, and `outcome.rs` signs and publishes them.
 
 mod choice;
-mod component;
 mod data;
 mod draft;
 mod fleet;
+mod holdings;
 mod outcome;
 mod plan;
 mod processes;

@@ -85,8 +85,7 @@ impl RollbackPlan {
         outline.warnings.retain(|warning| !outline.risks.contains(warning));
 
         let restoring = steps.iter().filter(|step| step.restoring().is_some());
-        let restored: Vec<_> =
-            restoring.map(|step| (step.component.name.clone(), step.audience.clone())).collect();
+        let restored: Vec<_> = restoring.map(|step| (step.name.clone(), step.audience.clone())).collect();
         let own_steps = 1 + choice.processes.steps.len() + choice.certified.len();
         let set = draft.publication.set();
         Self {
@@ -113,7 +112,7 @@ fn add_effects(choice: &Choice<'_>, reviews: &[Review], outline: &mut Outline) {
     for review in reviews {
         let component = &review.manifest.component;
         let mut details = processes.steps.iter().chain(&steps[..certified.len()]);
-        if !details.any(|step| step.component.name == *component)
+        if !details.any(|step| step.name == *component)
             && let Some(step) = choice.step_of(component)
         {
             main_steps.push((step, review));

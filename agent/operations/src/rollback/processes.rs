@@ -12,7 +12,6 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::truncated_list;
 
-use super::component::Component;
 use super::step::Step;
 use crate::catalog::Agent;
 use crate::catalog::predecessors::{Encrypted, Predecessors};
@@ -35,12 +34,12 @@ pub(super) struct Processes<'a> {
 impl<'a> Processes<'a> {
     pub(super) fn among(steps: &[Step<'a>], changes: ProcessChanges) -> Self {
         let mut steps = steps.to_vec();
-        steps.retain(|step| changes.wanted().any(|name| *name == step.component.name));
+        steps.retain(|step| changes.wanted().any(|name| *name == step.name));
         Self { steps, returning: changes.added, ending: changes.ending }
     }
 
     pub(super) fn add_effects(&self, outline: &mut Outline) {
-        let names: Vec<_> = self.steps.iter().map(|step| &step.component.name).collect();
+        let names: Vec<_> = self.steps.iter().map(|step| &step.name).collect();
         if !names.is_empty() {
             outline
                 .steps
@@ -64,14 +63,14 @@ pub(super) fn draft_ending(
     daemon: &Daemon,
     scratch: &Path,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { fleet, node, .. } = main.component;
+    let Step { fleet, node, .. } = *main;
     let mut context = fleet.context.clone();
     if !fleet.has_local_bundle {
         // A fleet directory that happens to be here is not this fleet's.
         context.directory = FleetDirectory::at(scratch);
     }
     let before = Predecessors::at(Agent { daemon, node }, process, &main.audience, &fleet.bundle);
-    let removal = Removal::of_process(process, &main.component.name, &main.audience);
+    let removal = Removal::of_process(process, &main.name, &main.audience);
     let build = Draft {
         // The parts of a bundle share their lane, and this is that of a rollback.
         lane: Some(Lane::High),

@@ -23,7 +23,6 @@ use groundswell_settings::check::check;
 use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets::{carry_over, have_same_values, hidden_names, replaced, unreadable};
 
-use super::component::Component;
 use super::step::Step;
 use super::{Rollback, UNSIGNED};
 use crate::catalog::predecessors::Predecessors;
@@ -43,7 +42,7 @@ pub(super) fn keep_newest(
     scratch: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { request, fleet, .. } = step.component;
+    let Step { request, fleet, .. } = *step;
     let target = &step.target;
     let manifest = plain.manifest();
     let Some(definition) = settings_of(target) else { return Ok(plain) };
@@ -117,7 +116,7 @@ pub(super) fn refuse_unchanged(
     newest: &PastRelease,
     rotated: &[String],
 ) -> Result<(), Problem> {
-    if step.component.request.force {
+    if step.request.force {
         return Ok(());
     }
     let title = title_of(&newest.manifest);
@@ -139,7 +138,7 @@ pub(super) fn check_fit(
     release: &Manifest,
     step: &Step<'_>,
 ) -> Result<(), Problem> {
-    let Some(census) = step.component.fleet.bundle.census() else { return Ok(()) };
+    let Some(census) = step.fleet.bundle.census() else { return Ok(()) };
     let audience = (census.as_ref(), &release.select);
     let mut mistakes = check(folder, definition, Some(audience)).mistakes;
     mistakes.extend(unreadable(folder, audience));
@@ -226,7 +225,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(step: &'a Step<'_>, present: &Predecessors<'a>) -> Self {
-        let Component { request, fleet, .. } = step.component;
+        let Step { request, fleet, .. } = *step;
         Self { request, holders: present.holders, context: &fleet.context, source: None }
     }
 

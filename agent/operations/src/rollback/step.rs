@@ -11,7 +11,9 @@ use groundswell_application::plan::rollback;
 use groundswell_explain::health::effects::of_switch;
 use groundswell_explain::outline::Outline;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
@@ -21,7 +23,6 @@ use groundswell_release::problem::Problem;
 use groundswell_release::review::Review;
 use groundswell_release::rollback::{self as manifests, PastRelease, installed};
 
-use super::component::Component;
 use super::{Fleet, Rollback, UNSIGNED};
 use crate::catalog::{Agent, definition_of, is_removal, orders_to_exceed};
 use crate::daemon::Daemon;
@@ -37,7 +38,11 @@ const DAY_S: u64 = 86_400;
 /// A component, and the release that it goes back to.
 #[derive(Clone)]
 pub(super) struct Step<'a> {
-    pub(super) component: Component<'a>,
+    pub(super) name: ComponentName,
+    pub(super) request: &'a Rollback,
+    pub(super) fleet: &'a Fleet,
+    pub(super) node: &'a Status,
+    pub(super) history: rollback::History<'a>,
     pub(super) target: PastRelease,
     /// These machines go back.
     pub(super) audience: Select,
@@ -45,7 +50,7 @@ pub(super) struct Step<'a> {
 
 impl fmt::Display for Step<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.component.name, self.target.manifest.version)
+        write!(f, "{} {}", self.name, self.target.manifest.version)
     }
 }
 
@@ -57,18 +62,25 @@ impl<'a> Step<'a> {
     ) -> Result<Self, Problem> {
         let name = planned.component().clone();
         let history = rollback::History::of(&name, &fleet.model, &fleet.archive)?;
-        let component = Component { name, request, fleet, node: &fleet.status.node, history };
-        Ok(Self { component, target: planned.target, audience: planned.audience })
+        Ok(Self {
+            name,
+            request,
+            fleet,
+            node: &fleet.status.node,
+            history,
+            target: planned.target,
+            audience: planned.audience,
+        })
     }
 
     /// Returns the release that the fleet runs or is on its way to, if that is the target already.
     pub(super) fn already_there(&self) -> Option<&'a PastRelease> {
-        self.component.history.already_at(&self.target, &self.audience)
+        self.history.already_at(&self.target, &self.audience)
     }
 
     /// Returns a running release that brings back earlier state when it is left in this step.
     pub(super) fn restoring(&self) -> Option<&PastRelease> {
-        let running = self.component.running(&self.audience);
+        let running = self.running(&self.audience);
         running
             .into_iter()
             .find(|release| release.restores_state() && !release.is_same_as(&self.target.manifest))
@@ -76,21 +88,21 @@ impl<'a> Step<'a> {
 
     /// Refuses a target that may be forged, whose files seem to be gone, or that seems too old to run.
     pub(super) fn check_target(&self) -> Result<(), Problem> {
-        let Self { component, target, .. } = self;
+        let Self { request, target, .. } = self;
         let what = format!("cannot roll back to {self}");
-        if target.withdrawn && !component.request.trust_removed_keys {
+        if target.withdrawn && !request.trust_removed_keys {
             let why = "keys that signed it were removed since, and no policy lists it as completed";
             let todo =
                 format!("if you know that rollout {} is genuine, use --trust-removed-keys", target.rollout);
             return Err(Problem::refused(what, why, todo));
         }
-        if self.lacks_files() && !component.request.force {
+        if self.lacks_files() && !request.force {
             let why = "no machine seems to have its files: neither this one, nor those that were asked";
             let todo =
                 "use --force if another machine keeps more versions; otherwise build and publish it again";
             return Err(Problem::not_found(what, why, todo));
         }
-        if target.is_installed_agent() && self.is_installed_agent_too_old() && !component.request.force {
+        if target.is_installed_agent() && self.is_installed_agent_too_old() && !request.force {
             let oldest = AgentVersion::PREVIOUS;
             let why = format!(
                 "agent {oldest} came as a release, so the installed program is probably too old to read its data"
@@ -105,13 +117,13 @@ impl<'a> Step<'a> {
     }
 
     fn lacks_files(&self) -> bool {
-        self.component.fleet.without_files.contains(&self.component.name)
+        self.fleet.without_files.contains(&self.name)
     }
 
     /// Whether the previous agent runs from a release. A current agent asks the installed program for its version before
     /// it hands over, and the previous one does not.
     fn is_installed_agent_too_old(&self) -> bool {
-        let Component { name, node, .. } = &self.component;
+        let Self { name, node, .. } = self;
         if !node.too_old_for(AgentVersion::OWN).contains(&node.node) {
             return false;
         }
@@ -127,7 +139,7 @@ impl<'a> Step<'a> {
         out: &Path,
         warnings: &mut Vec<String>,
     ) -> Result<ReleaseDirectory, Problem> {
-        let Component { name, request, fleet, node, history } = &self.component;
+        let Self { name, request, fleet, node, history, .. } = self;
         let mut known_orders = orders_to_exceed(node, name, &self.audience);
         known_orders.extend(fleet.context.directory.exported(name)?);
         let mut rollback = manifests::Rollback {
@@ -137,7 +149,7 @@ impl<'a> Step<'a> {
             past: history.past,
             target: &self.target,
             audience: &self.audience,
-            leaving: &self.component.running(&self.audience),
+            leaving: &self.running(&self.audience),
             known_orders: &known_orders,
             for_bundle: step_count > 1,
             waves: request.waves,
@@ -155,11 +167,11 @@ impl<'a> Step<'a> {
         left_out: &[NodeId],
         warnings: &mut Vec<String>,
     ) -> Result<Option<Placement>, Problem> {
-        let fleet = self.component.fleet;
+        let fleet = self.fleet;
         let definition = definition_of(&self.target.manifest);
         let daemon = fleet.context.daemon()?;
         let wanted = Wanted {
-            component: &self.component.name,
+            component: &self.name,
             audience: &self.audience,
             definition: definition.as_ref(),
             census: fleet.bundle.census().map(Arc::as_ref),
@@ -177,11 +189,11 @@ impl<'a> Step<'a> {
         daemon: &Daemon,
         warnings: &mut Vec<String>,
     ) -> Result<Home, Problem> {
-        let Component { name, node, .. } = &self.component;
+        let Self { name, node, .. } = self;
         let audience = &self.audience;
         let Some(definition) = definition else { return Ok(Home::AsBefore) };
         let was_bound = self.target.manifest.placement.is_some() && !definition.has_replicas();
-        let present = self.component.history.present(audience);
+        let present = self.history.present(audience);
         let is_removed = !present.is_empty() && present.iter().all(|release| is_removal(&release.manifest));
         if !was_bound || !is_removed || !holders(node, name, audience).is_empty() {
             return Ok(Home::AsBefore);
@@ -221,7 +233,7 @@ impl<'a> Step<'a> {
     /// Returns the warnings about this step's release that only a rollback has.
     pub(super) fn warnings(&self, review: &Review) -> Vec<String> {
         let mut warnings: Vec<String> = self.cautions(review).into_iter().map(str::to_owned).collect();
-        for rollout in self.component.under_way(&self.audience) {
+        for rollout in self.under_way(&self.audience) {
             warnings.push(format!(
                 "it supersedes {}, whose rollout is under way; trials that have begun still finish, unless you run \
                  `swell rollout abort {}`",
@@ -240,27 +252,24 @@ impl<'a> Step<'a> {
     }
 
     fn cautions(&self, review: &Review) -> Vec<&'static str> {
-        let Self { component, target, audience } = self;
+        let Self { request, fleet, history, target, audience, .. } = self;
         let mut cautions = Vec::new();
-        if !component.fleet.has_local_bundle {
+        if !fleet.has_local_bundle {
             cautions.push("the agent's policy was taken as the newest: name your fleet directory with --dir");
         }
-        if component.history.past.rejected > 0 {
+        if history.past.rejected > 0 {
             cautions.push("the agent also offered releases that are not validly signed: check its machine");
         }
         if !target.completed {
             cautions.push("it is not known to have completed, so it follows its own plan");
         }
-        let wants_single_wave = target.completed && !component.request.waves && !target.manifest.reboots();
+        let wants_single_wave = target.completed && !request.waves && !target.manifest.reboots();
         if wants_single_wave && review.targets.len() > 1 {
             cautions.push("the policy's limits do not allow a single wave");
         }
-        let selects_others = component
-            .history
-            .present(audience)
-            .iter()
-            .any(|release| !release.manifest.select.is_same_as(audience));
-        if selects_others && component.request.audience.is_everybody() {
+        let selects_others =
+            history.present(audience).iter().any(|release| !release.manifest.select.is_same_as(audience));
+        if selects_others && request.audience.is_everybody() {
             cautions.push("it selects other machines than the current release does");
         }
         if self.lacks_files() {
@@ -271,9 +280,9 @@ impl<'a> Step<'a> {
 
     /// Adds how fast it goes, and what clients notice. Unless it `is_alone`, its downtime is named after it.
     pub(super) fn add_effects(&self, review: &Review, is_alone: bool, outline: &mut Outline) {
-        let name = &self.component.name;
+        let name = &self.name;
         let version = &self.target.manifest.version;
-        let machines = audiences::describe(&audiences::as_named(self.component.node, &self.audience));
+        let machines = audiences::describe(&audiences::as_named(self.node, &self.audience));
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
         outline.steps.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
         if self.target.is_installed_agent() {
@@ -289,8 +298,8 @@ impl<'a> Step<'a> {
 
     /// Says where the data from before the present release's migration is, if that has one.
     fn describe_migration(&self) -> Option<String> {
-        let model = &self.component.fleet.model;
-        let present = model.present(&self.component.name, &self.audience);
+        let model = &self.fleet.model;
+        let present = model.present(&self.name, &self.audience);
         let release = present.into_iter().find(|release| release.manifest.migrates)?;
 
         let mut saved = BTreeSet::new();
@@ -321,7 +330,7 @@ impl<'a> Step<'a> {
             && let Some(downtime) = Downtime::of(&definition)
             && downtime != Downtime::None
         {
-            outline.downtime.push(format!("downtime of {}: {}", self.component.name, of_switch(downtime)));
+            outline.downtime.push(format!("downtime of {}: {}", self.name, of_switch(downtime)));
         }
     }
 }

@@ -18,7 +18,6 @@ use groundswell_settings::variables::plain::{self, Storage};
 use groundswell_settings::variables::sealing::{Sealer, carry_held};
 use groundswell_settings::variables::{self, Readers, Value, Variables, are_variables, from_released};
 
-use super::component::Component;
 use super::secrets::{
     Reader, check_fit, keep_newest, other_settings, refuse_unchanged, removed_since, settings_of,
     warn_of_kept, warn_of_old_secrets, write_settings,
@@ -37,7 +36,7 @@ pub(super) fn revise(
     scratch: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<ReleaseDirectory, Problem> {
-    let Component { request, fleet, .. } = step.component;
+    let Step { request, fleet, .. } = *step;
     let manifest = unchanged.manifest();
     let role = Role::of(&manifest.component, manifest.kind, None);
     let (Role::VariablesOf(application), Some(definition)) = (role, settings_of(&step.target)) else {
@@ -109,7 +108,7 @@ fn refuse_removed(target: &Folder, newer: &[Folder], step: &Step<'_>) -> Result<
 
 /// Returns the variables in `folder`, whose plain values are those of the step's target.
 fn open_values(folder: &Folder, step: &Step<'_>, agent: Agent<'_>) -> Result<Variables, Problem> {
-    let Component { request, fleet, .. } = step.component;
+    let Step { request, fleet, .. } = *step;
     let target = &step.target.manifest;
     let mut values = from_released(folder).map_err(|why| {
         Problem::refused(
@@ -135,7 +134,7 @@ fn seal_values(
     release: &Manifest,
     step: &Step<'_>,
 ) -> Result<(), Problem> {
-    let Component { request, fleet, .. } = step.component;
+    let Step { request, fleet, .. } = *step;
     let census = census_of(&fleet.bundle, UNSIGNED)?;
     let sealer = Sealer {
         fleet: fleet.bundle.fleet(),

@@ -2,27 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_application::plan::rollback::History;
-use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::rollback::PastRelease;
 
-use super::{Fleet, Rollback};
+use super::step::Step;
 use crate::catalog::{Agent, definition_of, is_removal, rollouts_of};
 
-#[derive(Clone)]
-pub(super) struct Component<'a> {
-    pub(super) name: ComponentName,
-    pub(super) request: &'a Rollback,
-    pub(super) fleet: &'a Fleet,
-    pub(super) node: &'a Status,
-    pub(super) history: History<'a>,
-}
-
-impl Component<'_> {
+impl Step<'_> {
     /// Returns the unfinished rollouts for some of these machines, the newest first.
     pub(super) fn under_way(&self, audience: &Select) -> impl Iterator<Item = &RolloutStatus> {
         rollouts_of(self.node, &self.name)
@@ -42,7 +30,8 @@ impl Component<'_> {
     }
 
     /// Whether some machine is likely to have the target's files. It may ask machines.
-    pub(super) fn seems_available(&self, target: &PastRelease) -> bool {
+    pub(super) fn seems_available(&self) -> bool {
+        let target = &self.target;
         if target.has_files {
             return true;
         }
