@@ -186,21 +186,10 @@ impl Client {
     /// Rewrites the request's headers for the program. Returns the client's side of the upgrade, if it asks for one
     /// that may pass.
     fn rewrite_headers(&self, request: &mut Request<Body>) -> Option<OnUpgrade> {
-        // After an upgrade to HTTP/2 no request could be read. The client goes on with 1.1.
-        let may_pass = |wanted: &HeaderValue| match self.proxy.answers {
-            Some(_) => {
-                request.method() == Method::GET && wanted.as_bytes().eq_ignore_ascii_case(b"websocket")
-            }
-            None => !list_items(wanted)
-                .any(|word| word.eq_ignore_ascii_case(b"h2c") || word.eq_ignore_ascii_case(b"h2")),
-        };
-        let wanted = request.headers().get(UPGRADE).filter(|wanted| may_pass(wanted)).cloned();
-        let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-
-        let headers = request.headers_mut();
-        strip_hop_headers(headers);
-        // This proxy says "continue" itself.
-        headers.remove(EXPECT);
+        if self.proxy.answers.is_some() && !wants_websocket(request) {
+            request.headers_mut().remove(UPGRADE);
+        }
+        let upgrade = rewrite_hop_headers(request);
         if let Origin::Direct { peer, .. } = &self.origin {
             match &self.proxy.trusted {
                 Some(trusted) => peer.rewrite(request, trusted),
@@ -208,11 +197,7 @@ impl Client {
             }
         }
 
-        let (wanted, upgrade) = wanted.zip(upgrade)?;
-        let headers = request.headers_mut();
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, wanted);
-        Some(upgrade)
+        upgrade
     }
 
     async fn relay(self: Arc<Self>, client: OnUpgrade, server: OnUpgrade) -> io::Result<()> {
@@ -252,6 +237,32 @@ pub(crate) fn refusal_reason(
         return Some((StatusCode::NOT_IMPLEMENTED, "CONNECT passes only a port with protocol = \"tcp\""));
     }
     None
+}
+
+/// That is the only upgrade which reaches a model.
+fn wants_websocket(request: &Request<Body>) -> bool {
+    let wanted = request.headers().get(UPGRADE);
+    request.method() == Method::GET
+        && wanted.is_some_and(|wanted| wanted.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Removes the headers of the client's connection. Returns its side of the upgrade, if it asks for one that may pass.
+pub(crate) fn rewrite_hop_headers(request: &mut Request<Body>) -> Option<OnUpgrade> {
+    let upgrade = request.extensions_mut().remove::<OnUpgrade>();
+    let headers = request.headers_mut();
+    let wanted = headers.get(UPGRADE).cloned();
+    strip_hop_headers(headers);
+    // A proxy says "continue" itself.
+    headers.remove(EXPECT);
+
+    let (wanted, upgrade) = wanted.zip(upgrade)?;
+    // After an upgrade to HTTP/2, requests would reach the program with headers that nobody has checked.
+    if list_items(&wanted).any(|word| word.eq_ignore_ascii_case(b"h2c") || word.eq_ignore_ascii_case(b"h2")) {
+        return None;
+    }
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, wanted);
+    Some(upgrade)
 }
 
 pub(crate) fn list_items(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {

@@ -23,7 +23,8 @@ pub fn notify(state: &str) {
     }
 }
 
-fn send(name: &[u8], state: &str) -> io::Result<()> {
+/// Sends to the socket with this path, or with this abstract name after an `@`.
+pub(crate) fn send(name: &[u8], state: &str) -> io::Result<()> {
     let address = match name.strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(name))?,

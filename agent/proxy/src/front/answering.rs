@@ -10,8 +10,8 @@ use groundswell_http::Body;
 use groundswell_http::budget::Share;
 use hyper::body::Incoming;
 use hyper::header::{
-    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderName, HeaderValue,
-    LOCATION, RETRY_AFTER, TRANSFER_ENCODING, UPGRADE,
+    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue, LOCATION,
+    RETRY_AFTER, TRANSFER_ENCODING,
 };
 use hyper::http::uri::{self, PathAndQuery};
 use hyper::upgrade::OnUpgrade;
@@ -30,7 +30,7 @@ use crate::compressing::Compressor;
 use crate::counting::{Counter, Outcome, Progress, Tap};
 use crate::failures::has_type;
 use crate::forwarded::{FORWARDED_PROTO, Peer, Scheme, is_among, named_scheme};
-use crate::forwarding::{list_items, refusal_reason, strip_hop_headers, with_close};
+use crate::forwarding::{refusal_reason, rewrite_hop_headers, strip_hop_headers, with_close};
 use crate::relay::relay_websocket;
 use crate::translating::to_http1;
 
@@ -347,25 +347,6 @@ fn rewrite_target(request: &mut Request<Body>, prefix: &str) -> Option<()> {
     }
     *request.uri_mut() = Uri::from_parts(parts).ok()?;
     Some(())
-}
-
-/// Removes the headers of the client's connection. Returns its side of the upgrade, if it asks for one that may pass.
-fn rewrite_hop_headers(request: &mut Request<Body>) -> Option<OnUpgrade> {
-    let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-    let headers = request.headers_mut();
-    let wanted = headers.get(UPGRADE).cloned();
-    strip_hop_headers(headers);
-    // The front says "continue" itself.
-    headers.remove(EXPECT);
-
-    let (wanted, upgrade) = wanted.zip(upgrade)?;
-    // After an upgrade to HTTP/2, requests would reach the program with headers that nobody has checked.
-    if list_items(&wanted).any(|word| word.eq_ignore_ascii_case(b"h2c") || word.eq_ignore_ascii_case(b"h2")) {
-        return None;
-    }
-    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(UPGRADE, wanted);
-    Some(upgrade)
 }
 
 /// `connection` keeps its places in the quotas meanwhile.

@@ -3,7 +3,7 @@
 use std::ffi::NulError;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_api::output::{OUTPUT_ELSEWHERE, WithOutput};
@@ -96,6 +96,12 @@ impl ServiceError {
             }
             _ => self.to_string(),
         }
+    }
+}
+
+pub(super) fn write_error(path: &Path, error: &io::Error) -> ServiceError {
+    ServiceError::Machine {
+        what: format!("cannot write {}: {error}; check its permissions and the free space", path.display()),
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use groundswell_release::disk::parent;
 use groundswell_storage::access::OWN_COPY;
 
+use super::error::write_error;
 use super::{ServiceError, selinux};
 
 /// Brings the copy of `shim` up to date, and returns its path. That stays the same when the agent is updated.
@@ -26,10 +27,7 @@ pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError>
         })
         .await?
     };
-    let failed = |error| ServiceError::Machine {
-        what: format!("cannot write {}: {error}; check its permissions and the free space", path.display()),
-    };
-    copied.await.map_err(failed)
+    copied.await.map_err(|error| write_error(&path, &error))
 }
 
 /// Returns a further name of the copy, for units that mask their output. It stays when an agent that cannot do so comes
@@ -41,12 +39,7 @@ pub(super) async fn masking_copy(shim: &Path, data: &Path) -> Result<PathBuf, Se
     // No component can have this name.
     let link = copy.with_file_name("services").join("_swell");
     match relink(shim, &copy, &link) {
-        Err(error) if !link.exists() => Err(ServiceError::Machine {
-            what: format!(
-                "cannot write {}: {error}; check its permissions and the free space",
-                link.display()
-            ),
-        }),
+        Err(error) if !link.exists() => Err(write_error(&link, &error)),
         _ => Ok(link),
     }
 }

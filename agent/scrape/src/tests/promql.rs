@@ -17,9 +17,9 @@ fn server(url: &str) -> PrometheusServer {
     url.parse().expect("URL")
 }
 
-fn configured(lines: &str, folder: &Path) -> Result<PrometheusServer, String> {
+fn configured(lines: &str, folder: &Path) -> Result<PrometheusServer, impl std::fmt::Debug + use<>> {
     let config = groundswell_config::Config::parse(&format!("data = 'd'\nfleet = 'f'\n{lines}"), folder);
-    config.map(|config| config.prometheus.expect("a server")).map_err(|mistakes| format!("{mistakes:?}"))
+    config.map(|config| config.prometheus.expect("a server"))
 }
 
 fn one_with(more: &str) -> Vec<u8> {
@@ -198,7 +198,7 @@ async fn a_query_takes_its_token_and_tenant_through_a_proxy() {
         assert!(request.contains("\nx-scope-orgid: shop\r"), "{request}");
     }
     let twice = configured(&lines.replace("X-Scope-OrgID", "authorization"), folder.path());
-    assert!(twice.expect_err("a mistake").contains("keep one"));
+    assert!(format!("{:?}", twice.expect_err("a mistake")).contains("keep one"));
 }
 
 #[test]
@@ -217,5 +217,8 @@ fn a_url_is_read_as_people_write_it_and_its_password_is_never_shown() {
         let why = text.parse::<PrometheusServer>().expect_err(text).to_string();
         assert!(why.contains("write it like") && !why.contains("secret"), "{why}");
     }
-    assert_eq!(configured("prometheus = 'http://host'", Path::new("/")), Ok(server("http://host/")));
+    assert_eq!(
+        configured("prometheus = 'http://host'", Path::new("/")).expect("a server"),
+        server("http://host/")
+    );
 }

@@ -6,8 +6,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -522,11 +520,7 @@ fn fingerprint_of<'a>(words: impl Iterator<Item = &'a OsStr>) -> String {
 /// Sends an sd_notify(3) message to systemd or to the keeper.
 fn notify_runner(line: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let address = match path.as_encoded_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name),
-        None => SocketAddr::from_pathname(&path),
-    };
-    if let Err(error) = address.and_then(|to| UnixDatagram::unbound()?.send_to_addr(line.as_bytes(), &to)) {
+    if let Err(error) = crate::notify::send(path.as_encoded_bytes(), line) {
         print_error(&format_args!("{line} could not be passed on: {error}"));
     }
 }

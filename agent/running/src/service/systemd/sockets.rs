@@ -18,8 +18,9 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, Shutdown
 use super::names::Label;
 use super::socket_passer::{MAILBOX, SocketPasser};
 use super::syntax::UnitText;
-use super::units::{Units, private_folder, write_error, write_file, write_unit};
+use super::units::{Units, private_folder, write_file, write_unit};
 use super::watch::UnitWatch;
+use crate::service::error::write_error;
 use crate::service::runner::{Socket, SocketSpec};
 use crate::service::{ServiceError, binding};
 

@@ -20,7 +20,7 @@ use super::syntax::UnitText;
 use super::watch::UnitWatch;
 use super::{needrestart, slices};
 use crate::directory::readable_entries;
-use crate::service::ServiceError;
+use crate::service::error::{ServiceError, write_error};
 
 pub(super) const UNIT_FOLDER: &str = "/run/systemd/system";
 
@@ -203,11 +203,5 @@ pub(super) fn delete(path: &Path, remove: fn(&Path) -> io::Result<()>) -> Result
     match remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(write_error(path, &error)),
         _ => Ok(()),
-    }
-}
-
-pub(super) fn write_error(path: &Path, error: &io::Error) -> ServiceError {
-    ServiceError::Machine {
-        what: format!("cannot write {}: {error}; check its permissions and the free space", path.display()),
     }
 }
