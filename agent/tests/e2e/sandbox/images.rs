@@ -73,6 +73,13 @@ async fn wrapped(root: &Path, program: Program) -> Program {
     program
 }
 
+#[track_caller]
+fn assert_blames_the_machine(loaded: Result<String, LoadError>, expected: &str) {
+    let error = loaded.expect_err(expected);
+    assert!(error.is_local_problem(), "{error}");
+    assert_contains(&error.to_string(), expected);
+}
+
 #[tokio::test]
 async fn images_are_loaded_once_and_pruned_without_touching_those_of_others() {
     let Some(root) = machine() else { return };
@@ -84,7 +91,7 @@ async fn images_are_loaded_once_and_pruned_without_touching_those_of_others() {
     let archives = [docker_archive(&root, "a"), oci_archive(&root, "b"), docker_archive(&root, "c")];
     for archive in &archives {
         let first = load(archive, "web", &root).await.expect("loaded");
-        assert_eq!(load(archive, "web", &root).await, Ok(first));
+        assert_eq!(load(archive, "web", &root).await.expect("loaded again"), first);
     }
     load(&archives[0], "other", &root).await.expect("shared");
     // The second goes without its base.
@@ -104,13 +111,11 @@ async fn an_engine_that_is_down_full_or_old_is_not_held_against_the_image() {
     let archive = docker_archive(&root, "a");
     for (trouble, expected) in [("is-down", "the container engine is down"), ("is-full", "no space left")] {
         write(&root.join(trouble), "");
-        let Err(LoadError::Machine(why)) = load(&archive, "web", &root).await else { panic!("{trouble}") };
-        assert_contains(&why, expected);
+        assert_blames_the_machine(load(&archive, "web", &root).await, expected);
         std::fs::remove_file(root.join(trouble)).expect("removed");
     }
     std::fs::rename(root.join("docker"), root.join("podman")).expect("renamed");
-    let Err(LoadError::Machine(why)) = load(&archive, "web", &root).await else { panic!("podman 3") };
-    assert_contains(&why, "podman 3.4.4 is too old");
+    assert_blames_the_machine(load(&archive, "web", &root).await, "podman 3.4.4 is too old");
 }
 
 #[tokio::test]
@@ -129,10 +134,7 @@ async fn docker_as_a_snap_is_not_held_against_the_image() {
     let Some(root) = machine() else { return };
     std::fs::rename(root.join("docker"), root.join("snap")).expect("renamed");
     symlink("snap", root.join("docker")).expect("linked");
-    let Err(LoadError::Machine(why)) = load(&docker_archive(&root, "a"), "web", &root).await else {
-        panic!("a snap")
-    };
-    assert_contains(&why, "installed as a snap");
+    assert_blames_the_machine(load(&docker_archive(&root, "a"), "web", &root).await, "installed as a snap");
 }
 
 #[tokio::test]

@@ -176,7 +176,7 @@ async fn a_renamed_or_split_package_goes_forward_and_back_and_a_replaced_one_is_
         root.switch(&old, &new).finish().expect("forward");
         assert_contains(&find_replaced(&old).await.expect("compared").expect(expected), expected);
         root.switch(&new, &old).finish().expect("back");
-        assert_eq!(find_replaced(&old).await, Ok(None));
+        assert_eq!(find_replaced(&old).await.expect("compared"), None);
         assert_eq!(read(root.0.join("opt/data")), "app");
         assert_eq!(read(root.0.join("var/lib/dpkg/status")).matches(" installed").count(), 1);
     }
