@@ -137,16 +137,21 @@ pub fn table<const COLUMNS: usize>(
     heading: [&str; COLUMNS],
     rows: &[[String; COLUMNS]],
 ) -> String {
-    let mut widths = heading.map(display_width);
+    table_of_slices(screen, &heading, rows)
+}
+
+/// Like [`table`], for columns that are chosen at run time.
+pub fn table_of_slices(screen: Screen, heading: &[impl AsRef<str>], rows: &[impl AsRef<[String]>]) -> String {
+    let mut widths: Vec<usize> = heading.iter().map(|cell| display_width(cell.as_ref())).collect();
     for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
+        for (width, cell) in widths.iter_mut().zip(row.as_ref()) {
             *width = display_width(cell).max(*width);
         }
     }
 
-    let mut text = format!("{}\n", screen.faint(&table_line(&heading, &widths)));
+    let mut text = format!("{}\n", screen.faint(&table_line(heading, &widths)));
     for row in rows {
-        text.push_str(&table_line(row, &widths));
+        text.push_str(&table_line(row.as_ref(), &widths));
         text.push('\n');
     }
     text

@@ -2,7 +2,7 @@
 
 use groundswell_explain::environments;
 use groundswell_protocol::node::Status;
-use groundswell_terminal::screen::Screen;
+use groundswell_terminal::screen::{Screen, table_of_slices};
 use groundswell_units::formatting::literal;
 
 /// How many members are shown without `--all`.
@@ -75,24 +75,6 @@ impl Table {
     }
 
     pub(super) fn render(&self, screen: Screen) -> String {
-        let mut widths = vec![0; self.lines[0].len()];
-        for line in &self.lines {
-            for (width, cell) in widths.iter_mut().zip(line) {
-                *width = console::measure_text_width(cell).max(*width);
-            }
-        }
-        let join = |line: &[String]| {
-            let cells = line
-                .iter()
-                .zip(&widths)
-                .map(|(cell, width)| console::pad_str(cell, *width, console::Alignment::Left, None));
-            cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-        };
-        let mut text = screen.faint(&join(&self.lines[0])) + "\n";
-        for line in &self.lines[1..] {
-            text += &join(line);
-            text.push('\n');
-        }
-        text
+        table_of_slices(screen, &self.lines[0], &self.lines[1..])
     }
 }

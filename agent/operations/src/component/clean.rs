@@ -10,7 +10,7 @@ use groundswell_units::formatting::{bytes, count};
 use crate::context::Context;
 use crate::courier::{Authority, Courier};
 use crate::members::Machine;
-use crate::operation::{Operation, Plan};
+use crate::operation::Operation;
 use crate::orders::FleetView;
 
 pub struct Clean {
@@ -20,15 +20,20 @@ pub struct Clean {
     pub reason: String,
 }
 
-pub struct CleanPlan {
-    request: CleanRequest,
-    member: Option<Machine>,
-}
+impl Operation for Clean {
+    /// The member, if one was named.
+    type Facts = Option<Machine>;
+    type Plan = Outline;
+    type Outcome = CleanReport;
 
-impl Plan for CleanPlan {
-    fn outline(&self) -> Outline {
+    fn gather(&self, context: &Context) -> Result<Option<Machine>, Problem> {
+        let Some(text) = &self.machine else { return Ok(None) };
+        FleetView::new(context.daemon()?.status()?, context).member(text).map(Some)
+    }
+
+    fn plan(&self, member: &Option<Machine>) -> Result<Outline, Problem> {
         let CleanRequest { component, dry_run, versions, .. } = &self.request;
-        let machine = self.member.as_ref().map_or_else(|| "this machine".to_owned(), Machine::to_string);
+        let machine = member.as_ref().map_or_else(|| "this machine".to_owned(), Machine::to_string);
         let which = if *versions == Some(0) { "all old versions" } else { "the surplus old versions" };
         let whose = component.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();
         let step = if *dry_run {
@@ -38,40 +43,24 @@ impl Plan for CleanPlan {
                 "{machine} removes {which}{whose}, except those that a rollback or a rollout needs; nothing is interrupted"
             )
         };
-        let signs = self.member.iter().map(|_| "1 order".to_owned()).collect();
-        Outline { steps: vec![step], signs, ..Outline::default() }
-    }
-}
-
-impl Operation for Clean {
-    /// The member, if one was named.
-    type Facts = Option<Machine>;
-    type Plan = CleanPlan;
-    type Outcome = CleanReport;
-
-    fn gather(&self, context: &Context) -> Result<Option<Machine>, Problem> {
-        let Some(text) = &self.machine else { return Ok(None) };
-        FleetView::new(context.daemon()?.status()?, context).member(text).map(Some)
-    }
-
-    fn plan(&self, member: &Option<Machine>) -> Result<CleanPlan, Problem> {
-        Ok(CleanPlan { request: self.request.clone(), member: member.clone() })
+        let signs = member.iter().map(|_| "1 order".to_owned()).collect();
+        Ok(Outline { steps: vec![step], signs, ..Outline::default() })
     }
 
     fn apply(
         &self,
-        plan: &CleanPlan,
-        _: &mut Option<Machine>,
+        _: &Outline,
+        member: &mut Option<Machine>,
         context: &Context,
     ) -> Result<CleanReport, Problem> {
-        let Some(machine) = &plan.member else {
+        let Some(machine) = &*member else {
             let _spinner = context.observer.spinner("cleaning");
-            return context.machine_daemon()?.request(async |client| client.clean(&plan.request).await);
+            return context.machine_daemon()?.request(async |client| client.clean(&self.request).await);
         };
         let daemon = context.daemon()?;
         let keys = context.keys(RoleName::Operator)?;
         let what = format!("cannot clean {machine}");
-        let order = Order::Clean { request: plan.request.clone() };
+        let order = Order::Clean { request: self.request.clone() };
         let authority = Authority::Operator(&keys, &self.reason);
         Courier { context, daemon: &daemon, authority, what: &what }.give(machine, order, "cleaning")
     }
