@@ -5,7 +5,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -19,6 +19,7 @@ use groundswell_release::contents::name_some;
 use groundswell_state::dataset::{DatasetRecord, Directories};
 use groundswell_state::snapshots::{Reason, Snapshot, Snapshots};
 use groundswell_storage::blocking;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -451,7 +452,7 @@ impl Custody {
     pub(crate) async fn note_settled(&self) -> io::Result<()> {
         let Self { data, component, .. } = self.clone();
         blocking(move || {
-            let _turn = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = WRITING.lock();
             let mut record = DatasetRecord::read(&data, &component)?;
             record.is_settled = true;
             record.write(&data, &component)
@@ -485,7 +486,7 @@ impl Custody {
     ) -> io::Result<()> {
         let Self { data, component, directories, .. } = self.clone();
         blocking(move || {
-            let _turn = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = WRITING.lock();
             let mut record = DatasetRecord::read(&data, &component)?;
             change(&mut record);
             record.mark(&directories, random)?;

@@ -1,9 +1,10 @@
 //! Says whether service discovery lists a component when its name is looked up. A component withdraws from the
 //! answers before it stops, so that its clients can turn elsewhere.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long it takes for the news to reach other agents, a DNS answer to expire, and a load balancer to ask again.
@@ -28,11 +29,11 @@ pub struct Interest(Arc<Mutex<Option<Instant>>>);
 
 impl Interest {
     pub fn renew(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 
     pub fn is_recent(&self) -> bool {
-        let renewed_at = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let renewed_at = *self.0.lock();
         renewed_at.is_some_and(|at| at.elapsed() < INTEREST_LASTS)
     }
 }

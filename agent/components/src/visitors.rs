@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use groundswell_application::Role;
 use groundswell_protocol::digest::Digest;
@@ -14,6 +14,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_secrets::memory;
 use groundswell_storage::visitors::{Visitor, admit, admit_only, copy, is_stale_copy};
+use parking_lot::Mutex;
 
 /// Directories, relative to the data directory, each with somebody who must enter it.
 pub(crate) type Visits = BTreeSet<(PathBuf, Visitor)>;
@@ -98,17 +99,13 @@ fn visitors_to(directory: &Path, entries: &BTreeMap<ComponentName, Entry>) -> Ve
 }
 
 impl Visitors {
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<ComponentName, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds to what a component needs.
     pub(crate) fn add(&self, data: &Path, component: &ComponentName, visits: Visits) {
         let mut directories: BTreeSet<PathBuf> = visits.iter().map(|(visited, _)| visited.clone()).collect();
         // Its readers may have come before its directory did.
         directories.insert(versions_of(component));
 
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         let entry = entries.entry(component.clone()).or_default();
         entry.has_grown |= !visits.is_subset(&entry.visits);
         entry.visits.extend(visits);
@@ -118,7 +115,7 @@ impl Visitors {
     }
 
     pub(crate) fn is_reviewed(&self, component: &ComponentName, trees: &BTreeSet<Digest>) -> bool {
-        let entries = self.entries();
+        let entries = self.0.lock();
         entries.get(component).is_some_and(|entry| !entry.has_grown && entry.reviewed.as_ref() == Some(trees))
     }
 
@@ -131,7 +128,7 @@ impl Visitors {
         visits: Visits,
         all: &[ComponentName],
     ) {
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         entries.insert(component.clone(), Entry { visits, reviewed: Some(trees), has_grown: false });
         if !all.iter().all(|name| entries.get(name).is_some_and(|entry| entry.reviewed.is_some())) {
             return;

@@ -1,11 +1,11 @@
 //! Remembers which links have ended lately, since their agents may only be restarting.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use groundswell_api::calls::permit::RESTART_WITHIN;
 use groundswell_protocol::identity::NodeId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long after its own start this agent may still lack links to members that run.
@@ -23,7 +23,7 @@ impl LinkEnds {
     }
 
     pub(crate) fn note(&self, node: NodeId) {
-        let mut latest = self.lock();
+        let mut latest = self.latest.lock();
         latest.retain(|_, at| at.elapsed() < RESTART_WITHIN);
         latest.insert(node, Instant::now());
     }
@@ -31,10 +31,6 @@ impl LinkEnds {
     /// Whether the link has ended within `time`, or may have ended with this agent's own restart.
     pub(crate) fn is_recent(&self, node: &NodeId, time: Duration) -> bool {
         self.started_at.elapsed() < LINKING_TIME
-            || self.lock().get(node).is_some_and(|at| at.elapsed() < time)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+            || self.latest.lock().get(node).is_some_and(|at| at.elapsed() < time)
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
@@ -16,6 +16,7 @@ use groundswell_network::link::Link;
 use groundswell_network::transfer::Transfer;
 use groundswell_running::beat;
 use groundswell_running::notify;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 const TICK: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ struct Step<'a> {
 
 impl Drop for Step<'_> {
     fn drop(&mut self) {
-        self.vitals.state().steps.remove(&self.id);
+        self.vitals.state.lock().steps.remove(&self.id);
     }
 }
 
@@ -72,7 +73,7 @@ impl Vitals {
 
     /// Lets tasks end from here on.
     pub(crate) fn shut_down(&self) {
-        self.state().is_shutting_down = true;
+        self.state.lock().is_shutting_down = true;
     }
 
     /// Runs a task that may end, but must neither panic nor block its thread.
@@ -147,13 +148,13 @@ impl Vitals {
 
     /// Ends the agent because of the task `name`, unless it is shutting down anyway.
     pub(crate) fn fail(&self, name: &str, how: &str) {
-        if !self.state().is_shutting_down {
+        if !self.state.lock().is_shutting_down {
             (self.give_up)(format!("the task `{name}` {how}"));
         }
     }
 
     fn begin(&self, name: &Arc<str>) -> Step<'_> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.steps_begun += 1;
         let id = state.steps_begun;
         state.steps.insert(id, (Arc::clone(name), 0));
@@ -162,7 +163,7 @@ impl Vitals {
 
     fn tick(&self) {
         let mut stuck = None;
-        for (name, ticks) in self.state().steps.values_mut() {
+        for (name, ticks) in self.state.lock().steps.values_mut() {
             *ticks = ticks.saturating_add(1);
             if *ticks > PATIENCE_TICKS {
                 stuck.get_or_insert_with(|| Arc::clone(name));
@@ -171,10 +172,6 @@ impl Vitals {
         if let Some(name) = stuck {
             self.fail(&name, "hangs");
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_config::addresses::{Multiaddr, StreamAddress, peer_addresses};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_release::disk::{read_json, write_json};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::link::{Link, Reply, Visit, over_tcp};
@@ -85,13 +86,13 @@ impl Hubs {
             let mut addresses = addresses.to_vec();
             // A check-in over a WebSocket costs twice as much.
             addresses.sort_by_key(|address| address.contains("/ws"));
-            self.state().cache.hubs.insert(hub, addresses);
+            self.state.lock().cache.hubs.insert(hub, addresses);
         }
     }
 
     /// Forgets all hubs but these, and writes the cache if it has changed.
     pub fn save(&self, hubs: &[NodeId]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.cache.hubs.retain(|hub, _| hubs.contains(hub));
         if state.cache != state.saved {
             state.saved = state.cache.clone();
@@ -107,7 +108,7 @@ impl Hubs {
 
     /// Puts `node` first the next time that neighbours are asked.
     pub fn prefer_neighbour(&self, node: NodeId) {
-        self.state().first_neighbour = Some(node);
+        self.state.lock().first_neighbour = Some(node);
     }
 
     /// Sends `frame` to a hub, or else to a neighbour. `is_member` tells the neighbours from other fleets' machines.
@@ -121,7 +122,7 @@ impl Hubs {
         }
         match answered.zip(outcome.answer.as_ref()) {
             Some((Answered { address, is_hub: true }, (hub, _))) => {
-                self.state().cache.working = Some(address.to_string());
+                self.state.lock().cache.working = Some(address.to_string());
                 self.link.prefer_address(*hub, address);
                 outcome.problems = Vec::new();
                 outcome.is_unknown = false;
@@ -136,7 +137,7 @@ impl Hubs {
 
     /// Returns the TCP and WebSocket addresses of hubs, in the order in which to try them.
     fn addresses_of_hubs(&self) -> Vec<Multiaddr> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { cache, has_tried_assigned, .. } = &mut *state;
 
         // The device's key assigns it a hub. Devices would otherwise all stay with the hub that the token names.
@@ -171,7 +172,7 @@ impl Hubs {
     /// Returns the addresses of a few neighbours: the preferred one, then others at random.
     fn addresses_of_neighbours(&self, is_member: impl Fn(&NodeId) -> bool) -> Vec<Multiaddr> {
         let mut nearby = self.link.discovered();
-        let first = self.state().first_neighbour.take();
+        let first = self.state.lock().first_neighbour.take();
         nearby.retain(|(node, _)| is_member(node));
         nearby.sort_by_cached_key(|(node, _)| (Some(*node) != first, getrandom::u32().unwrap_or(0)));
         nearby
@@ -237,9 +238,5 @@ impl Hubs {
             refusals += 1;
         }
         answered
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,12 +6,13 @@ pub mod server;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use groundswell_api::settings::{FlagList, FlagView};
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_settings::flags::FlagSet;
+use parking_lot::RwLock;
 
 /// The flags of one component.
 #[derive(Clone)]
@@ -48,11 +49,11 @@ impl Flags {
     }
 
     fn state(&self) -> Arc<State> {
-        Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.state.read())
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         change(Arc::make_mut(&mut state));
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 use groundswell_api::takeover::{Original, Project, StateVolume};
@@ -78,9 +78,9 @@ impl Attempt {
 
 /// Returns the lock of whoever changes a project's record.
 pub(super) fn turn(data: &Path, project: &str) -> Arc<Mutex<()>> {
-    static TURNS: std::sync::Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>> =
-        std::sync::Mutex::new(BTreeMap::new());
-    let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+    static TURNS: parking_lot::Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>> =
+        parking_lot::Mutex::new(BTreeMap::new());
+    let mut turns = TURNS.lock();
     Arc::clone(turns.entry(data.join(project)).or_default())
 }
 

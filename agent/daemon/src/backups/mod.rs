@@ -9,12 +9,13 @@ mod sender;
 mod witness;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
 use groundswell_config::Config;
 use groundswell_config::backup::BackupConfig;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::sender::Progress;
@@ -83,13 +84,13 @@ impl Backups {
                 _ = join(self.keep_sending(config), self.keep_announcing(config)) => {}
                 () = self.membership.until_retired_is(true) => {}
             }
-            *lock(&self.progress) = None;
+            *self.progress.lock() = None;
         }
     }
 
     /// Says why the backup needs attention, if it does.
     pub(crate) fn trouble(&self) -> Option<String> {
-        if let Some(progress) = &*lock(&self.progress) {
+        if let Some(progress) = &*self.progress.lock() {
             return progress.trouble();
         }
         self.missing_sender()
@@ -110,8 +111,4 @@ async fn remember(path: &Path, record: impl serde::Serialize + Send + 'static) {
     if let Ok(Err(problem)) = written {
         tracing::warn!("The state of backups was not recorded: {}: {}.", problem.what, problem.why);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

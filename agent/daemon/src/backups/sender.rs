@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Backups, lock, patience, remember};
+use super::{Backups, patience, remember};
 
 const FILE: &str = "backup-sent.json";
 /// An agent that has just started needs a moment to link to the members.
@@ -73,7 +73,7 @@ impl Progress {
 impl Backups {
     /// Returns when this machine last sent a whole backup, in Unix seconds.
     pub(crate) fn last_success(&self) -> Option<u64> {
-        let progress = lock(&self.progress);
+        let progress = self.progress.lock();
         let sent = &progress.as_ref()?.sent;
         sent.has_succeeded.then_some(sent.unix_s)
     }
@@ -94,7 +94,7 @@ impl Backups {
         let mut next_run = Instant::now();
         let mut backoff = Backoff::new(RETRY_FIRST, config.every);
         loop {
-            *lock(&self.progress) = Some(progress.clone());
+            *self.progress.lock() = Some(progress.clone());
             remember(&path, progress.sent.clone()).await;
             sleep_until(next_run).await;
             next_run = Instant::now() + config.every;
@@ -112,7 +112,7 @@ impl Backups {
     }
 
     pub(super) async fn forget_progress(&self) {
-        *lock(&self.progress) = None;
+        *self.progress.lock() = None;
         // Most machines never had the file.
         let _ = tokio::fs::remove_file(self.data.join(FILE)).await;
     }

@@ -13,7 +13,7 @@ use groundswell_units::formatting::roughly;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{Backups, lock, patience, remember};
+use super::{Backups, patience, remember};
 
 const FILE: &str = "backup-expected.json";
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(300);
@@ -66,13 +66,13 @@ impl Backups {
         if let Some(within_s) = within_s {
             let name = self.name_of(&sender).unwrap_or_else(|| sender.short());
             let new = Expectation { sender, name, within_s, heard_at: Instant::now() };
-            let old = lock(&self.expectation).replace(new.clone());
+            let old = self.expectation.lock().replace(new.clone());
             let is_same = old.is_some_and(|old| old.sender == sender && old.within_s == within_s);
             if !is_same || !path.exists() {
                 remember(&path, new).await;
             }
         } else if self.expects(sender) {
-            *lock(&self.expectation) = None;
+            *self.expectation.lock() = None;
             // If the file stays, the trouble after the next start names it.
             let _ = tokio::fs::remove_file(path).await;
         }
@@ -80,7 +80,7 @@ impl Backups {
 
     pub(super) fn missing_sender(&self) -> Option<String> {
         let own = self.peers.own_node();
-        let mut expectation = lock(&self.expectation);
+        let mut expectation = self.expectation.lock();
         let expected = expectation.as_mut()?;
         if expected.sender == own || expected.heard_at.elapsed().as_secs() <= expected.within_s {
             return None;
@@ -103,7 +103,7 @@ impl Backups {
     }
 
     fn expects(&self, sender: NodeId) -> bool {
-        lock(&self.expectation).as_ref().is_some_and(|expected| expected.sender == sender)
+        self.expectation.lock().as_ref().is_some_and(|expected| expected.sender == sender)
     }
 
     fn witnesses(&self) -> Vec<NodeId> {

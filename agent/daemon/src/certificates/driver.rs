@@ -13,7 +13,7 @@ use super::authority::{Authority, Directory, Setback};
 use super::name::{Name, State, Stored};
 use super::probe::{Leads, probe};
 use super::sharing::exchange_with_all;
-use super::{Wanted, binding, keys, lock, order};
+use super::{Wanted, binding, keys, order};
 use crate::duties::now;
 
 const AT_ONCE: Span = Span(0);
@@ -193,7 +193,7 @@ impl Driver {
     fn set_account(&self) -> Result<(), Setback> {
         let fronts = &self.wanted.fronts;
         let fresh = keys::new_account()?;
-        let account = lock(&self.name.machine.accounts).entry(fronts.clone()).or_insert(fresh).clone();
+        let account = self.name.machine.accounts.lock().entry(fronts.clone()).or_insert(fresh).clone();
         self.name.with_record(&self.wanted.directory, |record| record.set_account(account, fronts));
         Ok(())
     }
@@ -220,7 +220,7 @@ impl Driver {
         }
 
         // The waits come before the claim, whose time is limited.
-        let turn = lock(&self.name.machine.pace).take_turn(&self.wanted.directory, Instant::now());
+        let turn = self.name.machine.pace.lock().take_turn(&self.wanted.directory, Instant::now());
         sleep_until(turn).await;
         let directory = self.read_directory().await?;
         self.check_binding(&directory)?;
@@ -298,7 +298,7 @@ impl Driver {
         let failure = Failure { cause, why, retry_at: date.saturating_add(wait) };
         self.name.with_record(&self.wanted.directory, |record| record.fail(failure, date));
         if is_account_closed {
-            lock(&self.name.machine.accounts).remove(&self.wanted.fronts);
+            self.name.machine.accounts.lock().remove(&self.wanted.fronts);
             self.set_account()?;
         }
         Ok(())

@@ -29,7 +29,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::future::join;
@@ -39,6 +39,7 @@ use groundswell_config::AcmeBinding;
 pub(crate) use groundswell_protocol::certificates::Certificate;
 use groundswell_protocol::certificates::{Account, Failure};
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::keys::placeholder;
@@ -168,8 +169,4 @@ impl Certificates {
         let name = self.names.borrow().get(&request.name).cloned().ok_or_else(sharing::not_fronts)?;
         sharing::answer(name, caller, request).await
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

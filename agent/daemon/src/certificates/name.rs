@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use groundswell_protocol::certificates::{Certificate, Failure, Record};
 use groundswell_protocol::identity::NodeId;
 use groundswell_storage::{blocking, reserve};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::{Held, Machine, Wanted, lock, sealed};
+use super::{Held, Machine, Wanted, sealed};
 
 #[derive(Debug, thiserror::Error)]
 #[error("keys cannot be kept in {folder}: {source}")]
@@ -176,7 +177,7 @@ impl Name {
 
     fn write(&self) -> io::Result<()> {
         // The state is read under this lock, so that an older one never overwrites a newer one.
-        let mut on_disk = lock(&self.on_disk);
+        let mut on_disk = self.on_disk.lock();
         let stored = self.read(|state| state.stored.clone());
         if stored == *on_disk {
             return Ok(());

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::name::{Name, State};
-use super::{Wanted, keys, lock, sealed};
+use super::{Wanted, keys, sealed};
 
 /// How long a round waits for answers. The exchange with a slower front goes on without it.
 const ROUND_TIME: Duration = Duration::from_secs(5);
@@ -146,7 +146,7 @@ impl Pair {
     }
 
     fn line(&self) -> Arc<Semaphore> {
-        let mut lines = lock(&self.name.machine.lines);
+        let mut lines = self.name.machine.lines.lock();
         Arc::clone(lines.entry(self.front).or_insert_with(|| Arc::new(Semaphore::new(CALLS_PER_FRONT_MAX))))
     }
 

@@ -4,11 +4,12 @@
 //! how many events it missed.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use groundswell_api::messages::{EventLine, StreamLine};
 use groundswell_protocol::node::{Event, SignedBy};
 use groundswell_units::clock::unix_ms;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// How many events are kept for late and slow readers.
@@ -50,7 +51,7 @@ impl EventLog {
 
     /// Like [`Self::push`], with the signers of the document that the event is about.
     pub fn push_signed(&self, event: Event, signed_by: Vec<SignedBy>) -> u64 {
-        let mut ring = self.ring();
+        let mut ring = self.shared.ring.lock();
         let number = *self.shared.newest.borrow() + 1;
         if ring.len() == RING_MAX {
             ring.pop_front();
@@ -67,21 +68,16 @@ impl EventLog {
         let newest = self.shared.newest.subscribe();
         let known = *newest.borrow();
         let after = if after == 0 || after > known {
-            self.ring().front().map_or(known, |oldest| oldest.number - 1)
+            self.shared.ring.lock().front().map_or(known, |oldest| oldest.number - 1)
         } else {
             after
         };
         EventStream { log: self.clone(), newest, after }
     }
 
-    /// Locks the ring. A panic elsewhere cannot leave it half-changed, since each change is one push or pop.
-    fn ring(&self) -> MutexGuard<'_, VecDeque<EventLine>> {
-        self.shared.ring.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns a batch of the events numbered above `after`, and the reader's new position.
     fn read_after(&self, after: u64) -> (Vec<StreamLine>, u64) {
-        let ring = self.ring();
+        let ring = self.shared.ring.lock();
         let oldest = ring.front().map_or(after + 1, |line| line.number);
         let missed = oldest.saturating_sub(after + 1);
         let mut lines = Vec::new();

@@ -18,8 +18,8 @@ mod undeclared;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use groundswell_api::calls::message::refusal;
@@ -35,6 +35,7 @@ use groundswell_state::copies::{Budget, CopyStore, StateCopy, fetching, member};
 use groundswell_state::snapshots::{Snapshot, Snapshots};
 use groundswell_storage::blocking;
 use groundswell_storage::join_record::{JoinRecord, host_name};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use self::offers::Offers;
@@ -124,12 +125,8 @@ impl Copies {
     /// Returns how the copies of this machine's components fare.
     pub(crate) fn views(&self) -> Vec<CopyView> {
         let mut views = self.undeclared_views();
-        views.extend(self.lock_views().values().cloned());
+        views.extend(self.views.lock().values().cloned());
         views
-    }
-
-    fn lock_views(&self) -> MutexGuard<'_, BTreeMap<ComponentName, CopyView>> {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the component has state here. Snapshots count, since the state may not be in the default folder.
@@ -166,7 +163,7 @@ impl Copies {
 
     /// Lets any member send this copy for a restore. Its objects are checked when they are decrypted.
     pub(crate) fn expect(&self, head: Option<Signed>) {
-        *self.expected.lock().unwrap_or_else(PoisonError::into_inner) = head;
+        *self.expected.lock() = head;
     }
 
     /// Returns the heads of the copies that this machine holds.
@@ -181,7 +178,7 @@ impl Copies {
         let only_reads = matches!(request.step, CopyStep::List | CopyStep::Get);
         if only_reads && let Some(offered) = self.offers.read(&copy.signed) {
             return blocking(move || {
-                let outgoing = offered.lock().unwrap_or_else(PoisonError::into_inner);
+                let outgoing = offered.lock();
                 Ok(member::serve_reading(&*outgoing, &copy, request.step, &request.bytes)?)
             })
             .await;
@@ -189,8 +186,7 @@ impl Copies {
         if only_reads && copy.head.owner == self.peers.own_node() {
             self.own_read_unix_ms.store(groundswell_units::clock::unix_ms(), Ordering::Relaxed);
         }
-        let is_expected =
-            self.expected.lock().unwrap_or_else(PoisonError::into_inner).as_ref() == Some(&copy.signed);
+        let is_expected = self.expected.lock().as_ref() == Some(&copy.signed);
         let store = if only_reads || (caller == copy.head.owner && !is_expected) {
             self.store.clone()
         } else if is_expected || self.membership.awaits_state() {

@@ -1,7 +1,7 @@
 //! Serves a snapshot as a copy, so that another machine can restore one of which no member has a copy.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::message::refusal;
@@ -12,6 +12,7 @@ use groundswell_release::encryption::sealing::seal;
 use groundswell_release::signed::Signed;
 use groundswell_state::copies::sending::Outgoing;
 use groundswell_storage::blocking;
+use parking_lot::Mutex;
 
 use super::Copies;
 
@@ -33,7 +34,7 @@ struct Offer {
 impl Offers {
     /// Returns the snapshot that is offered under this head, and extends its offer.
     pub(super) fn read(&self, head: &Signed) -> Option<Arc<Mutex<Outgoing>>> {
-        let mut offers = self.lock();
+        let mut offers = self.0.lock();
         let offer = offers.iter_mut().find(|offer| offer.head == *head)?;
         offer.read_at = Instant::now();
         Some(Arc::clone(&offer.outgoing))
@@ -42,18 +43,14 @@ impl Offers {
     fn add(&self, outgoing: Outgoing, standby: Option<(NodeId, ComponentName)>) -> Signed {
         let head = outgoing.copy.signed.clone();
         let outgoing = Arc::new(Mutex::new(outgoing));
-        let mut offers = self.lock();
+        let mut offers = self.0.lock();
         offers.retain(|offer| standby.is_none() || offer.standby != standby);
         offers.push(Offer { head: head.clone(), outgoing, read_at: Instant::now(), standby });
         head
     }
 
     pub(super) fn end_unread(&self) {
-        self.lock().retain(|offer| offer.read_at.elapsed() < UNREAD_MAX);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Offer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|offer| offer.read_at.elapsed() < UNREAD_MAX);
     }
 }
 

@@ -21,7 +21,7 @@ impl Copies {
         let record = blocking(move || DatasetRecord::read(&data, &name)).await?;
         let snapshots = self.snapshots(component).await?;
         let status = self.statuses.get(component).map(|status| status.borrow().clone()).unwrap_or_default();
-        let view = self.lock_views().get(component).cloned();
+        let view = self.views.lock().get(component).cloned();
 
         let copied = if self.makes_copies(&status) {
             Copied::UpTo(view.as_ref().and_then(|view| view.stamp))

@@ -65,7 +65,7 @@ impl CopySender {
         loop {
             let status = statuses.borrow_and_update().clone();
             if status.copies == 0 || !self.copies.membership.is_enrolled() {
-                self.copies.lock_views().remove(&self.view.component);
+                self.copies.views.lock().remove(&self.view.component);
                 if status.is_removed && self.wanted > 0 {
                     self.send_last_snapshot().await;
                 } else if status.copies == 0 && statuses.changed().await.is_err() {
@@ -142,7 +142,7 @@ impl CopySender {
         view.is_stale |= status.held.is_some() || view.unsaved.is_some() || is_overdue(&view, status);
         view.problem =
             status.held.clone().or(status.snapshot_problem.clone()).or(view.problem).or(config_problem);
-        self.copies.lock_views().insert(view.component.clone(), view);
+        self.copies.views.lock().insert(view.component.clone(), view);
     }
 
     fn is_due(&self, snapshot: &Snapshot) -> bool {

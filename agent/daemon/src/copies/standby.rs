@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::message::refusal;
@@ -12,6 +11,7 @@ use groundswell_release::encryption::sealing::unseal;
 use groundswell_state::copies::standby::Refresh;
 use groundswell_state::copies::{Cipher, StateCopy};
 use groundswell_state::snapshots::{Limits, Reason, SetAside, Snapshots, Unpacked};
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::Copies;
@@ -28,29 +28,25 @@ pub(crate) struct UnpackedCopies(Mutex<BTreeMap<ComponentName, (Unpacked, Instan
 impl UnpackedCopies {
     /// Returns how much of the disk they take.
     pub(crate) fn bytes_of(&self, name: &ComponentName) -> u64 {
-        self.lock().get(name).map_or(0, |(unpacked, _)| unpacked.bytes())
+        self.0.lock().get(name).map_or(0, |(unpacked, _)| unpacked.bytes())
     }
 
     pub(super) fn drop_unused(&self) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         if all.values().all(|(_, at)| at.elapsed() >= UNUSED_MAX) {
             all.clear();
         }
     }
 
     fn take(&self, name: &ComponentName) -> Option<Unpacked> {
-        self.lock().remove(name).map(|(unpacked, _)| unpacked)
+        self.0.lock().remove(name).map(|(unpacked, _)| unpacked)
     }
 
     /// Returns how many files one more may keep open. Each gets half of what the others have left of half the limit.
     fn files_allowed(&self) -> usize {
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
-        let open: usize = self.lock().values().map(|(unpacked, _)| unpacked.file_count()).sum();
+        let open: usize = self.0.lock().values().map(|(unpacked, _)| unpacked.file_count()).sum();
         (limit.unwrap_or(usize::MAX) / 2).saturating_sub(open) / 2
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ComponentName, (Unpacked, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -77,7 +73,7 @@ impl Copies {
         let files_max = self.unpacked.files_allowed();
         let unpacked =
             self.with_state(name, move |snapshots| snapshots.unpack_standby_copy(files_max)).await?;
-        self.unpacked.lock().insert(name.clone(), (unpacked, Instant::now()));
+        self.unpacked.0.lock().insert(name.clone(), (unpacked, Instant::now()));
         Ok(())
     }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use groundswell_api::calls::tar::{Scope, TarFrame, TarOrder};
@@ -14,6 +14,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_state::copies::{Cipher, frames};
 use groundswell_storage::blocking;
 use groundswell_units::formatting::bytes;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// It is longer than the time limit of a frame.
@@ -65,7 +66,7 @@ impl Transfers {
                 last_answer: Vec::new(),
             })),
         };
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|_, other| other.component != order.component || other.scope != order.scope);
         all.insert(id, listed);
         tokio::spawn(self.clone().end_when_idle(id));
@@ -74,22 +75,22 @@ impl Transfers {
     async fn end_when_idle(self, id: Digest) {
         while let Some(time) = self.ends_at(&id) {
             sleep_until(time).await;
-            lock(&self.0).retain(|_, listed| listed.ends_at > Instant::now());
+            self.0.lock().retain(|_, listed| listed.ends_at > Instant::now());
         }
     }
 
     fn ends_at(&self, id: &Digest) -> Option<Instant> {
-        lock(&self.0).get(id).map(|listed| listed.ends_at)
+        self.0.lock().get(id).map(|listed| listed.ends_at)
     }
 
     /// Takes a frame of an upload, or returns one of a download.
     pub(crate) async fn serve(&self, frame: TarFrame) -> io::Result<Vec<u8>> {
         let transfer = self.prolong(&frame.transfer)?;
-        blocking(move || lock(&transfer).serve(&frame)).await
+        blocking(move || transfer.lock().serve(&frame)).await
     }
 
     fn prolong(&self, id: &Digest) -> io::Result<Arc<Mutex<Transfer>>> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let listed = all.get_mut(id).ok_or_else(gone)?;
         listed.ends_at = Instant::now() + IDLE_MAX;
         Ok(Arc::clone(&listed.transfer))
@@ -97,8 +98,8 @@ impl Transfers {
 
     /// Ends an upload, and returns its file if all has arrived.
     pub(super) fn take_upload(&self, cipher: &Cipher) -> io::Result<File> {
-        let listed = lock(&self.0).remove(&frames::transfer_id(cipher)).ok_or_else(gone)?;
-        let transfer = lock(&listed.transfer);
+        let listed = self.0.lock().remove(&frames::transfer_id(cipher)).ok_or_else(gone)?;
+        let transfer = listed.transfer.lock();
         match &transfer.stream {
             Stream::Upload { file, is_whole: true, .. } => file.try_clone(),
             _ => Err(io::Error::other("not all of the data has arrived")),
@@ -153,10 +154,6 @@ fn check_room(file: &File, length: u64) -> io::Result<()> {
 
 fn gone() -> io::Error {
     io::Error::other("the transfer has ended: it was idle, another has begun, or the agent has restarted")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! It counts as state without a copy, so that backups and the machine's health report it.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::CopyView;
@@ -43,13 +43,13 @@ impl Copies {
             Ok(views)
         });
         let found = found.await?;
-        *self.undeclared.lock().unwrap_or_else(PoisonError::into_inner) = found;
+        *self.undeclared.lock() = found;
         Ok(())
     }
 
     /// Returns what the last look has found, as far as no release has declared it since.
     pub(super) fn undeclared_views(&self) -> Vec<CopyView> {
-        let mut views = self.undeclared.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut views = self.undeclared.lock().clone();
         views.retain(|view| {
             self.statuses.get(&view.component).is_some_and(|status| status.borrow().leaves_state_undeclared)
         });

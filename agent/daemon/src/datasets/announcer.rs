@@ -15,7 +15,7 @@ use groundswell_state::dataset::DatasetRecord;
 use groundswell_storage::blocking;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Datasets, concerns, lock};
+use super::{Datasets, concerns};
 
 /// How often all claims are sent again, since witnesses lose disks too.
 const REPEAT_EVERY: Duration = Duration::from_secs(900);
@@ -80,10 +80,10 @@ impl Datasets {
         let witnesses = if self.membership.is_enrolled() { self.partners() } else { Vec::new() };
         pending.retain(|witness, _| witnesses.contains(witness));
 
-        let unsent = std::mem::take(&mut *lock(&self.unsent));
+        let unsent = std::mem::take(&mut *self.unsent.lock());
         for witness in witnesses {
             let all = || {
-                let ledger = lock(&self.ledger);
+                let ledger = self.ledger.lock();
                 let claims = ledger.entries().map(|(claim, _)| claim);
                 claims.filter(|claim| concerns(claim, own)).map(|claim| claim.dataset).collect()
             };

@@ -8,8 +8,8 @@ mod view;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -27,6 +27,7 @@ use groundswell_state::copies::{StateCopy, holders_for};
 use groundswell_storage::access::create_private;
 use groundswell_storage::blocking;
 use groundswell_storage::listing::paths_in;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 
@@ -102,7 +103,7 @@ impl Datasets {
         let mut files = Vec::new();
         for signed in signed {
             let Some(claim) = open_claim(&signed) else { continue };
-            let mut ledger = lock(&self.ledger);
+            let mut ledger = self.ledger.lock();
             if ledger.is_news(&claim) {
                 let is_new_owner = ledger.get(claim.dataset).is_none_or(|known| known.owner != claim.owner);
                 if is_new_owner || claim.owner == self.peers.own_node() {
@@ -127,7 +128,7 @@ impl Datasets {
     }
 
     fn signed(&self, is_wanted: impl Fn(&Claim) -> bool) -> Vec<Signed> {
-        let ledger = lock(&self.ledger);
+        let ledger = self.ledger.lock();
         ledger.entries().filter(|(claim, _)| is_wanted(claim)).map(|(_, signed)| signed.clone()).collect()
     }
 
@@ -215,7 +216,7 @@ impl Fleet for Datasets {
                 census,
                 witnesses: self.witnesses(),
                 has_partners: !self.partners().is_empty(),
-                known: lock(&self.ledger).claims_of(component),
+                known: self.ledger.lock().claims_of(component),
                 random: getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?,
             })
         })
@@ -255,7 +256,7 @@ impl Fleet for Datasets {
     fn announce(&self, claim: Claim) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.merge(vec![Signed::by(&claim, &[&self.membership.identity])]).await;
-            lock(&self.unsent).insert(claim.dataset);
+            self.unsent.lock().insert(claim.dataset);
             self.has_unsent.notify_one();
         })
     }
@@ -263,8 +264,4 @@ impl Fleet for Datasets {
     fn revision(&self) -> u64 {
         self.revision.load(Ordering::Relaxed)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_config::Dns;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::Record;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
@@ -141,7 +142,7 @@ impl Server {
     /// refused, so it asks its next server, as does any other program here.
     fn begin_passing_on(&self, query: &Arc<Query>, from: SocketAddr) -> Vec<SocketAddr> {
         let upstream = self.upstream.borrow().clone();
-        let mut passing = self.passing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut passing = self.passing.lock();
         passing.retain(|other| other.strong_count() > 0);
         let is_back = (from.ip() == Dns::SYSTEM_IP || from.ip().is_loopback())
             && upstream.iter().any(|server| server.ip().is_loopback())

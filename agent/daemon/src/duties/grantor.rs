@@ -2,13 +2,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use groundswell_protocol::lease::duty::{Book, Duty, Holder, Standing, Step, Stored};
 use groundswell_protocol::time::Time;
 use groundswell_release::disk::read_json;
 use groundswell_storage::reserve;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -35,7 +35,7 @@ where
 
     /// Answers a member. It blocks until any change is on the disk.
     pub(crate) fn answer(&self, asker: Holder, duty: D, step: Step) -> io::Result<Standing> {
-        let mut book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.book.lock();
         let now = Time(u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX));
         book.answer(now, asker, duty, step, |stored| reserve::write_json(&self.data, &self.path, &stored))
     }

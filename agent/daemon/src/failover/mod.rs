@@ -22,7 +22,7 @@ mod standby;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -34,6 +34,7 @@ use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_storage::blocking;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -213,7 +214,7 @@ impl Failovers {
     ) -> io::Result<T> {
         let failovers = Arc::clone(self);
         blocking(move || {
-            let mut book = failovers.book.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut book = failovers.book.lock();
             let plan = Arc::clone(&failovers.plan.borrow());
             book.follow(plan);
             let output = work(&mut book);

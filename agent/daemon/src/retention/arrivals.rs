@@ -1,10 +1,11 @@
 //! Remembers when blobs were uploaded, so that a clean-up spares those whose manifest is still to come.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
+use parking_lot::Mutex;
 
 use super::publications::Publications;
 
@@ -41,7 +42,7 @@ impl Arrivals {
 
     /// Records that a publisher asked which of these blobs are missing.
     pub(crate) fn announce(&self, blobs: &BTreeSet<Digest>) {
-        *self.asked_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.asked_at.lock() = Some(Instant::now());
         self.publications.record_query(blobs);
     }
 
@@ -60,8 +61,8 @@ impl Arrivals {
     /// Abandons all unfinished publications, unless something is being uploaded. Returns their blobs. A publisher that
     /// was only slow asks again before it submits its manifest, and then uploads them again.
     pub(super) fn abandon_interrupted(&self, now: Instant) -> BTreeSet<Digest> {
-        let latest = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner).values().copied().max();
-        let latest = latest.max(*self.asked_at.lock().unwrap_or_else(PoisonError::into_inner));
+        let latest = self.arrived_at.lock().values().copied().max();
+        let latest = latest.max(*self.asked_at.lock());
         if latest.is_some_and(|at| now < at + PUBLISHER_SILENCE) {
             return BTreeSet::new();
         }
@@ -72,7 +73,7 @@ impl Arrivals {
 
     /// Records an upload. This must be called before the blob is in the store.
     pub(crate) fn record(&self, blob: Digest) {
-        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrivals = self.arrived_at.lock();
         if arrivals.len() < ARRIVALS_MAX {
             arrivals.insert(blob, Instant::now());
         }
@@ -80,19 +81,19 @@ impl Arrivals {
 
     /// Forgets blobs of obsolete releases, unless uploaded again after the given arrival of the manifest.
     pub(super) fn forget_obsolete(&self, obsolete: &BTreeMap<Digest, Instant>) {
-        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrivals = self.arrived_at.lock();
         arrivals.retain(|blob, at| obsolete.get(blob).is_none_or(|until| *at > *until));
     }
 
     /// Forgets those of `blobs` that were last uploaded no later than `until`.
     pub(super) fn forget(&self, blobs: &BTreeSet<Digest>, until: Instant) {
-        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrivals = self.arrived_at.lock();
         arrivals.retain(|blob, at| *at > until || !blobs.contains(blob));
     }
 
     /// Forgets uploads that are older than [`ARRIVAL_RETENTION`], and returns the others.
     pub(super) fn recent(&self, now: Instant) -> BTreeSet<Digest> {
-        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrivals = self.arrived_at.lock();
         arrivals.retain(|_, at| now.saturating_duration_since(*at) < ARRIVAL_RETENTION);
         arrivals.keys().copied().collect()
     }

@@ -4,10 +4,11 @@
 //! up, and its uploads must not block the next release.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use groundswell_api::messages::DIGESTS_MAX;
 use groundswell_protocol::digest::Digest;
+use parking_lot::Mutex;
 
 /// Limit over all publications; beyond it the oldest are forgotten.
 const BLOBS_MAX: usize = 262_144;
@@ -26,7 +27,7 @@ struct Publication {
 impl Publications {
     /// Records a publisher's query for missing blobs.
     pub(super) fn record_query(&self, blobs: &BTreeSet<Digest>) {
-        let mut publications = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut publications = self.0.lock();
         if !publications.back().is_some_and(|last| last.continues) {
             publications.push_back(Publication::default());
         }
@@ -43,19 +44,19 @@ impl Publications {
 
     /// Forgets the publication of a tree whose manifest has arrived.
     pub(super) fn finish(&self, tree: &Digest) {
-        let mut publications = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut publications = self.0.lock();
         publications.retain(|publication| !publication.blobs.contains(tree));
     }
 
     /// Drops all publications, and returns their blobs.
     pub(super) fn abandon_all(&self) -> BTreeSet<Digest> {
-        let mut publications = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut publications = self.0.lock();
         publications.drain(..).flat_map(|publication| publication.blobs).collect()
     }
 
     /// Drops the publications that contain `blob`. Returns their blobs, except those shared with another publication.
     pub(super) fn abandon(&self, blob: &Digest) -> BTreeSet<Digest> {
-        let mut publications = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut publications = self.0.lock();
         let (given_up, others): (VecDeque<Publication>, _) = std::mem::take(&mut *publications)
             .into_iter()
             .partition(|publication| publication.blobs.contains(blob));

@@ -2,13 +2,14 @@
 //! data.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::{WRITTEN_SHOWN, WrittenView};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::slots::{Changes, Slots};
+use parking_lot::Mutex;
 
 const SCAN_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The pause after a scan is at least this multiple of its duration.
@@ -34,7 +35,7 @@ impl SlotWatcher {
     /// Returns the changes that scans have found in the active slots, except what has been repaired or replaced since.
     pub(super) fn views(&self, slots: &Slots) -> Vec<WrittenView> {
         // The usual answer needs no look at the disk.
-        if self.0.lock().unwrap_or_else(PoisonError::into_inner).reported.is_empty() {
+        if self.0.lock().reported.is_empty() {
             return Vec::new();
         }
         slots.changes().iter().map(|(component, tree, changes)| view(component, *tree, changes)).collect()
@@ -42,7 +43,7 @@ impl SlotWatcher {
 
     /// Returns whether a scan is due. If so, the caller must [`scan`](Self::scan).
     pub(super) fn try_begin_scan(&self) -> bool {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let is_due = !state.is_scanning && state.next.is_none_or(|next| next <= Instant::now());
         state.is_scanning |= is_due;
         is_due
@@ -50,13 +51,13 @@ impl SlotWatcher {
 
     pub(super) fn scan(&self, slots: &Slots) {
         let began = Instant::now();
-        if self.0.lock().unwrap_or_else(PoisonError::into_inner).scans.is_multiple_of(SCANS_PER_FULL_SCAN) {
+        if self.0.lock().scans.is_multiple_of(SCANS_PER_FULL_SCAN) {
             slots.scan_for_changes();
         } else {
             slots.scan_active_for_changes();
         }
         let found = slots.changes();
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.is_scanning = false;
         state.scans += 1;
         state.next = Some(Instant::now() + SCAN_PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR));

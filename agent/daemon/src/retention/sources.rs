@@ -3,10 +3,11 @@
 //! A publisher does not upload a chunk that any slot has, so such a slot may have the fleet's only copy.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_storage::slots::Component;
+use parking_lot::Mutex;
 
 /// A slot that may have some of the needed chunks.
 pub(super) struct Candidate {
@@ -23,7 +24,7 @@ pub(super) struct Sources(Arc<Mutex<Vec<Arc<Digest>>>>);
 
 impl Sources {
     pub(super) fn release(&self) {
-        self.holds().clear();
+        self.0.lock().clear();
     }
 
     /// Holds one slot for each of the chunks. It prefers those that stay anyway, in whichever component.
@@ -32,15 +33,11 @@ impl Sources {
         for Candidate { slots, tree, .. } in candidates {
             let supplied = slots.chunks_in_slot(&tree, &needed);
             if !supplied.is_empty() {
-                self.holds().push(slots.hold(tree));
+                self.0.lock().push(slots.hold(tree));
             }
             for chunk in &supplied {
                 needed.remove(chunk);
             }
         }
-    }
-
-    fn holds(&self) -> MutexGuard<'_, Vec<Arc<Digest>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::lease::scheduled::{Answer, Grantors, Ledger, Question, Stored, TaskId};
@@ -10,6 +10,7 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_release::disk::read_json;
 use groundswell_storage::{blocking, reserve};
 use groundswell_units::clock::unix_seconds;
+use parking_lot::Mutex;
 
 use crate::duties::now;
 use crate::peers::Peers;
@@ -54,7 +55,7 @@ impl RunGrantor {
         if task.ring.is_some() && !self.peers.is_member(&self.peers.own_node()) {
             return None;
         }
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ledger = self.ledger.lock();
         let grantors = grantors_of(task, self.peers.own_node(), self.peers.census().as_deref())?;
         ledger.answer(now(), unix_seconds(), &grantors, caller, task, question, |stored| {
             reserve::write_json(&self.data, &self.path, stored).is_ok()

@@ -4,7 +4,7 @@
 //! its progress is compared with recent download speed.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::messages::{FetchChoiceView, FetchMethod};
@@ -12,6 +12,7 @@ use groundswell_api::network::Caps;
 use groundswell_config::TransferConfig;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Status, Work};
+use parking_lot::Mutex;
 
 /// Below 5 Mbit/s other programs probably need the bandwidth too.
 const SLOW_BYTES_PER_SECOND: u64 = 625_000;
@@ -101,7 +102,7 @@ pub(super) struct Choices(Arc<Mutex<Vec<FetchChoiceView>>>);
 
 impl Choices {
     pub(super) fn record(&self, work: &Work, method: FetchMethod, why: String) {
-        let mut choices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut choices = self.0.lock();
         choices.retain(|choice| choice.component != work.component);
         choices.push(FetchChoiceView {
             component: work.component.clone(),
@@ -112,7 +113,7 @@ impl Choices {
     }
 
     pub(super) fn views(&self) -> Vec<FetchChoiceView> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

@@ -19,12 +19,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::{Answers, Call, message};
 use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::identity::NodeId;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::datagram::{Datagram, Kind, PART_MAX};
@@ -88,7 +89,7 @@ impl Tunnels {
             }
             self.patience.renew(&from);
             let calls = if datagram.kind.is_from_caller() { &self.taken } else { &self.made };
-            let known = calls.lock().get(&(from, datagram.call)).cloned();
+            let known = calls.0.lock().get(&(from, datagram.call)).cloned();
             match known {
                 // What finds no room is asked for again.
                 Some(queue) => drop(queue.try_send(datagram)),
@@ -119,7 +120,7 @@ impl Tunnels {
 
     /// Returns `None` if there is no room for another call.
     fn add_line(&self, calls: &Calls, peer: NodeId, id: u64) -> Option<Line> {
-        let mut queues = calls.lock();
+        let mut queues = calls.0.lock();
         let with_peer = queues.range((peer, 0)..=(peer, u64::MAX)).count();
         if queues.len() >= CALLS_MAX || with_peer >= PER_MEMBER_MAX {
             return None;
@@ -135,12 +136,6 @@ type Queues = BTreeMap<(NodeId, u64), mpsc::Sender<Datagram>>;
 /// The calls of one direction, by peer and id.
 #[derive(Clone, Default)]
 struct Calls(Arc<Mutex<Queues>>);
-
-impl Calls {
-    fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// The datagrams of one call. Dropping it forgets the call.
 struct Line {
@@ -159,6 +154,6 @@ impl Line {
 
 impl Drop for Line {
     fn drop(&mut self) {
-        self.calls.lock().remove(&(self.peer, self.id));
+        self.calls.0.lock().remove(&(self.peer, self.id));
     }
 }

@@ -4,11 +4,12 @@
 //! once, and not for each call, or a dead one would slow down every command.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::REACH_WITHIN;
 use groundswell_protocol::identity::NodeId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Every call gets this long, since its member may be back.
@@ -32,7 +33,7 @@ impl Patience {
         if now < began + PATIENCE_MIN {
             return false;
         }
-        let mut silences = self.lock();
+        let mut silences = self.0.lock();
         silences.retain(|_, silence| now < silence.confirmed_at + SILENCE_KEPT);
         let silence = silences.entry(node).or_insert(Silence { since: began, confirmed_at: now });
         silence.since = silence.since.min(began);
@@ -41,10 +42,6 @@ impl Patience {
     }
 
     pub(super) fn renew(&self, node: &NodeId) {
-        self.lock().remove(node);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Silence>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(node);
     }
 }

@@ -43,7 +43,7 @@ async fn assert_answered(channel: &MemoryChannel, answer: &[u8], pause: Duration
 
     sleep(2 * LOST_AFTER).await;
     assert!(calls.is_empty(), "it was served once");
-    assert!(caller.made.lock().is_empty() && callee.taken.lock().is_empty());
+    assert!(caller.made.0.lock().is_empty() && callee.taken.0.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,7 +154,7 @@ async fn one_member_gets_only_a_part_of_the_table() {
     }
     let (_, refusal) = inbox.recv().await.unwrap();
     assert_eq!(datagram::decode(&refusal).unwrap().kind, Kind::Gone);
-    assert_eq!(callee.taken.lock().len(), PER_MEMBER_MAX);
+    assert_eq!(callee.taken.0.lock().len(), PER_MEMBER_MAX);
 }
 
 #[tokio::test]

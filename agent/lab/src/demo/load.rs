@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -93,7 +94,7 @@ impl Drop for Load {
 }
 
 fn last(counts: &ClientStats) -> LastResults {
-    counts.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    counts.last.lock().clone()
 }
 
 async fn run_client(service: SocketAddr, counts: Arc<ClientStats>) {
@@ -106,7 +107,7 @@ async fn run_client(service: SocketAddr, counts: Arc<ClientStats>) {
 }
 
 fn record(counts: &ClientStats, outcome: io::Result<String>) {
-    let mut last = counts.last.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = counts.last.lock();
     match outcome {
         Ok(body) => {
             counts.served.fetch_add(1, Ordering::Relaxed);

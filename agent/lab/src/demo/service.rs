@@ -9,6 +9,7 @@ use groundswell_http::server::{self, Handler, Limits};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use listenfd::ListenFd;
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -17,8 +18,8 @@ use serde::Deserialize;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -207,7 +208,7 @@ impl Service {
         }
         if let Some(bytes) = self.settings.leak_bytes {
             // Not zeros, which the kernel would not have to store.
-            self.leaked.lock().unwrap_or_else(PoisonError::into_inner).push(vec![1; bytes]);
+            self.leaked.lock().push(vec![1; bytes]);
         }
         let fails =
             self.fails() || self.settings.fail_every.is_some_and(|every| number.is_multiple_of(every));

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_api::network::Waiting;
@@ -20,6 +20,7 @@ use groundswell_release::joining::{BadToken, Invitation, Machine, Request};
 use groundswell_release::signed::Signed;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_units::clock::unix_seconds;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Documents;
 use super::answer::Answer;
@@ -91,7 +92,7 @@ impl Hearing {
 
     /// Locks the list of those who may learn here that they were retired. The agent keeps it current, and on disk.
     pub fn former_members(&self) -> MutexGuard<'_, FormerMembers> {
-        self.former_members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.former_members.lock()
     }
 
     /// Returns the requests of all waiting machines, this one included.
@@ -208,7 +209,7 @@ impl Hearing {
 
     /// Lists a waiting machine or refreshes its entry, within the limits of its token and of the list.
     fn add_waiting(&self, mut entry: WaitingEntry) -> Answer {
-        let mut lists = self.lists();
+        let mut lists = self.lists.lock();
         let Request { machine, invitation, .. } = &entry.request;
         if let Some(before) = lists.waiting.get(&machine.node) {
             if before.request.machine == *machine && before.request.invitation == *invitation {
@@ -252,7 +253,7 @@ impl Hearing {
     fn welcome(&self, node: NodeId, addresses: Option<Vec<String>>) -> Answer {
         let bundle = self.encoded_bundle();
         let Some(addresses) = addresses else { return Answer::admitted(bundle) };
-        let mut contacts = self.lists().newcomers.introduce(node, addresses, Instant::now());
+        let mut contacts = self.lists.lock().newcomers.introduce(node, addresses, Instant::now());
         contacts.retain(|contact| self.is_member(&contact.node));
         Answer::Admitted { bundle, contacts }
     }
@@ -284,13 +285,9 @@ impl Hearing {
         self.bundle().map(|bundle| bundle.encode()).unwrap_or_default()
     }
 
-    fn lists(&self) -> MutexGuard<'_, Lists> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Locks the lists, and removes what has expired from them.
     fn current_lists(&self) -> MutexGuard<'_, Lists> {
-        let mut lists = self.lists();
+        let mut lists = self.lists.lock();
         self.forget_old(&mut lists);
         lists
     }
@@ -317,11 +314,11 @@ impl JoinHandler for Hearing {
     }
 
     fn is_guest(&self, node: &NodeId) -> bool {
-        self.lists().guests.get(node).is_some_and(|guest| self.check_token(&guest.request).is_ok())
+        self.lists.lock().guests.get(node).is_some_and(|guest| self.check_token(&guest.request).is_ok())
     }
 
     fn set_linked_guests(&self, linked: &BTreeSet<NodeId>) {
-        for (node, guest) in &mut self.lists().guests {
+        for (node, guest) in &mut self.lists.lock().guests {
             if guest.is_linked {
                 guest.heard_at = Instant::now();
             }

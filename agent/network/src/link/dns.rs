@@ -6,7 +6,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use futures::future::{BoxFuture, FutureExt as _, select_ok};
 use libp2p::Multiaddr;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, TransportError, TransportEvent};
 use libp2p::core::{Transport, multiaddr::Protocol};
+use parking_lot::Mutex;
 
 const IPS_PER_NAME_MAX: usize = 8;
 /// Delay between starting parallel dials to a name's addresses.
@@ -27,15 +28,6 @@ impl<O> DnsTransport<O> {
     pub(super) fn new(inner: Boxed<O>) -> Self {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
-
-    fn inner(&self) -> MutexGuard<'_, Boxed<O>> {
-        locked(&self.inner)
-    }
-}
-
-fn locked<O>(inner: &Mutex<Boxed<O>>) -> MutexGuard<'_, Boxed<O>> {
-    // A panic under the lock would leave the transport intact.
-    inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<O: Send + 'static> Transport for DnsTransport<O> {
@@ -45,11 +37,11 @@ impl<O: Send + 'static> Transport for DnsTransport<O> {
     type Dial = BoxFuture<'static, io::Result<O>>;
 
     fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        self.inner().listen_on(id, address)
+        self.inner.lock().listen_on(id, address)
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        self.inner().remove_listener(id)
+        self.inner.lock().remove_listener(id)
     }
 
     fn dial(
@@ -58,7 +50,7 @@ impl<O: Send + 'static> Transport for DnsTransport<O> {
         options: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
         let Some((name, wanted)) = name_of(&address) else {
-            return self.inner().dial(address, options);
+            return self.inner.lock().dial(address, options);
         };
         let inner = Arc::clone(&self.inner);
         Ok(async move {
@@ -68,7 +60,7 @@ impl<O: Send + 'static> Transport for DnsTransport<O> {
                 async move {
                     tokio::time::sleep(DIAL_STAGGER * number).await;
                     let resolved = resolved.ok_or(io::ErrorKind::InvalidInput)?;
-                    let dialled = locked(&inner).dial(resolved, options);
+                    let dialled = inner.lock().dial(resolved, options);
                     dialled.map_err(into_io_error)?.await
                 }
                 .boxed()
@@ -82,7 +74,7 @@ impl<O: Send + 'static> Transport for DnsTransport<O> {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
-        Pin::new(&mut *self.inner()).poll(context)
+        Pin::new(&mut *self.inner.lock()).poll(context)
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -32,12 +33,12 @@ impl Meter {
     }
 
     pub(super) fn set_nearby(&self, nearby: BTreeSet<IpAddr>) {
-        *self.nearby.lock().unwrap_or_else(PoisonError::into_inner) = nearby;
+        *self.nearby.lock() = nearby;
     }
 
     /// Makes a socket count its traffic, unless its peer is in the local network.
     pub(super) fn wrap(&self, stream: TcpStream) -> Metered {
-        let nearby = self.nearby.lock().unwrap_or_else(PoisonError::into_inner);
+        let nearby = self.nearby.lock();
         let is_free = stream.peer_addr().is_ok_and(|peer| nearby.contains(&peer.ip()));
         let bytes = if is_free { Arc::default() } else { Arc::clone(&self.bytes) };
         bytes.fetch_add(CONNECTION_BYTES, Ordering::Relaxed);

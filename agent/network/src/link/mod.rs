@@ -81,7 +81,7 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::network::{Notice, Route};
@@ -108,6 +108,7 @@ pub use strangers::{JoinHandler, send_join_request};
 pub use traffic::Traffic;
 
 use outgoing::QueuedFrame;
+use parking_lot::Mutex;
 use shared_overlay::SharedOverlay;
 use traffic::TrafficCounters;
 
@@ -281,7 +282,7 @@ impl Link {
 
     /// Returns a channel's datagrams. `None` if they were taken already, and for the core, whose frames are events.
     pub fn accept_datagrams(&self, channel: Channel) -> Option<Datagrams> {
-        self.shared.datagrams.lock().ok()?.remove(&channel)
+        self.shared.datagrams.lock().remove(&channel)
     }
 
     /// Whether there is no link with the node now, and frames to it take a tunnel.
@@ -346,7 +347,7 @@ impl Link {
 
     /// Returns the channel of devices' check-ins, or `None` if it was taken already.
     pub fn accept_check_ins(&self) -> Option<mpsc::Receiver<CheckIn>> {
-        self.shared.check_ins.lock().ok()?.take()
+        self.shared.check_ins.lock().take()
     }
 
     pub(crate) fn dialer(&self) -> &Dialer {

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -52,7 +53,7 @@ impl ReceiveBudget {
     /// Starts an empty reservation for a frame.
     pub(super) fn reserve(self: &Arc<Self>) -> Reservation {
         let evicted = CancellationToken::new();
-        let mut frames = self.lock();
+        let mut frames = self.frames.lock();
         frames.last += 1;
         let number = frames.last;
         let arriving = PartialFrame { since: Instant::now(), bytes: 0, evicted: evicted.clone() };
@@ -62,7 +63,7 @@ impl ReceiveBudget {
     }
 
     fn evict_slowest(&self) {
-        let frames = self.lock();
+        let frames = self.frames.lock();
         let now = Instant::now();
         // Evict one frame at a time, however many are waiting.
         if frames.arriving.values().any(|frame| frame.evicted.is_cancelled()) {
@@ -72,10 +73,6 @@ impl ReceiveBudget {
         if let Some(slowest) = holding.min_by_key(|frame| frame.speed(now)) {
             slowest.evicted.cancel();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Frames> {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -123,7 +120,7 @@ impl Reservation {
             Some(taken) => taken.merge(more),
             None => self.permit = Some(more),
         }
-        if let Some(frame) = self.budget.lock().arriving.get_mut(&self.number) {
+        if let Some(frame) = self.budget.frames.lock().arriving.get_mut(&self.number) {
             frame.bytes += bytes;
         }
         Ok(())
@@ -131,7 +128,7 @@ impl Reservation {
 
     /// Marks the frame as complete, so that it can no longer be evicted.
     pub(super) fn mark_complete(&self) {
-        self.budget.lock().arriving.remove(&self.number);
+        self.budget.frames.lock().arriving.remove(&self.number);
     }
 }
 
@@ -183,6 +180,6 @@ mod tests {
         let all = futures::future::join_all(all).await;
         assert!(all.iter().any(|one| matches!(one, Ok(Ok(())))), "{all:?}");
         assert_eq!(budget.free.available_permits(), FULL);
-        assert!(budget.lock().arriving.is_empty());
+        assert!(budget.frames.lock().arriving.is_empty());
     }
 }

@@ -1,12 +1,13 @@
 //! The overlay with its clock. The swarm task drives it, and the link's handles only read it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Entropy;
 use groundswell_protocol::overlay::{Action, Counters, Overlay};
 use groundswell_protocol::time::Time;
+use parking_lot::Mutex;
 
 use super::behaviour::links_max;
 use super::cipher::TunnelCipher;
@@ -28,37 +29,33 @@ impl SharedOverlay {
         Ok(Self { overlay: Arc::new(Mutex::new(overlay)), origin: Instant::now() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Overlay> {
-        self.overlay.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Gives the overlay an input, with the present time.
     pub(super) fn tell(&self, input: impl FnOnce(&mut Overlay, Time)) {
         let now = Time(u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX));
-        input(&mut self.lock(), now);
+        input(&mut self.overlay.lock(), now);
     }
 
     pub(super) fn take_actions(&self) -> Vec<Action> {
-        self.lock().take_actions()
+        self.overlay.lock().take_actions()
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.origin.checked_add(Duration::from_millis(self.lock().deadline()?.0))
+        self.origin.checked_add(Duration::from_millis(self.overlay.lock().deadline()?.0))
     }
 
     pub(super) fn is_active(&self) -> bool {
-        self.lock().is_active()
+        self.overlay.lock().is_active()
     }
 
     pub(super) fn routes_to(&self, node: &NodeId) -> bool {
-        self.lock().routes_to(node)
+        self.overlay.lock().routes_to(node)
     }
 
     pub(super) fn kept_links(&self) -> Vec<NodeId> {
-        self.lock().kept_links().collect()
+        self.overlay.lock().kept_links().collect()
     }
 
     pub(super) fn counters(&self) -> Counters {
-        self.lock().counters()
+        self.overlay.lock().counters()
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,6 +17,7 @@ use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 use libp2p::core::muxing::{StreamMuxerBox, StreamMuxerExt as _, SubstreamBox};
 use libp2p::core::{ConnectedPoint, Transport as _};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -142,7 +143,7 @@ impl Screening {
             self.deliver(muxer, &mut stream, kind, reply.encode()).await?;
             return Err(io::Error::other(Answered));
         }
-        let is_allowed = self.limiter().allow(from, Instant::now());
+        let is_allowed = self.limiter.lock().allow(from, Instant::now());
         // An empty answer asks for patience.
         let answer = if is_allowed { handler.answer(sender, from, &request) } else { Some(Vec::new()) };
         if let Some(answer) = answer {
@@ -192,10 +193,6 @@ impl Screening {
 
     fn is_member(&self, node: &NodeId) -> bool {
         self.members.borrow().as_ref().is_some_and(|members| members.contains(node))
-    }
-
-    fn limiter(&self) -> MutexGuard<'_, RateLimiter> {
-        self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

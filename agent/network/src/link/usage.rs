@@ -1,10 +1,11 @@
 //! Which links carry streams for calls, pieces or circuits, so that none of them is closed as idle.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::identity::NodeId;
+use parking_lot::Mutex;
 
 /// A stream ends here when its last bytes are queued. Closing its connection would discard them for about this long.
 const DELIVERY_TIME: Duration = Duration::from_secs(5);
@@ -38,13 +39,9 @@ pub(super) struct InUse {
 }
 
 impl Usage {
-    fn by_node(&self) -> MutexGuard<'_, BTreeMap<NodeId, Streams>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts one more stream with `node`, until the guard is dropped.
     pub(super) fn begin(&self, node: NodeId) -> InUse {
-        let mut by_node = self.by_node();
+        let mut by_node = self.0.lock();
         let now = Instant::now();
         let unused = Streams {
             open: 0,
@@ -64,7 +61,7 @@ impl Usage {
     pub(super) fn accept(&self, node: NodeId) -> InUse {
         let mut in_use = self.begin(node);
         in_use.is_unread = true;
-        if let Some(streams) = self.by_node().get_mut(&node) {
+        if let Some(streams) = self.0.lock().get_mut(&node) {
             streams.unread += 1;
         }
         in_use
@@ -72,19 +69,19 @@ impl Usage {
 
     /// Whether a stream with the node is open, or has ended `within` that time.
     pub(super) fn was_used_within(&self, node: &NodeId, within: Duration, now: Instant) -> bool {
-        self.by_node().get(node).is_some_and(|streams| streams.open > 0 || now < streams.last_change + within)
+        self.0.lock().get(node).is_some_and(|streams| streams.open > 0 || now < streams.last_change + within)
     }
 
     /// Whether closing the link would cut a call, a circuit, or a transfer that has carried bytes `within` that time.
     pub(super) fn is_busy(&self, node: &NodeId, within: Duration, now: Instant) -> bool {
-        let by_node = self.by_node();
+        let by_node = self.0.lock();
         let Some(streams) = by_node.get(node) else { return false };
         streams.open > streams.resumable || now < streams.last_bytes.max(streams.last_change) + within
     }
 
     /// Whether closing a connection with the node could lose a request or an answer that cannot be repeated.
     pub(super) fn may_have_irreplaceable(&self, node: &NodeId, now: Instant) -> bool {
-        let by_node = self.by_node();
+        let by_node = self.0.lock();
         let Some(streams) = by_node.get(node) else { return false };
         let is_delivering = streams.delivered_at.is_some_and(|delivered_at| now < delivered_at);
         streams.irreplaceable > 0 || streams.unread > 0 || is_delivering
@@ -92,7 +89,7 @@ impl Usage {
 
     /// Returns the nodes, sorted, with a stream that is open or has ended `within` that time, and forgets the others.
     pub(super) fn prune_and_list(&self, within: Duration, now: Instant) -> Vec<NodeId> {
-        let mut by_node = self.by_node();
+        let mut by_node = self.0.lock();
         by_node.retain(|_, streams| streams.open > 0 || now < streams.last_change + within);
         by_node.keys().copied().collect()
     }
@@ -104,7 +101,7 @@ impl InUse {
             return;
         }
         self.is_irreplaceable = true;
-        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
+        if let Some(streams) = self.usage.0.lock().get_mut(&self.node) {
             streams.irreplaceable += 1;
         }
     }
@@ -114,7 +111,7 @@ impl InUse {
             return;
         }
         self.is_resumable = true;
-        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
+        if let Some(streams) = self.usage.0.lock().get_mut(&self.node) {
             streams.resumable += 1;
             streams.last_bytes = Instant::now();
         }
@@ -125,14 +122,14 @@ impl InUse {
             return;
         }
         self.is_unread = false;
-        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
+        if let Some(streams) = self.usage.0.lock().get_mut(&self.node) {
             streams.unread -= 1;
         }
     }
 
     pub(super) fn note_bytes(&self) {
         if self.is_resumable
-            && let Some(streams) = self.usage.by_node().get_mut(&self.node)
+            && let Some(streams) = self.usage.0.lock().get_mut(&self.node)
         {
             streams.last_bytes = Instant::now();
         }
@@ -141,7 +138,7 @@ impl InUse {
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
+        if let Some(streams) = self.usage.0.lock().get_mut(&self.node) {
             streams.open -= 1;
             streams.unread -= usize::from(self.is_unread);
             streams.resumable -= usize::from(self.is_resumable);

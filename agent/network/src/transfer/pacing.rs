@@ -5,10 +5,11 @@
 //! delaying them would delay everything.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use groundswell_api::network::Caps;
 use groundswell_protocol::transfer::Pace;
+use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
@@ -42,19 +43,15 @@ impl Pacing {
     }
 
     pub(super) fn set(&self, caps: &Caps) {
-        let mut shared = self.shared();
+        let mut shared = self.shared.lock();
         shared.total.set_rate(self.clock.now(), caps.upload_bytes_per_second);
         shared.per_link = caps.link_upload_bytes_per_second;
     }
 
     /// Creates the pacer for a new stream.
     pub fn link(&self) -> LinkPacing {
-        let per_link = self.shared().per_link;
+        let per_link = self.shared.lock().per_link;
         LinkPacing { pacing: self.clone(), link: Pace::new(per_link, self.clock.now()) }
-    }
-
-    fn shared(&self) -> MutexGuard<'_, SharedPace> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -82,7 +79,7 @@ impl LinkPacing {
     }
 
     fn is_capped(&self) -> bool {
-        let shared = self.pacing.shared();
+        let shared = self.pacing.shared.lock();
         shared.total.bytes_per_second().is_some() || shared.per_link.is_some()
     }
 
@@ -90,7 +87,7 @@ impl LinkPacing {
     fn take(&mut self, wanted: usize) -> Result<usize, Instant> {
         let now = self.pacing.clock.now();
         let wanted = wanted as u64;
-        let mut shared = self.pacing.shared();
+        let mut shared = self.pacing.shared.lock();
         if self.link.bytes_per_second() != shared.per_link {
             self.link.set_rate(now, shared.per_link);
         }

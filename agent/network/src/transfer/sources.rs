@@ -4,12 +4,13 @@
 
 use std::collections::VecDeque;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PieceHashes, piece_range};
 use groundswell_storage::store::blobs::{BlobStore, PartialBlob, hash_file_range};
 use groundswell_storage::store::{ContentLocation, ContentLocator};
+use parking_lot::Mutex;
 
 /// Blobs in slots whose piece hashes are cached.
 const HASH_CACHE_MAX: usize = 256;
@@ -83,7 +84,7 @@ impl Sources {
     /// Hashes a blob in a slot, unless its hashes are cached. Returns `None` if it is unreadable or has changed.
     fn hashes_from_slot(&self, blob: &Digest, location: &ContentLocation) -> Option<Arc<PieceHashes>> {
         let known = |hashes: &&Arc<PieceHashes>| hashes.blob() == *blob && hashes.bytes() == location.bytes;
-        let cache = || self.hash_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.hash_cache.lock();
         if let Some(hashes) = cache().iter().rfind(known) {
             return Some(hashes.clone());
         }

@@ -1,13 +1,13 @@
 //! Statistics that the engine writes and callers read: progress, totals, shortages and budgets.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use groundswell_api::network::Offence;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::egress::EgressReport;
 use groundswell_protocol::transfer::shortage::Shortage;
 use groundswell_protocol::trust::lane::Lane;
+use parking_lot::Mutex;
 
 use super::offences::Offences;
 
@@ -52,41 +52,37 @@ struct StatsInner {
 }
 
 impl TransferStats {
-    fn lock(&self) -> MutexGuard<'_, StatsInner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn progress(&self) -> Vec<DownloadProgress> {
-        self.lock().progress.values().cloned().collect()
+        self.0.lock().progress.values().cloned().collect()
     }
 
     /// Returns whether downloads of this priority wait for more urgent ones.
     pub(super) fn holds_back(&self, lane: Lane) -> bool {
-        self.lock().leading_lane > Some(lane)
+        self.0.lock().leading_lane > Some(lane)
     }
 
     pub(super) fn set_leading_lane(&self, lane: Lane) {
-        self.lock().leading_lane = Some(lane);
+        self.0.lock().leading_lane = Some(lane);
     }
 
     pub(super) fn offences(&self) -> Offences {
-        self.lock().offences
+        self.0.lock().offences
     }
 
     pub(super) fn count_offence(&self, offence: Offence) {
-        self.lock().offences.count(offence);
+        self.0.lock().offences.count(offence);
     }
 
     pub(super) fn counters(&self) -> TransferCounters {
-        self.lock().counters
+        self.0.lock().counters
     }
 
     pub(super) fn shortages(&self) -> Vec<(Digest, Shortage)> {
-        self.lock().shortages.iter().map(|(blob, shortage)| (*blob, shortage.clone())).collect()
+        self.0.lock().shortages.iter().map(|(blob, shortage)| (*blob, shortage.clone())).collect()
     }
 
     pub(super) fn set_shortage(&self, blob: Digest, shortage: Option<Shortage>) {
-        let mut stats = self.lock();
+        let mut stats = self.0.lock();
         match shortage {
             Some(shortage) => stats.shortages.insert(blob, shortage),
             None => stats.shortages.remove(&blob),
@@ -94,29 +90,29 @@ impl TransferStats {
     }
 
     pub(super) fn budgets(&self) -> Vec<EgressReport> {
-        self.lock().budgets.clone()
+        self.0.lock().budgets.clone()
     }
 
     pub(super) fn set_budgets(&self, budgets: Vec<EgressReport>) {
-        self.lock().budgets = budgets;
+        self.0.lock().budgets = budgets;
     }
 
     pub(super) fn set_progress(&self, progress: DownloadProgress) {
-        self.lock().progress.insert(progress.blob, progress);
+        self.0.lock().progress.insert(progress.blob, progress);
     }
 
     pub(super) fn remove_progress(&self, blob: &Digest) {
-        let mut stats = self.lock();
+        let mut stats = self.0.lock();
         stats.progress.remove(blob);
         stats.shortages.remove(blob);
     }
 
     pub(super) fn count_upload(&self, bytes: u64) {
-        self.lock().counters.uploaded_bytes += bytes;
+        self.0.lock().counters.uploaded_bytes += bytes;
     }
 
     pub(super) fn count_download(&self, bytes: u64, from_site: bool) {
-        let mut stats = self.lock();
+        let mut stats = self.0.lock();
         stats.counters.downloaded_bytes += bytes;
         if from_site {
             stats.counters.site_bytes += bytes;
@@ -124,10 +120,10 @@ impl TransferStats {
     }
 
     pub(super) fn count_wasted(&self, bytes: u64) {
-        self.lock().counters.wasted_bytes += bytes;
+        self.0.lock().counters.wasted_bytes += bytes;
     }
 
     pub(super) fn count_corrupt(&self) {
-        self.lock().counters.corrupt_pieces += 1;
+        self.0.lock().counters.corrupt_pieces += 1;
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::messages::AgentStatus;
@@ -16,6 +16,7 @@ use groundswell_protocol::node::Status;
 use groundswell_release::disk::write_atomic;
 use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_seconds;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -75,24 +76,20 @@ impl Notifier {
         notifier
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, change: impl FnOnce(&mut Outbox, u64)) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let now = state.now();
         change(&mut state.stored.outbox, now);
         self.unsaved.notify_one();
     }
 
     pub fn receivers(&self) -> Vec<String> {
-        self.state().config.receivers.iter().map(|receiver| receiver.name.clone()).collect()
+        self.state.lock().config.receivers.iter().map(|receiver| receiver.name.clone()).collect()
     }
 
     /// Marks a release as one that brings an earlier version back. Call this before the first status that has it.
     pub fn note_rollback(&self, rollout: RolloutId) {
-        self.state().note_rollback(rollout);
+        self.state.lock().note_rollback(rollout);
     }
 
     pub fn configure(&self, config: NotificationsConfig) {
@@ -101,7 +98,7 @@ impl Notifier {
                 outbox.retry_now(&receiver.name, now);
             }
         });
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.origin.page.clone_from(&config.page);
         state.config = config;
         self.configured.notify_one();
@@ -109,7 +106,7 @@ impl Notifier {
 
     /// Takes in the node's status. `records` are of the rollouts that began or ended since the last call.
     pub fn observe(&self, status: &Status, records: &[RolloutRecord]) {
-        let has_changed = self.state().observe(status, records);
+        let has_changed = self.state.lock().observe(status, records);
         if has_changed {
             self.unsaved.notify_one();
         }
@@ -118,14 +115,14 @@ impl Notifier {
     /// Takes in the fleet's troubles. Until it `knows_all`, the agent may not have heard again of one from before its
     /// start.
     pub fn observe_troubles(&self, status: &AgentStatus, knows_all: bool) {
-        let has_changed = self.state().observe_troubles(status, knows_all);
+        let has_changed = self.state.lock().observe_troubles(status, knows_all);
         if has_changed {
             self.unsaved.notify_one();
         }
     }
 
     pub fn views(&self) -> Vec<ReceiverView> {
-        let state = self.state();
+        let state = self.state.lock();
         let view = |receiver: &Receiver| {
             state.stored.outbox.view(receiver, receiver.is_quiet(unix_seconds()), state.now())
         };
@@ -134,7 +131,7 @@ impl Notifier {
 
     /// Answers a sender's call.
     pub fn witness(&self, caller: NodeId, step: Step, items: &[(Item, u64)]) -> Vec<Answer> {
-        let answers = self.state().witness(caller, step, items);
+        let answers = self.state.lock().witness(caller, step, items);
         if step == Step::Delivered {
             self.unsaved.notify_one();
         }
@@ -142,7 +139,7 @@ impl Notifier {
     }
 
     fn receiver(&self, name: &str) -> Option<(Receiver, Origin)> {
-        let state = self.state();
+        let state = self.state.lock();
         let receiver = state.config.receivers.iter().find(|receiver| receiver.name == name)?;
         Some((receiver.clone(), state.origin.clone()))
     }
@@ -176,7 +173,8 @@ impl Notifier {
 
     /// Writes the state to disk, and blocks meanwhile. After a failure the messages are still sent from memory.
     pub fn save(&self) -> Result<(), Problem> {
-        let bytes = self.state().encode().map_err(|error| Problem::writing(&self.path, &error.into()))?;
+        let bytes =
+            self.state.lock().encode().map_err(|error| Problem::writing(&self.path, &error.into()))?;
         write_atomic(&self.path, &bytes, 0o600)
     }
 
@@ -184,7 +182,7 @@ impl Notifier {
         let mut has_failed = false;
         loop {
             let is_changed = tokio::time::timeout(SAVE_CLOCK_EVERY, self.unsaved.notified()).await.is_ok();
-            if is_changed || has_failed || self.state().stored.outbox.has_timers() {
+            if is_changed || has_failed || self.state.lock().stored.outbox.has_timers() {
                 let notifier = self.clone();
                 let failure =
                     tokio::task::spawn_blocking(move || notifier.save()).await.ok().and_then(Result::err);
@@ -217,7 +215,7 @@ impl Notifier {
     }
 
     pub(super) fn due(&self, receiver: &Receiver) -> Vec<Message> {
-        let state = self.state();
+        let state = self.state.lock();
         let mut due = state.stored.outbox.due(&receiver.name, receiver.is_quiet(unix_seconds()), state.now());
         // One that was queued before a restart may be over, and another machine may have said so.
         due.retain(|message| {

@@ -1,10 +1,10 @@
 //! Prometheus metrics of this machine's components: the version that runs, its health, and whether it is on trial.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::status::ComponentStatus;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -72,7 +72,7 @@ impl ComponentMetrics {
     }
 
     fn set_versions(&self, versions: BTreeSet<VersionLabels>) {
-        let mut before = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = self.running.lock();
         for replaced in before.difference(&versions) {
             self.info.remove(replaced);
         }

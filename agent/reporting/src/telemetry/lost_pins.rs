@@ -4,11 +4,11 @@
 //! other's pins, as across a split network, may choose the same register.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use groundswell_explain::describe::gates::pins_in_force;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::pin::Pin;
+use parking_lot::Mutex;
 
 /// The pins in force as last seen, by register.
 #[derive(Default)]
@@ -18,12 +18,12 @@ impl PinTracker {
     pub(super) fn set(&self, status: &Status) {
         let pins = pins_in_force(status).into_iter().map(|status| &status.pin);
         let by_register = pins.map(|pin| (pin.register, pin.clone())).collect();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = by_register;
+        *self.0.lock() = by_register;
     }
 
     /// Records `new`. Returns the pin that it replaces, if its operator cannot have seen that.
     pub(super) fn record(&self, new: &Pin) -> Option<Pin> {
-        let mut pins = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pins = self.0.lock();
         let is_lifted = new.until == 0;
         let replaced =
             if is_lifted { pins.remove(&new.register) } else { pins.insert(new.register, new.clone()) };

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, PoisonError};
 
 use groundswell_protocol::node::status::RolloutStatus;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -44,7 +44,7 @@ impl Gauges {
 
     /// Exports `series`, and removes all others. A scrape in between sees no gap in those that stay.
     pub(super) fn replace(&self, series: Series) {
-        let mut exported = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut exported = self.exported.lock();
         for ((name, labels), value) in &series {
             if let Some(family) = self.families.get(name) {
                 family.get_or_create(labels).set(*value);

@@ -5,7 +5,7 @@
 //! is sent by one of the jurors that judged it, which claims it like a notification.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_api::output::without_output;
@@ -21,6 +21,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, Status};
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::otlp;
@@ -92,12 +93,8 @@ impl Tracer {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn configure(&self, endpoint: Option<Endpoint>) {
-        self.state().endpoint = endpoint;
+        self.state.lock().endpoint = endpoint;
         self.configured.notify_one();
     }
 
@@ -112,7 +109,7 @@ impl Tracer {
             Event::Checked { .. } => "check",
             _ => return,
         };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(rollout) = rollout_of(event) else { return };
         if let Some(trace) = state.open_trace(rollout) {
             trace.add(name, event, unix_ms);
@@ -121,7 +118,7 @@ impl Tracer {
 
     /// Notes which rollouts have ended. `records` are of those that began or ended since the last call.
     pub fn observe(&self, status: &Status, records: &[RolloutRecord]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for record in records {
             let Some(trace) = state.open_trace(record.rollout) else { continue };
             if let Some(rollout) = status.rollouts.iter().find(|rollout| rollout.rollout == record.rollout) {
@@ -146,11 +143,11 @@ impl Tracer {
         let pauses = Backoff::new(SEND_EVERY, RETRY_MAX);
         let mut failures = 0_u32;
         loop {
-            while self.state().endpoint.is_none() {
+            while self.state.lock().endpoint.is_none() {
                 self.configured.notified().await;
             }
             tokio::time::sleep(pauses.after(failures)).await;
-            self.state().queue_finished(self.node);
+            self.state.lock().queue_finished(self.node);
             match self.send(&fleet).await {
                 Ok(()) => failures = 0,
                 Err(error) => {
@@ -166,7 +163,7 @@ impl Tracer {
 
     /// Sends one batch. If that fails it is queued again, unless the collector has rejected it.
     async fn send(&self, fleet: &impl Witnesses) -> Result<(), SendError> {
-        let Some(batch) = self.state().take_batch() else { return Ok(()) };
+        let Some(batch) = self.state.lock().take_batch() else { return Ok(()) };
         let (roots, mut to_send): (Vec<_>, Vec<_>) =
             batch.spans.into_iter().partition(|unsent| unsent.claim.is_some());
         let claimed = self.claim_roots(fleet, roots, &mut to_send).await;
@@ -181,7 +178,7 @@ impl Tracer {
             fleet.tell(step, claimed).await;
         }
         if sent.as_ref().is_err_and(|error| !error.is_rejection) {
-            self.state().unsent.extend(to_send);
+            self.state.lock().unsent.extend(to_send);
         }
         sent
     }
@@ -207,7 +204,7 @@ impl Tracer {
                     claimed.push((item, count));
                 }
                 // The machine that is sending it may yet fail.
-                Claim::Taken => self.state().unsent.push_back(root),
+                Claim::Taken => self.state.lock().unsent.push_back(root),
                 Claim::Delivered => {}
             }
         }

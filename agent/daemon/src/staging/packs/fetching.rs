@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
@@ -19,6 +19,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::blocking;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -58,10 +59,6 @@ struct Shared {
     is_over: bool,
 }
 
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A fetch in the background. Dropping it cancels it.
 pub(crate) struct PackFetch {
     shared: Arc<Mutex<Shared>>,
@@ -76,20 +73,20 @@ impl PackFetch {
     }
 
     pub(crate) fn set_holders(&self, holders: &[NodeId]) {
-        lock(&self.shared).holders = holders.to_vec();
+        self.shared.lock().holders = holders.to_vec();
     }
 
     pub(crate) fn is_requested(&self, blob: &Digest) -> bool {
-        lock(&self.shared).requested.contains(blob)
+        self.shared.lock().requested.contains(blob)
     }
 
     /// Returns by how much the packs so far were smaller than their chunks.
     pub(crate) fn saved_bytes(&self) -> u64 {
-        lock(&self.shared).saved_bytes
+        self.shared.lock().saved_bytes
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        lock(&self.shared).is_over || self.task.is_finished()
+        self.shared.lock().is_over || self.task.is_finished()
     }
 }
 
@@ -111,7 +108,7 @@ impl Task {
         if let Err(error) = self.fetch(chunks).await {
             tracing::info!(rollout = self.job.rollout.0.short(), "Fetching the files uncompressed: {error}.");
         }
-        lock(&self.shared).is_over = true;
+        self.shared.lock().is_over = true;
         self.packs.mailbox.tell(Request::Arrived(Vec::new())).await;
     }
 
@@ -142,7 +139,7 @@ impl Task {
     }
 
     fn holders(&self) -> Vec<NodeId> {
-        lock(&self.shared).holders.clone()
+        self.shared.lock().holders.clone()
     }
 
     /// Returns the first holder to say that it can help, which is likely to be near.
@@ -274,7 +271,7 @@ impl Task {
         holders.retain(|holder| *holder != source);
         holders.insert(0, source);
 
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         if wants.is_empty() || (shared.requested == blobs && *told_holders == holders) {
             return;
         }
@@ -291,14 +288,14 @@ impl Task {
 
     fn partial_bytes(&self) -> u64 {
         let downloads = self.transfer().progress();
-        let shared = lock(&self.shared);
+        let shared = self.shared.lock();
         let own = downloads.iter().filter(|download| shared.requested.contains(&download.blob));
         own.map(|download| download.done_bytes).sum()
     }
 
     /// Puts a pack's chunks into the store, and returns their names.
     async fn unpack(&self, pack: Pack, group: Group) -> io::Result<Vec<Digest>> {
-        lock(&self.shared).saved_bytes += group.bytes - pack.bytes;
+        self.shared.lock().saved_bytes += group.bytes - pack.bytes;
         let store = self.packs.content.store.clone();
         blocking(move || {
             let bytes = store.read(&pack.blob).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
@@ -313,7 +310,7 @@ impl Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
-        let requested = std::mem::take(&mut lock(&self.shared).requested);
+        let requested = std::mem::take(&mut self.shared.lock().requested);
         // The transfer has ended if this fails.
         let _ = self.transfer().cancel(requested);
     }

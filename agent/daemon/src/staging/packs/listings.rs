@@ -1,11 +1,12 @@
 //! The lists of packs that this machine has made or learnt. Packs stay in the store for as long as they are on one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::packs::{Pack, PackList, PackRequest};
 use groundswell_protocol::digest::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// How long a finished list stays after the last question. Whoever fetches from it keeps asking.
@@ -34,7 +35,7 @@ pub(super) struct Listings(Arc<Mutex<BTreeMap<Key, Listing>>>);
 
 impl Listings {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Listing>> {
-        let mut listings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listings = self.0.lock();
         listings.retain(|_, listing| !listing.is_finished || listing.used_at.elapsed() < KEPT_FOR);
         listings
     }
