@@ -314,7 +314,7 @@ impl Agent {
         let metrics = &self.reporting.outputs.metrics;
         let offences = self.staging.content.transfer.offences();
         metrics.set_counters(&self.uplink.counters());
-        metrics.copies().set(&self.shared.copies.views());
+        metrics.set_copies(&self.shared.copies.views());
         metrics.set_offences(|offence| offences.of(offence));
         metrics.set_hosts(&self.fronts.reports());
         self.reporting.refresh(&self.node);

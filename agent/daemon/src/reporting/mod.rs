@@ -201,7 +201,7 @@ impl Reporting {
             self.conditions_due = now + REFRESH_EVERY;
             self.outputs.metrics.set_conditions(node.conditions(node.now()));
         }
-        self.outputs.metrics.outputs().set(&self.audit().view(), &self.outputs.notifier.views());
+        self.outputs.metrics.set_outputs(&self.audit().view(), &self.outputs.notifier.views());
     }
 
     /// Adds the rollouts of a backup to the history.

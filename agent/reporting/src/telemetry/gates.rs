@@ -9,9 +9,8 @@ use groundswell_explain::describe::needs_operator;
 use groundswell_protocol::node::status::gates::{PinStatus, Wait};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
-use prometheus_client::registry::Registry;
 
-use super::series::{Gauges, Labels, Series, rollout_labels, variant_name};
+use super::series::{Labels, Series, rollout_labels, variant_name};
 
 const HOLD: &str = "rollout_hold";
 const NEEDS_OPERATOR: &str = "rollout_needs_operator";
@@ -22,7 +21,7 @@ const BLOCKING: &str = "rollout_blocking_pins";
 const PIN: &str = "pin_ends_timestamp_seconds";
 const CLOCK: &str = "clock_ahead_seconds";
 
-const HELP: [(&str, &str); 8] = [
+pub(super) const HELP: [(&str, &str); 8] = [
     (HOLD, "1 for what a live rollout waits for"),
     (NEEDS_OPERATOR, "Whether a live rollout is held, or waits for an approval"),
     (EXPIRES, "When the release of a live rollout expires"),
@@ -33,29 +32,18 @@ const HELP: [(&str, &str); 8] = [
     (CLOCK, "How far this machine's clock is ahead of the fleet's, while that is wrong; negative if behind"),
 ];
 
-#[derive(Default)]
-pub(super) struct GateMetrics {
-    gauges: Gauges,
-}
-
-impl GateMetrics {
-    pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        Self { gauges: Gauges::registered_in(registry, &HELP) }
+pub(super) fn series(status: &Status) -> Series {
+    let mut series = Series::new();
+    for rollout in &status.rollouts {
+        add_rollout(&mut series, status, rollout);
     }
-
-    pub(super) fn set(&self, status: &Status) {
-        let mut series = Series::new();
-        for rollout in &status.rollouts {
-            add_rollout(&mut series, status, rollout);
-        }
-        for PinStatus { pin, .. } in pins_in_force(status) {
-            series.insert((PIN, pin_labels(pin)), pin.until as f64);
-        }
-        if let Some((node, ahead_s)) = status.clock.wrong.iter().find(|(node, _)| *node == status.node) {
-            series.insert((CLOCK, vec![("node", node.short())]), *ahead_s as f64);
-        }
-        self.gauges.replace(series);
+    for PinStatus { pin, .. } in pins_in_force(status) {
+        series.insert((PIN, pin_labels(pin)), pin.until as f64);
     }
+    if let Some((node, ahead_s)) = status.clock.wrong.iter().find(|(node, _)| *node == status.node) {
+        series.insert((CLOCK, vec![("node", node.short())]), *ahead_s as f64);
+    }
+    series
 }
 
 fn add_rollout(series: &mut Series, status: &Status, rollout: &RolloutStatus) {

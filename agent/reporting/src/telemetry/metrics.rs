@@ -4,9 +4,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use groundswell_api::calls::CopyView;
 use groundswell_api::hosts::HostReport;
-use groundswell_api::messages::Counters;
+use groundswell_api::messages::{AuditView, Counters};
 use groundswell_api::network::Offence;
+use groundswell_api::receivers::ReceiverView;
 use groundswell_explain::describe::describe_event;
 use groundswell_protocol::measure::condition::Condition;
 use groundswell_protocol::node::Event;
@@ -15,17 +17,14 @@ use groundswell_protocol::trust::names::ComponentName;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
-use super::behind::BehindMetrics;
 use super::components::ComponentMetrics;
-use super::copies::CopyMetrics;
 use super::events::EventMetrics;
-use super::gates::GateMetrics;
-use super::hosts::HostMetrics;
 use super::lost_pins::PinTracker;
 use super::maintenance::MaintenanceMetrics;
 use super::measured::MeasuredMetrics;
-use super::outputs::OutputMetrics;
+use super::series::Gauges;
 use super::usage::UsageMetrics;
+use super::{behind, copies, gates, hosts, outputs};
 
 /// All metrics of an agent. Clones share them.
 #[derive(Clone, Default)]
@@ -40,12 +39,12 @@ struct MetricGroups {
     components: ComponentMetrics,
     measured: MeasuredMetrics,
     maintenance: MaintenanceMetrics,
-    copies: CopyMetrics,
-    behind: BehindMetrics,
-    hosts: HostMetrics,
-    gates: GateMetrics,
+    copies: Gauges,
+    behind: Gauges,
+    hosts: Gauges,
+    gates: Gauges,
     pins: PinTracker,
-    outputs: OutputMetrics,
+    outputs: Gauges,
     usage: UsageMetrics,
 }
 
@@ -59,12 +58,12 @@ impl Metrics {
         events.register(&mut registry);
         components.register(&mut registry);
         let measured = MeasuredMetrics::registered_in(&mut registry);
-        let behind = BehindMetrics::registered_in(&mut registry);
-        let hosts = HostMetrics::registered_in(&mut registry);
-        let gates = GateMetrics::registered_in(&mut registry);
+        let behind = Gauges::registered_in(&mut registry, &behind::HELP);
+        let hosts = Gauges::registered_in(&mut registry, &hosts::HELP);
+        let gates = Gauges::registered_in(&mut registry, &gates::HELP);
         let maintenance = MaintenanceMetrics::registered_in(&mut registry);
-        let copies = CopyMetrics::registered_in(&mut registry);
-        let outputs = OutputMetrics::registered_in(&mut registry);
+        let copies = Gauges::registered_in(&mut registry, &copies::HELP);
+        let outputs = Gauges::registered_in(&mut registry, &outputs::HELP);
         usage.register(&mut registry);
 
         let pins = PinTracker::default();
@@ -90,8 +89,8 @@ impl Metrics {
         self.groups.events.set_versions(status);
         self.groups.components.set(&status.components);
         self.groups.measured.set(status);
-        self.groups.behind.set(status);
-        self.groups.gates.set(status);
+        self.groups.behind.replace(behind::series(status));
+        self.groups.gates.replace(gates::series(status));
         self.groups.pins.set(status);
     }
 
@@ -101,19 +100,19 @@ impl Metrics {
     }
 
     pub fn set_hosts(&self, hosts: &[HostReport]) {
-        self.groups.hosts.set(hosts);
+        self.groups.hosts.replace(hosts::series(hosts));
     }
 
-    pub fn copies(&self) -> &CopyMetrics {
-        &self.groups.copies
+    pub fn set_copies(&self, views: &[CopyView]) {
+        self.groups.copies.replace(copies::series(views));
     }
 
     pub fn maintenance(&self) -> &MaintenanceMetrics {
         &self.groups.maintenance
     }
 
-    pub fn outputs(&self) -> &OutputMetrics {
-        &self.groups.outputs
+    pub fn set_outputs(&self, history: &AuditView, receivers: &[ReceiverView]) {
+        self.groups.outputs.replace(outputs::series(history, receivers));
     }
 
     /// Counts an event. If that overwrites a pin by accident, it also warns in the log.
