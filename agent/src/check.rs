@@ -136,7 +136,7 @@ impl CheckReport {
     fn check_sockets(&mut self, config: &Config) {
         if let Err(error) = check_socket_path(&config.socket) {
             let todo = "set `socket` to a shorter path, like /run/groundswell.sock";
-            self.add_unmet("socket", error.to_string(), todo);
+            self.add_unmet("socket", error, todo);
         }
 
         // A running agent already holds these ports.

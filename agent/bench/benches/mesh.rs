@@ -118,10 +118,7 @@ fn loopback_bytes() -> u64 {
 /// Processor time of this process, in hundredths of a second.
 fn processor_ticks() -> u64 {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("/proc");
-    let after_name = stat.rsplit(')').next().expect("a name");
-    let fields: Vec<u64> =
-        after_name.split_whitespace().skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
-    fields.iter().sum()
+    groundswell_running::service::proc::ProcessStat::parse(&stat).expect("/proc").own_time
 }
 
 fn resident_bytes() -> u64 {

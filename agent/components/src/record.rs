@@ -17,6 +17,7 @@ use groundswell_proxy::model::validating::Score;
 use groundswell_release::definition::{Definition, Keep, keep_closed};
 use groundswell_release::disk::write_atomic;
 use groundswell_release::problem::Problem;
+use groundswell_storage::failures::optional;
 use serde::{Deserialize, Serialize};
 
 use crate::unfit::Unfit;
@@ -469,11 +470,10 @@ impl ComponentRecord {
 
     /// Reads a component's record, which is empty if there is no file.
     pub fn read(data: &Path, component: &str) -> io::Result<Self> {
-        match std::fs::read(Self::path(data, component)) {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
+        let Some(bytes) = optional(std::fs::read(Self::path(data, component)))? else {
+            return Ok(Self::default());
+        };
+        Ok(serde_json::from_slice(&bytes)?)
     }
 }
 

@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use groundswell_delta::{Effort, Options};
+use groundswell_operations::new_file::NewFile;
+use groundswell_release::memory;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -11,8 +14,7 @@ use groundswell_units::formatting::{bytes, span};
 use serde::Serialize;
 
 use super::picture::percent;
-use crate::delta::engine::{self, DeltaEffort, DiffSettings};
-use groundswell_operations::new_file::NewFile;
+use crate::delta::engine;
 
 const MODE: u32 = 0o644;
 
@@ -68,7 +70,7 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, Prob
     let progress = ProgressDisplay::unless(args.quiet, screen);
     let on_progress = |label: &str, done, total| progress.set_bytes(label, done, total);
     let diff = if directories { engine::diff_directories } else { engine::diff_files };
-    let sizes = diff(&args.old, &args.new, &args.diff_settings(), &mut out, &target, &on_progress)?;
+    let sizes = diff(&args.old, &args.new, &args.options(), &mut out, &target, &on_progress)?;
     out.finish()?;
     drop(progress);
 
@@ -131,11 +133,11 @@ impl DiffArgs {
         Ok(name.into())
     }
 
-    fn diff_settings(&self) -> DiffSettings {
-        DiffSettings {
-            effort: if self.fast { DeltaEffort::Fast } else { DeltaEffort::Best },
-            threads: self.threads.map(usize::from),
-            apply_memory_bytes: self.apply_memory,
+    fn options(&self) -> Options {
+        Options {
+            effort: if self.fast { Effort::Fast } else { Effort::Best },
+            threads: self.threads.map_or_else(memory::threads, usize::from),
+            container_memory_bytes: self.apply_memory.unwrap_or(Options::default().container_memory_bytes),
         }
     }
 }

@@ -11,7 +11,7 @@ use groundswell_delta::{
     ApplyError, DELTA_MAGIC, DiffError, Fault, Hash, Limits, OpenFile, Options, PATCH_MAGIC, Progress,
     ReadAt, Reason, ScanError, TREE_BYTES_MAX, Tree, scan,
 };
-use groundswell_release::disk::open_regular;
+use groundswell_release::disk::{open_regular, parent};
 use groundswell_release::files::ProgressTree;
 use groundswell_release::memory::{self, DiffWorkload};
 use groundswell_release::problem::Problem;
@@ -20,39 +20,6 @@ use groundswell_storage::slots::NewFiles;
 use groundswell_storage::slots::scratch::ScratchSpace;
 
 use groundswell_operations::new_file::NewFile;
-
-/// How hard to try for a small delta.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum DeltaEffort {
-    /// Favour speed.
-    Fast,
-    /// Favour size.
-    #[default]
-    Best,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct DiffSettings {
-    pub effort: DeltaEffort,
-    /// `None` uses all processors.
-    pub threads: Option<usize>,
-    /// Memory limit for applying the delta. `None` uses the engine's default.
-    pub apply_memory_bytes: Option<u64>,
-}
-
-impl DiffSettings {
-    fn options(&self) -> Options {
-        let defaults = Options::default();
-        Options {
-            effort: match self.effort {
-                DeltaEffort::Fast => groundswell_delta::Effort::Fast,
-                DeltaEffort::Best => groundswell_delta::Effort::Best,
-            },
-            threads: self.threads.unwrap_or_else(memory::threads),
-            container_memory_bytes: self.apply_memory_bytes.unwrap_or(defaults.container_memory_bytes),
-        }
-    }
-}
 
 /// Whether a delta is between two files or two directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,17 +55,17 @@ pub(super) fn detect_kind(delta: &Path) -> Result<DeltaKind, Problem> {
 pub(super) fn diff_files(
     old: &Path,
     new: &Path,
-    settings: &DiffSettings,
+    options: &Options,
     out: &mut NewFile,
     delta: &Path,
     on_progress: ProgressFn<'_>,
 ) -> Result<DiffSizes, Problem> {
     let old = open(old)?;
     let new = open(new)?;
-    check_memory(DiffWorkload::of_file(old.size(), &new), &settings.options())?;
+    check_memory(DiffWorkload::of_file(old.size(), &new), options)?;
     let mut progress =
         |progress: Progress| on_progress("making the delta", progress.done, Some(progress.total));
-    let delta_bytes = groundswell_delta::diff(&old, &new, &settings.options(), &mut progress, out)
+    let delta_bytes = groundswell_delta::diff(&old, &new, options, &mut progress, out)
         .map_err(|error| Problem::writing(delta, &error))?;
     Ok(DiffSizes { old_bytes: old.size(), new_bytes: new.size(), delta_bytes })
 }
@@ -127,7 +94,7 @@ fn open(path: &Path) -> Result<OpenFile, Problem> {
 pub(super) fn diff_directories(
     old: &Path,
     new: &Path,
-    settings: &DiffSettings,
+    options: &Options,
     out: &mut NewFile,
     delta: &Path,
     on_progress: ProgressFn<'_>,
@@ -138,14 +105,13 @@ pub(super) fn diff_directories(
     let new_tree = scan_directory(&new_files, "reading the new files", on_progress)?;
     let total = new_tree.bytes();
     let mut progress = |done| on_progress("making the delta", done, Some(total));
-    let options = settings.options();
-    check_memory(DiffWorkload::of_trees(&old_tree, &new_tree, &new_files), &options)?;
+    check_memory(DiffWorkload::of_trees(&old_tree, &new_tree, &new_files), options)?;
     let summary = groundswell_delta::diff_trees(
         &old_tree,
         &old_files,
         &new_tree,
         &new_files,
-        &options,
+        options,
         out,
         &mut progress,
     )
@@ -188,15 +154,11 @@ pub(super) fn apply_file(
 ) -> Result<u64, Problem> {
     let old_file = open(old)?;
     let delta_file = open(delta)?;
-    let scratch = ScratchSpace::in_directory(directory_of(new));
+    let scratch = ScratchSpace::in_directory(parent(new));
     let out = ProgressWriter { out: BufWriter::new(out), bytes: 0, on_progress };
     groundswell_delta::apply(&old_file, &delta_file, out, &scratch, &limits())
         .map(|applied| applied.bytes)
         .map_err(|error| apply_problem(old, delta, new, &error))
-}
-
-fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Builds the new version in the empty directory `staging`, flushes it, and returns its total size. On error, discard

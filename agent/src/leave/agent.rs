@@ -131,11 +131,10 @@ fn unit_of(pid: Pid) -> Option<String> {
 /// Returns once no agent runs on the data folder, and its unit starts none.
 pub(super) fn stop(settings: &Settings) -> Result<(), Problem> {
     if is_unit_enabled(settings) {
-        systemctl(&["disable", UNIT])
-            .map_err(|why| unfinished("disable the agent's unit", why.to_string()))?;
+        systemctl(&["disable", UNIT]).map_err(|why| unfinished("disable the agent's unit", why))?;
     }
     if is_unit_up(settings) {
-        systemctl(&["stop", UNIT]).map_err(|why| unfinished("stop the agent's unit", why.to_string()))?;
+        systemctl(&["stop", UNIT]).map_err(|why| unfinished("stop the agent's unit", why))?;
     }
     if settings.is_of_system() {
         // This fails if there is no such unit.

@@ -66,8 +66,8 @@ struct ScaleRow {
 pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Problem> {
     let dimensions = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
     let directory = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
-    if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
-        check_free_space(dimensions, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
+    if let Some(free) = groundswell_release::size::free_bytes(&directory) {
+        check_free_space(dimensions, args.percent, &directory, free)?;
     }
     let swell = swell_program()?;
     let stop = stop_on_signal()?;

@@ -1,14 +1,16 @@
 //! Measures one tool on one pair: makes the delta, applies it and compares the output with the new file.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use groundswell_storage::failures::optional;
 use serde::Serialize;
 
-use super::process::{Usage, are_equal, command, run};
+use super::process::{Usage, are_equal, run};
 use super::tools::{Files, Programs, Tool};
 
 /// One tool's verified result on one pair.
@@ -92,15 +94,10 @@ fn measure_once(
 }
 
 fn run_one(program: &Path, arguments: &[OsString], limit: Duration) -> anyhow::Result<Usage> {
-    let arguments: Vec<&OsStr> = arguments.iter().map(AsRef::as_ref).collect();
-    run(&mut command(program, &arguments), None, limit)
+    run(Command::new(program).args(arguments), None, limit)
 }
 
 fn remove_if_exists(path: &Path) -> anyhow::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(anyhow!("{} cannot be removed: {error}", path.display()))
-        }
-        _ => Ok(()),
-    }
+    optional(fs::remove_file(path)).with_context(|| format!("{} cannot be removed", path.display()))?;
+    Ok(())
 }

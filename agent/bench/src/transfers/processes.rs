@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use anyhow::{Context as _, bail};
 use groundswell_network::courtesy::Uplink;
+use groundswell_running::service::proc::ProcessStat;
 
 /// The timeout of steps that are normally instant.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -45,11 +46,7 @@ impl NodeProcess {
     /// CPU time so far, at the kernel's resolution of 10 ms.
     pub(super) fn cpu_seconds(&self) -> f64 {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
-        let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
-        // `utime` and `stime` are fields 14 and 15 in proc(5), and the name is field 2.
-        let user_and_system = after_name.split_whitespace().skip(11).take(2);
-        let ticks: u32 = user_and_system.filter_map(|ticks| ticks.parse::<u32>().ok()).sum();
-        f64::from(ticks) / 100.0
+        ProcessStat::parse(&stat).map_or(0.0, |stat| stat.own_time as f64 / 100.0)
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use groundswell_lab::demo::fleet::Fleet;
 use groundswell_lab::demo::machine::ComponentSection;
 use groundswell_lab::demo::process::peak_resident_bytes;
-use groundswell_lab::demo::publisher::{Draft, build_and_sign, client_problem, publish_to_agent};
+use groundswell_lab::demo::publisher::{Draft, build_and_sign, publish_to_agent};
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::{Plan, Rung};
@@ -91,7 +91,7 @@ pub(crate) async fn measure_cost(
     fleet.start_all()?;
     fleet.wait_until_ready(TIMEOUT, |_| {}).await?;
     let receiver = fleet.client(load.machines - 1);
-    let idle = receiver.status().await.map_err(client_problem)?;
+    let idle = receiver.status().await?;
     let began = Instant::now();
     for release in &releases {
         publish_to_agent(release, &fleet.client(0)).await?;
@@ -100,7 +100,7 @@ pub(crate) async fn measure_cost(
     wait_until_active(&mut fleet, &names, stop).await?;
     let running_ms = published.elapsed().as_millis();
     tokio::time::sleep(SETTLE_TIME).await;
-    let after = receiver.status().await.map_err(client_problem)?;
+    let after = receiver.status().await?;
     Ok(Cost {
         build_cpu_ms,
         publish_ms: (published - began).as_millis(),

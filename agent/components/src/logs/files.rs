@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 use futures::{StreamExt, stream};
 use groundswell_api::logs::LogLine;
 use groundswell_running::service::stamps;
+use groundswell_storage::failures::optional;
 use groundswell_units::clock::unix_ms;
 
 use super::{LINE_BYTES_MAX, LogStream, Query, masked_lines};
@@ -122,7 +123,7 @@ impl Reader {
     }
 
     fn open_new(&mut self) -> io::Result<()> {
-        let Some(entries) = unless_missing(fs::read_dir(&self.folder))? else { return Ok(()) };
+        let Some(entries) = optional(fs::read_dir(&self.folder))? else { return Ok(()) };
         for entry in entries {
             let entry = entry?;
             let path = entry.path();
@@ -131,7 +132,7 @@ impl Reader {
             if !is_log || self.files.contains_key(&path) {
                 continue;
             }
-            if let Some(log) = unless_missing(OpenLog::open(&path))? {
+            if let Some(log) = optional(OpenLog::open(&path))? {
                 self.files.insert(path, log);
             }
         }
@@ -305,13 +306,6 @@ fn modified(path: &Path) -> Option<SystemTime> {
 fn modified_unix_ms(path: &Path) -> Option<u64> {
     let since_epoch = modified(path)?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     since_epoch.as_millis().try_into().ok()
-}
-
-fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
-    match outcome {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        outcome => outcome.map(Some),
-    }
 }
 
 #[cfg(test)]

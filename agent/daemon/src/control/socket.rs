@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use groundswell_storage::failures::optional;
 use rustix::fs::{FlockOperation, flock};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::UnixListener;
@@ -76,12 +77,12 @@ pub(super) fn bind(path: &Path) -> Result<(UnixListener, SocketFile), BindError>
     // Two agents that start at once would both find a stale socket and take it from each other.
     let _lock = lock_directory(path).map_err(local)?;
     refuse_if_taken(path)?;
-    remove_if_exists(&temporary).map_err(local)?;
+    optional(std::fs::remove_file(&temporary)).map_err(local)?;
 
     let socket = match listen_and_rename(&temporary, path) {
         Ok(socket) => socket,
         Err(error) => {
-            let _ = remove_if_exists(&temporary);
+            let _ = std::fs::remove_file(&temporary);
             return Err(local(error));
         }
     };
@@ -150,13 +151,6 @@ fn lock_directory(path: &Path) -> io::Result<File> {
             Err(rustix::io::Errno::WOULDBLOCK) => return Ok(directory),
             Err(error) => return Err(error.into()),
         }
-    }
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }
 

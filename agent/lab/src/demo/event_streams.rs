@@ -6,7 +6,7 @@ use groundswell_api::Client;
 use groundswell_api::messages::StreamLine;
 use groundswell_protocol::node::Event;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 const INBOX_MAX: usize = 1_024;
@@ -25,7 +25,7 @@ pub(super) struct MachineEvent {
 #[derive(Debug)]
 pub(super) struct EventStreams {
     inbox: mpsc::Receiver<MachineEvent>,
-    watchers: Vec<JoinHandle<()>>,
+    _watchers: JoinSet<()>,
 }
 
 impl EventStreams {
@@ -33,21 +33,13 @@ impl EventStreams {
     pub(super) fn watch(clients: Vec<Client>) -> Self {
         let (sender, inbox) = mpsc::channel(INBOX_MAX);
         let watchers = clients.into_iter().enumerate();
-        let watchers = watchers.map(|(index, client)| tokio::spawn(watch(index, client, sender.clone())));
-        Self { watchers: watchers.collect(), inbox }
+        let watchers = watchers.map(|(index, client)| watch(index, client, sender.clone()));
+        Self { _watchers: watchers.collect(), inbox }
     }
 
     /// Returns the next event, or `None` if none arrives before `deadline`.
     pub(super) async fn next(&mut self, deadline: Instant) -> Option<MachineEvent> {
         timeout_at(deadline, self.inbox.recv()).await.ok().flatten()
-    }
-}
-
-impl Drop for EventStreams {
-    fn drop(&mut self) {
-        for watcher in &self.watchers {
-            watcher.abort();
-        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const REQUEST_PAUSE: Duration = Duration::from_millis(20);
@@ -25,7 +25,7 @@ struct ClientStats {
     last: Mutex<LastResults>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct LastResults {
     /// Body of the last successful response.
     body: String,
@@ -46,23 +46,20 @@ pub struct Requests {
 #[derive(Debug)]
 pub struct Load {
     counts: Vec<Arc<ClientStats>>,
-    clients: Vec<JoinHandle<()>>,
+    _clients: JoinSet<()>,
 }
 
 impl Load {
     /// Starts a client for each of these services.
     pub fn start(services: &[SocketAddr]) -> Self {
         let counts: Vec<Arc<ClientStats>> = services.iter().map(|_| Arc::default()).collect();
-        let clients = services
-            .iter()
-            .zip(&counts)
-            .map(|(at, counts)| tokio::spawn(run_client(*at, Arc::clone(counts))));
-        Self { clients: clients.collect(), counts }
+        let clients = services.iter().zip(&counts).map(|(at, counts)| run_client(*at, Arc::clone(counts)));
+        Self { _clients: clients.collect(), counts }
     }
 
     /// No clients: for versions that serve nothing.
     pub(super) fn none(nodes: usize) -> Self {
-        Self { counts: (0..nodes).map(|_| Arc::default()).collect(), clients: Vec::new() }
+        Self { counts: (0..nodes).map(|_| Arc::default()).collect(), _clients: JoinSet::new() }
     }
 
     /// Request counts so far, by machine index.
@@ -76,25 +73,13 @@ impl Load {
 
     /// Each service's last successful response, by machine index.
     pub(super) fn last_bodies(&self) -> Vec<String> {
-        self.counts.iter().map(|counts| last(counts).body).collect()
+        self.counts.iter().map(|counts| counts.last.lock().body.clone()).collect()
     }
 
     /// The error of the last failed request to this machine.
     pub(super) fn failure(&self, index: usize) -> Option<String> {
-        last(&self.counts[index]).failure
+        self.counts[index].last.lock().failure.clone()
     }
-}
-
-impl Drop for Load {
-    fn drop(&mut self) {
-        for client in &self.clients {
-            client.abort();
-        }
-    }
-}
-
-fn last(counts: &ClientStats) -> LastResults {
-    counts.last.lock().clone()
 }
 
 async fn run_client(service: SocketAddr, counts: Arc<ClientStats>) {

@@ -58,12 +58,6 @@ impl Narrator {
     }
 }
 
-impl Default for Narrator {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Drop for Narrator {
     fn drop(&mut self) {
         self.clear_live_line();

@@ -3,15 +3,17 @@
 //! Services outlive their agent by design, and are recorded in `DATA/services/COMPONENT/processes/PID`.
 //! [`kill_services`] uses those records so that no service outlives its data directory.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use groundswell_release::problem::Problem;
+use groundswell_running::directory::readable_entries;
 use groundswell_running::service::KILL_NOW;
+use groundswell_running::service::proc::{ProcessStat, read_bounded};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Covers the services' grace period and the agent's final writes.
@@ -19,8 +21,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time allowed for a keeper to kill its service.
 const KEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Read limit for process records and `/proc` files.
-const RECORD_BYTES_MAX: u64 = 4 * 1024;
 
 /// A running agent. Dropping it kills the agent and its services.
 #[derive(Debug)]
@@ -114,8 +114,9 @@ fn pid_of(number: u32) -> Option<Pid> {
 /// Kills all services started from the data directory `data`. A process that merely reuses a recorded PID is left
 /// alone.
 pub fn kill_services(data: &Path) {
-    let services = entries(&data.join("services")).into_iter();
-    let records: Vec<PathBuf> = services.flat_map(|service| entries(&service.join("processes"))).collect();
+    let services = readable_entries(data.join("services"));
+    let records = services.flat_map(|service| readable_entries(service.path().join("processes")));
+    let records: Vec<PathBuf> = records.map(|record| record.path()).collect();
 
     // Let each keeper kill its service's processes first. Killing the keeper would orphan them.
     let deadline = Instant::now() + KEEPER_TIMEOUT;
@@ -138,33 +139,21 @@ fn signal_recorded(records: &[PathBuf], signal: Signal) -> usize {
     reached
 }
 
-fn entries(directory: &Path) -> Vec<PathBuf> {
-    let Ok(listed) = fs::read_dir(directory) else { return Vec::new() };
-    listed.filter_map(|entry| Some(entry.ok()?.path())).collect()
-}
-
 /// The PID recorded at `path`, if that process is alive and its start time matches.
 fn live_recorded_pid(path: &Path) -> Option<Pid> {
     let number: u32 = path.file_name()?.to_str()?.parse().ok()?;
     let text = read_bounded(path).ok()?;
     let (_boot, started) = text.trim_end().split_once(' ')?;
-    if started_ticks(number)? != started {
+    if started_ticks(number)?.to_string() != started {
         return None;
     }
     pid_of(number)
 }
 
-/// Start time of a process; `None` once it has exited, reaped or not. In proc(5) `stat`, field 22 is the start time,
-/// field 3 the state, and field 2 a parenthesised name that may contain anything.
-fn started_ticks(pid: u32) -> Option<String> {
-    let stat = read_bounded(Path::new(&format!("/proc/{pid}/stat"))).ok()?;
-    let (_, after_name) = stat.rsplit_once(')')?;
-    let mut fields = after_name.split_ascii_whitespace();
-    let state = fields.next()?;
-    if matches!(state, "Z" | "X") {
-        return None;
-    }
-    fields.nth(18).map(ToOwned::to_owned)
+/// Returns the start time of a process, or `None` once it has exited, reaped or not.
+fn started_ticks(pid: u32) -> Option<u64> {
+    let stat = ProcessStat::parse(&read_bounded(Path::new(&format!("/proc/{pid}/stat"))).ok()?)?;
+    (!stat.zombie).then_some(stat.started_ticks)
 }
 
 /// Returns the most memory that a process has had resident, or `None` if it is gone.
@@ -184,18 +173,13 @@ fn status_bytes(pid: u32, field: &str) -> Option<u64> {
     kibibytes.checked_mul(1024)
 }
 
-fn read_bounded(path: &Path) -> io::Result<String> {
-    use io::Read;
-    let mut text = String::new();
-    fs::File::open(path)?.take(RECORD_BYTES_MAX).read_to_string(&mut text)?;
-    Ok(text)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
-    fn record(data: &Path, pid: u32, started: &str) {
+    fn record(data: &Path, pid: u32, started: u64) {
         let processes = data.join("services/web/processes");
         fs::create_dir_all(&processes).expect("directory");
         fs::write(processes.join(pid.to_string()), format!("boot {started}\n")).expect("record");
@@ -210,8 +194,8 @@ mod tests {
         let data = tempfile::tempdir().expect("directory");
         let mut ours = sleeper();
         let mut other = sleeper();
-        record(data.path(), ours.id(), &started_ticks(ours.id()).expect("runs"));
-        record(data.path(), other.id(), "1");
+        record(data.path(), ours.id(), started_ticks(ours.id()).expect("runs"));
+        record(data.path(), other.id(), 1);
         kill_services(data.path());
         assert!(!ours.wait().expect("ended").success());
         assert!(other.try_wait().expect("look").is_none(), "its record is of another process");

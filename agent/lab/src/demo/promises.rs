@@ -133,7 +133,7 @@ fn evaluate_bad_release(release: &ReleaseReport, conditions: RunConditions, prom
     }
 }
 
-fn describe_outcome(outcome: ReleaseOutcome) -> &'static str {
+pub(super) fn describe_outcome(outcome: ReleaseOutcome) -> &'static str {
     match outcome {
         ReleaseOutcome::Completed => "completed",
         ReleaseOutcome::RolledBack => "rolled back",

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_api::Client;
-use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_api::messages::SubmitOutcome;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
@@ -127,39 +126,29 @@ impl Recipient for BlockingClient {
     type Error = Problem;
 
     fn trust(&mut self) -> Result<Vec<SignedFact>, Problem> {
-        self.runtime.block_on(self.client.trust()).map_err(client_problem)
+        self.runtime.block_on(self.client.trust()).map_err(Problem::from)
     }
 
     fn missing(&mut self, digests: &[Digest]) -> Result<Vec<Digest>, Problem> {
-        self.runtime.block_on(self.client.missing(digests)).map_err(client_problem)
+        self.runtime.block_on(self.client.missing(digests)).map_err(Problem::from)
     }
 
     fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Problem> {
         let file = std::fs::File::open(path).map_err(|error| Problem::reading(path, &error))?;
         let upload = self.client.put_blob(blob.digest, blob.bytes, tokio::fs::File::from_std(file));
-        self.runtime.block_on(upload).map_err(client_problem)
+        self.runtime.block_on(upload).map_err(Problem::from)
     }
 
     fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
-        self.runtime.block_on(self.client.put_blobs(blobs)).map_err(client_problem)
+        self.runtime.block_on(self.client.put_blobs(blobs)).map_err(Problem::from)
     }
 
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Problem> {
-        self.runtime.block_on(self.client.set_egress(release, permille, blobs)).map_err(client_problem)
+        self.runtime.block_on(self.client.set_egress(release, permille, blobs)).map_err(Problem::from)
     }
 
     fn submit(&mut self, fact: &SignedFact) -> Result<bool, Problem> {
-        let verdict = self.runtime.block_on(self.client.submit(fact)).map_err(client_problem)?;
+        let verdict = self.runtime.block_on(self.client.submit(fact))?;
         Ok(verdict == SubmitOutcome::Accepted)
-    }
-}
-
-pub fn client_problem(error: ClientError) -> Problem {
-    let ClientError { kind, what, why, todo } = error;
-    match kind {
-        ClientErrorKind::Refused => Problem::refused(what, why, todo),
-        ClientErrorKind::BadInput => Problem::bad_input(what, why, todo),
-        ClientErrorKind::NotFound => Problem::not_found(what, why, todo),
-        _ => Problem::local(what, why, todo),
     }
 }

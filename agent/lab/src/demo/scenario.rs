@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
 use super::narrator::Narrator;
-use super::publisher::{client_problem, publish_to_agent};
+use super::publisher::publish_to_agent;
 use super::testbed::{CounterSnapshot, Testbed};
 use super::timeline::{Milestone, Timeline, seconds};
 
@@ -146,8 +146,7 @@ impl DemoScenario<'_> {
         loop {
             self.watch_until(active, |timeline| timeline.open() > 0 && timeline.progress() > seen).await?;
             seen = active.timeline.progress();
-            let status =
-                self.testbed.fleet.client(active.publisher).status().await.map_err(client_problem)?;
+            let status = self.testbed.fleet.client(active.publisher).status().await?;
             let rollout =
                 status.node.rollouts.into_iter().find(|view| view.rollout == active.timeline.rollout());
             let Some(rollout) = rollout else { continue };

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use groundswell_units::formatting::bytes;
 
-use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
+use super::json::{DemoReport, ReleaseReport};
+use super::promises::describe_outcome;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Style {
@@ -69,16 +70,11 @@ pub(super) fn render(report: &DemoReport, style: Style) -> String {
 }
 
 fn row(release: &ReleaseReport) -> [String; 9] {
-    let outcome = match release.outcome {
-        ReleaseOutcome::Completed => "completed",
-        ReleaseOutcome::RolledBack => "rolled back",
-        ReleaseOutcome::Unfinished => "unfinished",
-    };
     let waves: Vec<String> =
         release.waves.iter().map(|wave| format!("{} in {:.1}", wave.nodes, wave.seconds)).collect();
     [
         release.version.clone(),
-        outcome.to_owned(),
+        describe_outcome(release.outcome).to_owned(),
         waves.join(", "),
         release.seconds.map_or("-".to_owned(), |seconds| format!("{seconds:.1} s")),
         bytes(release.full_bytes),
