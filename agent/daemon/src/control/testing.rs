@@ -14,13 +14,10 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BeaconInstalled, Fact, Failure, RolloutId, SignedFact, VoteState};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::InputVerdict;
-use groundswell_protocol::node::event::{Hold, Refusal, Stage};
-use groundswell_protocol::node::status::{PlanStatus, Quorum, RolloutStatus, Signing, Status, Tally};
+use groundswell_protocol::node::event::Refusal;
+use groundswell_protocol::node::status::{Quorum, Status};
 use groundswell_protocol::transfer::egress::BudgetError;
-use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::sample;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
@@ -74,75 +71,14 @@ pub fn key() -> KeyPair {
 
 pub fn status() -> Status {
     Status {
-        check_in: None,
-        watch: None,
         fleet: fleet(),
         fleet_name: "test".into(),
         node: key().public(),
-        boot: 1,
-        signing: Signing::Yes,
         policy: 3,
         policy_expires: 0,
-        census: 1,
-        conflict: false,
         quorum: Quorum { jurors: 1, faulty: 0, quorum: 1 },
-        members: vec![],
-        components: vec![],
-        rollouts: vec![],
-        ended: vec![],
-        facts: 2,
-        takes_all: false,
-        needs_agent: Vec::new(),
-        environments: Vec::new(),
-        pins: Vec::new(),
-        kills: Vec::new(),
-        placement: Default::default(),
-        behind: Vec::new(),
-        clock: Default::default(),
-    }
-}
-
-pub fn rollout() -> RolloutStatus {
-    RolloutStatus {
-        rollout: RolloutId(Digest::of(b"a rollout")),
-        component: ComponentName::new("web").unwrap(),
-        kind: ComponentKind::Service,
-        version: "1.0".into(),
-        order: ReleaseOrder { epoch: 1, sequence: 1 },
-        select: Default::default(),
-        note: String::new(),
-        bytes: 1,
-        ending: None,
-        stopped_why: None,
-        paused: false,
-        next_flow_counter: 5,
-        members: 1,
-        targets: vec![1],
-        open: 0,
-        term: 0,
-        leader: key().public(),
-        proposed: None,
-        quorum: Quorum { jurors: 1, faulty: 0, quorum: 1 },
-        tally: Tally::default(),
-        allowed: 0,
-        hold: Hold::None,
-        signed_by: Vec::new(),
-        outside_limits: None,
-        migrates: false,
-        trial_wait: None,
-        local_error: None,
-        requires: Vec::new(),
-        hold_left_ms: None,
-        my_rank: Some(0),
-        my_stage: Stage::Known,
-        trial_left_ms: None,
-        votes: vec![],
-        ballots: vec![],
-        plan: PlanStatus { trial_s: 1, bake_s: 1, stage_s: 1, hold_s: 1 },
-        needs_agent: AgentVersion::FIRST,
-        left_out: Vec::new(),
-        measured: None,
-        gates: Default::default(),
+        members: Vec::new(),
+        ..sample::status(Vec::new())
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::Backend;
 use super::events::RING_MAX;
 use super::server::{BindError, Server};
-use super::testing::{TEST_TIMEOUT, TestServer, fleet, key, rollout};
+use super::testing::{TEST_TIMEOUT, TestServer, fleet, key};
 
 /// Sends raw bytes and returns the whole answer.
 async fn raw_request(server: &TestServer, request: &[u8]) -> String {
@@ -166,7 +166,8 @@ async fn lagging_reader_is_notified_and_does_not_block_the_writer() {
 #[tokio::test]
 async fn submit_reports_accepted_known_or_refused() {
     let server = TestServer::new().await;
-    let rollout = rollout();
+    let mut rollout = groundswell_release::sample::rollout("web", 1);
+    rollout.next_flow_counter = 5;
     let sign = |fleet, instruction| {
         let statement = command::statement(rollout.rollout, instruction, "line one\nline two", 3);
         Fact::sign(fleet, statement, &[&key()]).signed

@@ -93,11 +93,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce(&Storage, &ComponentName) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {
     let component = ComponentName::new(component).map_err(|why| {
-        ApiError::bad_request(
-            "cannot tell which component is meant",
-            why.to_string(),
-            "see `swell component list`",
-        )
+        ApiError::bad_request("cannot tell which component is meant", why, "see `swell component list`")
     })?;
     let storage = backend.storage().ok_or_else(|| disk_error(&"it has no data directory"))?;
     let done = tokio::task::spawn_blocking(move || work(&storage, &component)).await;
