@@ -99,6 +99,6 @@ impl From<ClientError> for Problem {
             ClientErrorKind::ActionFailed => ProblemKind::Failed,
             ClientErrorKind::Disk => ProblemKind::Local,
         };
-        Self { what: error.what, why: error.why, todo: error.todo, kind }
+        Self::new(kind, error.what, error.why, error.todo)
     }
 }
