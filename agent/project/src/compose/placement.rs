@@ -73,7 +73,7 @@ impl Placement {
                 Ok(value) => {
                     labels.insert(key.to_owned(), value);
                 }
-                Err(why) => constraint.refuse("", why),
+                Err(why) => constraint.refuse("", why.to_string()),
             }
         }
         Self { labels, is_global: mode.is_some_and(|mode| mode == "global"), ..Self::default() }

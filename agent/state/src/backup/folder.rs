@@ -246,9 +246,10 @@ impl BackupFolder {
     }
 
     pub fn bundle(&self, contents: &Contents) -> Result<FleetBundle, BackupError> {
-        let bundle = FleetBundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why))?;
+        let bundle =
+            FleetBundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why.to_string()))?;
         let Some(inventory) = &contents.inventory else { return Ok(bundle) };
-        bundle.with_inventory(&self.read(inventory)?).map_err(|why| self.damage(why))
+        bundle.with_inventory(&self.read(inventory)?).map_err(|why| self.damage(why.to_string()))
     }
 
     pub fn facts(&self, release: &SavedRelease) -> Result<Vec<SignedFact>, BackupError> {
