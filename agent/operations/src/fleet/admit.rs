@@ -174,3 +174,75 @@ impl Choice {
         Ok(waiting.iter().cloned().partition(is_chosen))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::KeyPair;
+    use groundswell_protocol::trust::census::Labels;
+    use groundswell_release::joining::{BadToken, Invitation, Request, Token};
+    use groundswell_release::testing::small_fleet;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// All have the same token, which is good for `uses` machines. It counts as expired for those that are not `valid`.
+    fn waiting(valid: &[bool], uses: u32) -> Vec<Applicant> {
+        let (keys, bundle) = small_fleet();
+        let secret = KeyPair::from_seed(&[9; 32]);
+        let invitation = Invitation {
+            fleet: bundle.fleet(),
+            key: secret.public(),
+            expires: 100,
+            machines: uses,
+            guest: false,
+            device: false,
+            peers: Vec::new(),
+            recovery_key: None,
+        };
+        let token = Token::new(&invitation, secret, &[&keys.enrol]).unwrap();
+
+        let mut applicants = Vec::new();
+        for (number, is_valid) in (50..).zip(valid) {
+            let identity = KeyPair::from_seed(&[number; 32]);
+            let node = identity.public();
+            let machine = Machine {
+                node,
+                name: format!("m{number}"),
+                labels: Labels::default(),
+                elector: true,
+                device: false,
+                components: Vec::new(),
+            };
+            let request = Request::open(&token.request(machine, &identity, node)).unwrap();
+            applicants.push(Applicant {
+                request,
+                from: None,
+                problem: (!is_valid).then_some(BadToken::Expired),
+            });
+        }
+        applicants
+    }
+
+    proptest! {
+            #![proptest_config(ProptestConfig::with_cases(32))]
+
+            #[test]
+            fn nobody_is_admitted_with_a_bad_token_or_beyond_its_uses(
+                valid in prop::collection::vec(any::<bool>(), 1..4),
+                uses in 1..4_u32,
+                are_named: bool,
+            ) {
+                let waiting = waiting(&valid, uses);
+                let names = waiting.iter().map(|applicant| applicant.request.machine.name.clone()).collect();
+                let choice = if are_named { Choice::Named(names) } else { Choice::All };
+                let (chosen, left) = choice.split(&waiting).unwrap();
+                let mut admitted = Admitted::default();
+                let counted = chosen.iter().try_for_each(|applicant| applicant.use_token(&mut admitted));
+
+                let good = valid.iter().filter(|is_valid| **is_valid).count();
+                let names_a_bad_one = are_named && good < valid.len();
+                prop_assert_eq!(counted.is_ok(), !names_a_bad_one && good <= uses as usize);
+                prop_assert!(left.iter().all(|applicant| applicant.problem.is_some()));
+            }
+    }
+}
