@@ -63,7 +63,9 @@ impl CallError {
     pub fn is_interruption(&self) -> bool {
         match self.kind {
             CallErrorKind::ConnectionLost => true,
-            CallErrorKind::Refused => self.cause.get_ref().is_some_and(|cause| cause.is::<StalePermit>()),
+            CallErrorKind::Refused => {
+                matches!(self.cause.get_ref(), Some(cause) if cause.is::<StalePermit>())
+            }
             _ => false,
         }
     }

@@ -499,9 +499,7 @@ mod tests {
         let check = |lines: &str, asks: &str| {
             let config =
                 crate::Config::parse(&format!("data = 'd'\nfleet = 'f'\n{lines}"), "/".as_ref()).unwrap();
-            let component = config
-                .component(&groundswell_protocol::trust::names::ComponentName::new("web").unwrap())
-                .unwrap();
+            let component = config.component(&ComponentName::new("web").unwrap()).unwrap();
             component.check_allowed(&Definition::parse(&format!("run = 's'\n{asks}")).unwrap())
         };
         let listed = "[allow]\n[[component]]\nname = 'web'";

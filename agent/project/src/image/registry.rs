@@ -371,7 +371,7 @@ impl<'a> Pull<'a> {
             match challenge::objection(registry, &config).await {
                 Ok(problem) => break problem,
                 Err(error) => {
-                    wait_to_retry(&mut backoff, error.into()).await.map_err(|error| self.failure(error))?
+                    wait_to_retry(&mut backoff, error.into()).await.map_err(|error| self.failure(error))?;
                 }
             }
         };
@@ -457,7 +457,7 @@ impl<'a> Pull<'a> {
             match self.request_document(reference).await {
                 Ok(bytes) => break bytes,
                 Err(error) => {
-                    wait_to_retry(&mut backoff, error).await.map_err(|error| self.failure(error))?
+                    wait_to_retry(&mut backoff, error).await.map_err(|error| self.failure(error))?;
                 }
             }
         };

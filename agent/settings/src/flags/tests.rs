@@ -119,7 +119,7 @@ fn no_context_makes_a_rule_grow_without_bound() {
     }
     let flags: Vec<Value> = (0..300).map(|key| json!({"key": key.to_string()})).collect();
     let repeated = json!({"flags": flags, "metadata": {"about": "x".repeat(1 << 16)}});
-    assert!(FlagSet::parse(&repeated).is_err_and(|why| why == super::FlagsError::MetadataTooLarge));
+    assert!(FlagSet::parse(&repeated).is_err_and(|why| why == FlagsError::MetadataTooLarge));
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn counting_changes_no_answer() {
     ] {
         let expected: Value = plain.session().eval_into(&plain.compile(&rule).unwrap(), &context).unwrap();
         assert_eq!(
-            Rule::compile(&rule, Fractional::Text).unwrap().evaluate(&context),
-            Ok(expected),
+            Rule::compile(&rule, Fractional::Text).unwrap().evaluate(&context).unwrap(),
+            expected,
             "{rule}"
         );
     }
