@@ -35,7 +35,7 @@ impl AgentTrust {
         Self { trust_agent }
     }
 
-    pub fn trusts_agent(&self) -> bool {
+    pub(crate) fn trusts_agent(&self) -> bool {
         self.trust_agent
     }
 

@@ -61,12 +61,12 @@ impl Survey {
 }
 
 /// Returns the members that a machine offers its copies to first.
-pub fn likely_holders(owner: NodeId, fleet: &FleetBundle) -> Vec<NodeId> {
+pub(crate) fn likely_holders(owner: NodeId, fleet: &FleetBundle) -> Vec<NodeId> {
     fleet.census().into_iter().flat_map(|census| holders_for(owner, census)).take(HOLDERS_ASKED).collect()
 }
 
 /// Asks `holders` for one machine's copies of the component.
-pub fn copies_of(
+pub(crate) fn copies_of(
     component: &ComponentName,
     owner: NodeId,
     holders: &[NodeId],
@@ -78,14 +78,14 @@ pub fn copies_of(
 }
 
 /// Says why the best that was found of a component's data, which is from `time`, is not to be taken.
-pub fn undone(component: &ComponentName, time: &str) -> String {
+pub(crate) fn undone(component: &ComponentName, time: &str) -> String {
     format!(
         "the data of {component} was restored or taken over, and nothing that answers has the result; the newest that was \
          found is from {time}, and may have writes that were undone"
     )
 }
 
-pub fn owner_of(head: &Head) -> Machine {
+pub(crate) fn owner_of(head: &Head) -> Machine {
     Machine { node: head.owner, name: Some(head.name.clone()) }
 }
 
@@ -140,7 +140,7 @@ impl RecoveryKey {
     }
 
     /// Checks that a key is at hand for a current copy of the machine `owner`.
-    pub fn missing_for(&self, head: &Head, owner: &str, context: &Context) -> Option<MissingKey> {
+    pub(crate) fn missing_for(&self, head: &Head, owner: &str, context: &Context) -> Option<MissingKey> {
         let path = self.path(context);
         // A teammate or a scheduled job has no recovery key, and is not meant to.
         if !path.exists() || file_for(head, &path).is_some() {
@@ -176,7 +176,12 @@ impl RecoveryKey {
     }
 
     /// Returns the secret of a copy, so that only `node` can read it.
-    pub fn secret_for(&self, head: &Head, node: &NodeId, context: &Context) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn secret_for(
+        &self,
+        head: &Head,
+        node: &NodeId,
+        context: &Context,
+    ) -> Result<Vec<u8>, Problem> {
         seal(&self.secret(head, context)?, node).ok_or_else(|| {
             let why = format!("{node} is not a valid key");
             Problem::bad_input("cannot send the state", why, "name another machine")

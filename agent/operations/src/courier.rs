@@ -20,9 +20,9 @@ use crate::daemon::Daemon;
 use crate::members::Machine;
 use crate::orders::call_error_with_name;
 
-pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// For so long a call is repeated, before its machine counts as silent.
-pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an admitted machine may take to learn of that, and to link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -134,7 +134,7 @@ impl<'a> Courier<'a> {
     }
 
     /// Waits until a machine that has just been admitted answers.
-    pub fn await_link(&self, machine: &Machine) -> Result<(), Problem> {
+    pub(crate) fn await_link(&self, machine: &Machine) -> Result<(), Problem> {
         let answer = poll(LINK_TIMEOUT, || self.daemon.ask(machine.node, &request::Challenge));
         answer.map(drop).map_err(|error| self.call_error(machine, &error))
     }
@@ -145,12 +145,12 @@ impl<'a> Courier<'a> {
         answer.map_err(|error| self.call_error(machine, &error))
     }
 
-    pub fn report_of(&self, machine: &Machine) -> Result<MachineReport, Problem> {
+    pub(crate) fn report_of(&self, machine: &Machine) -> Result<MachineReport, Problem> {
         let (report, _) = self.ask(machine, &request::Report)?;
         Ok(report)
     }
 
-    pub fn call_error(&self, machine: &Machine, error: &CallError) -> Problem {
+    pub(crate) fn call_error(&self, machine: &Machine, error: &CallError) -> Problem {
         call_error_with_name(self.what, error, &machine.to_string())
     }
 
@@ -160,7 +160,7 @@ impl<'a> Courier<'a> {
 }
 
 /// Repeats `attempt` until it succeeds, for at most `limit`. Returns its last result.
-pub fn poll<T, E>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub(crate) fn poll<T, E>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let began = Instant::now();
     loop {
         let result = attempt();

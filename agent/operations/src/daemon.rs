@@ -28,7 +28,7 @@ use tokio::runtime::Runtime;
 
 use crate::losses::{Losses, check_homes_stay};
 
-pub const CALLS_AT_ONCE: usize = 24;
+pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
 const LINKING_TIME: Duration = Duration::from_secs(10);
 const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -62,7 +62,7 @@ impl Daemon {
     }
 
     /// Asks any member for an answer that consists of plain bytes.
-    pub fn ask_for_bytes(
+    pub(crate) fn ask_for_bytes(
         &self,
         node: NodeId,
         request: &impl Request<Answer = ()>,
@@ -71,7 +71,7 @@ impl Daemon {
     }
 
     /// Asks several members, up to [`CALLS_AT_ONCE`] at a time. The replies are in the order of `nodes`.
-    pub fn ask_each<R: Request>(&self, nodes: &[NodeId], request: &R) -> Vec<(NodeId, Reply<R>)> {
+    pub(crate) fn ask_each<R: Request>(&self, nodes: &[NodeId], request: &R) -> Vec<(NodeId, Reply<R>)> {
         self.survey(nodes, request, &Unobserved)
     }
 
@@ -120,13 +120,13 @@ impl Daemon {
         self.status_with_votes(|rollout| rollout.ending.is_none())
     }
 
-    pub fn add_votes(&self, status: &mut Status, is_wanted: impl Fn(&RolloutStatus) -> bool) {
+    pub(crate) fn add_votes(&self, status: &mut Status, is_wanted: impl Fn(&RolloutStatus) -> bool) {
         self.runtime.block_on(self.client.add_votes(status, is_wanted));
     }
 
     /// Returns the agent's status, together with the health reports of the other members. In a large fleet it waits
     /// for as long as more of them arrive.
-    pub fn fleet_status(&self, observer: &dyn Observer) -> Result<AgentStatus, Problem> {
+    pub(crate) fn fleet_status(&self, observer: &dyn Observer) -> Result<AgentStatus, Problem> {
         let spinner = observer.spinner("asking the machines");
         let mut fewest_unreported = usize::MAX;
         let mut advanced_at = Instant::now();
@@ -149,14 +149,14 @@ impl Daemon {
 
     /// Returns a status that says which members run, with which agent and releases. In a large fleet no beacons tell
     /// that, so all are asked.
-    pub fn member_status(&self, observer: &dyn Observer) -> Result<AgentStatus, Problem> {
+    pub(crate) fn member_status(&self, observer: &dyn Observer) -> Result<AgentStatus, Problem> {
         let status = self.status()?;
         if lacks_beacons(&status.node) { self.fleet_status(observer) } else { Ok(status) }
     }
 
     /// Returns the status for building a release. An agent that has just started gets a moment to meet the members,
     /// and then the command goes on with what it knows.
-    pub fn settled_status(&self) -> Result<AgentStatus, Problem> {
+    pub(crate) fn settled_status(&self) -> Result<AgentStatus, Problem> {
         let began = Instant::now();
         loop {
             let status = self.live_status()?;
@@ -204,19 +204,19 @@ impl Daemon {
     }
 
     /// Submits a signed document. Returns whether it was new to the agent.
-    pub fn submit_fact(&self, fact: &SignedFact) -> Result<bool, Problem> {
+    pub(crate) fn submit_fact(&self, fact: &SignedFact) -> Result<bool, Problem> {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
     /// Submits the policies, census and inventory that the agent lacks. Refuses those that would undo something.
-    pub fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), Problem> {
+    pub(crate) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), Problem> {
         self.check_losses(bundle)?;
         check_homes_stay(&self.status()?.node, bundle)?;
         self.submit_documents(bundle)
     }
 
     /// Fails if the bundle's policy would undo something that the agent knows of.
-    pub fn check_losses(&self, bundle: &FleetBundle) -> Result<(), Problem> {
+    pub(crate) fn check_losses(&self, bundle: &FleetBundle) -> Result<(), Problem> {
         // Only a policy that lists the ended rollouts makes earlier signatures void.
         if bundle.newest_policy().ended.is_none() {
             return Ok(());
@@ -225,7 +225,7 @@ impl Daemon {
     }
 
     /// Submits like [`Self::submit_bundle`], for a caller that sees to the losses itself.
-    pub fn submit_documents(&self, bundle: &FleetBundle) -> Result<(), Problem> {
+    pub(crate) fn submit_documents(&self, bundle: &FleetBundle) -> Result<(), Problem> {
         let known = self.runtime.block_on(self.client.trust())?;
         let is_new = |fact: &SignedFact| known.iter().all(|known| known.body != fact.body);
         for fact in bundle.facts().into_iter().filter(is_new) {

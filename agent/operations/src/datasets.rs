@@ -33,7 +33,7 @@ fn has_half_answered(witnesses: &[NodeId], answered: &BTreeSet<NodeId>) -> bool 
 }
 
 /// Returns the newest claim to each of the component's datasets that `members` know.
-pub fn claims_of(component: &ComponentName, daemon: &Daemon, members: &[NodeId]) -> Vec<Claim> {
+pub(crate) fn claims_of(component: &ComponentName, daemon: &Daemon, members: &[NodeId]) -> Vec<Claim> {
     let request = request::Datasets { component: Some(component.clone()), claims: Vec::new() };
     let answers =
         daemon.ask_each(members, &request).into_iter().flat_map(|(_, answer)| answer.unwrap_or_default());
@@ -42,7 +42,12 @@ pub fn claims_of(component: &ComponentName, daemon: &Daemon, members: &[NodeId])
 
 /// Returns the newest claim to each dataset of `copies`, among those that were `saved` and those that the witnesses
 /// know. The `silent` are not asked.
-pub fn claims_for(copies: &[FoundCopy], saved: Vec<Claim>, silent: &[NodeId], daemon: &Daemon) -> Vec<Claim> {
+pub(crate) fn claims_for(
+    copies: &[FoundCopy],
+    saved: Vec<Claim>,
+    silent: &[NodeId],
+    daemon: &Daemon,
+) -> Vec<Claim> {
     // An agent without documents knows no witnesses.
     let bundle = daemon.bundle().ok();
     let census = bundle.as_ref().and_then(FleetBundle::census);
@@ -66,7 +71,7 @@ fn newest_claims(claims: impl IntoIterator<Item = Claim>) -> Vec<Claim> {
 }
 
 /// Returns the machines on which a component's state is in use.
-pub fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<NodeId> {
+pub(crate) fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<NodeId> {
     let mut machines = Vec::new();
     for group in &status.node.placement.groups {
         if group.component == *component {
@@ -85,7 +90,7 @@ pub fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<No
 
 /// What is known of the data of one component that is bound to machines.
 #[derive(Debug, Default)]
-pub struct Datasets {
+pub(crate) struct Datasets {
     /// The newest claim of each dataset.
     claims: Vec<Claim>,
 }
@@ -95,7 +100,7 @@ impl Datasets {
     /// witnesses answer, since the others may be the ones that know of a move.
     ///
     /// They are those of the environments in `rings`, or the whole fleet's if it is empty or theirs are lost.
-    pub fn ask(
+    pub(crate) fn ask(
         agent: Agent<'_>,
         component: &ComponentName,
         rings: &[String],
@@ -153,36 +158,36 @@ impl Datasets {
         Err(Problem::unreachable(what, why, todo))
     }
 
-    pub fn new(mut claims: Vec<Claim>) -> Self {
+    pub(crate) fn new(mut claims: Vec<Claim>) -> Self {
         claims.retain(|claim| claim.is_bound);
         Self { claims }
     }
 
-    pub fn claims(&self) -> &[Claim] {
+    pub(crate) fn claims(&self) -> &[Claim] {
         &self.claims
     }
 
-    pub fn is_owner(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_owner(&self, node: &NodeId) -> bool {
         self.claims.iter().any(|claim| claim.owner == *node && !claim.is_purged)
     }
 
     /// Whether the machine has had data in an environment other than this one.
-    pub fn has_other_environment(&self, node: &NodeId, environment: &str) -> bool {
+    pub(crate) fn has_other_environment(&self, node: &NodeId, environment: &str) -> bool {
         self.claims.iter().any(|claim| claim.owner == *node && claim.environment != environment)
     }
 
     /// Whether the machine owns data, but none of this environment.
-    pub fn owns_only_in_other_environments(&self, node: &NodeId, environment: &str) -> bool {
+    pub(crate) fn owns_only_in_other_environments(&self, node: &NodeId, environment: &str) -> bool {
         let mut owned = self.claims.iter().filter(|claim| claim.owner == *node && !claim.is_purged);
         self.is_owner(node) && owned.all(|claim| claim.environment != environment)
     }
 
     /// Whether any claim concerns the audience, even one that says that the data was deleted.
-    pub fn has_claims_for(&self, status: &Status, audience: &Select) -> bool {
+    pub(crate) fn has_claims_for(&self, status: &Status, audience: &Select) -> bool {
         !self.claims_for(status, audience).is_empty()
     }
 
-    pub fn owners(&self, status: &Status, audience: &Select) -> Owners {
+    pub(crate) fn owners(&self, status: &Status, audience: &Select) -> Owners {
         let mut owners = Owners::default();
         for claim in self.claims_for(status, audience).into_iter().filter(|claim| !claim.is_purged) {
             let kind = match member(status, &claim.owner) {
@@ -211,13 +216,13 @@ impl Datasets {
 /// Which machines have files or snapshots of a component. That is all the evidence where no agent has made a claim,
 /// and it does not say whose are current.
 #[derive(Debug, Default)]
-pub struct Traces {
+pub(crate) struct Traces {
     pub found: BTreeSet<NodeId>,
     pub silent: BTreeSet<NodeId>,
 }
 
 impl Traces {
-    pub fn on(agent: Agent<'_>, component: &ComponentName, machines: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn on(agent: Agent<'_>, component: &ComponentName, machines: BTreeSet<NodeId>) -> Self {
         let status = agent.node;
         let is_on = |node: &NodeId| member(status, node).is_some_and(|member| may_answer(member, status));
         let asked: Vec<NodeId> = machines.iter().copied().filter(is_on).take(ASKED_FOR_STATE_MAX).collect();
@@ -233,13 +238,13 @@ impl Traces {
         traces
     }
 
-    pub fn in_audience(agent: Agent<'_>, component: &ComponentName, audience: &Select) -> Self {
+    pub(crate) fn in_audience(agent: Agent<'_>, component: &ComponentName, audience: &Select) -> Self {
         let machines = audiences::members(agent.node, audience).filter(|member| !member.is_device());
         Self::on(agent, component, machines.map(|member| member.node).collect())
     }
 
     /// Returns the machine that has some, if all others have said that they have none.
-    pub fn only_machine(&self) -> Option<NodeId> {
+    pub(crate) fn only_machine(&self) -> Option<NodeId> {
         if self.found.len() != 1 || !self.silent.is_empty() {
             return None;
         }
@@ -248,14 +253,14 @@ impl Traces {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use groundswell_protocol::state::{DatasetId, Position};
     use groundswell_release::sample::{node, status};
 
     use super::*;
 
     /// Returns the claim of a sample machine to a dataset of its own.
-    pub fn claim_of(owner: u8) -> Claim {
+    pub(crate) fn claim_of(owner: u8) -> Claim {
         Claim {
             dataset: DatasetId(owner.into()),
             component: ComponentName::new("db").unwrap(),

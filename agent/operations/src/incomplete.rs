@@ -14,7 +14,7 @@ use crate::daemon::Daemon;
 use crate::risks::Risk;
 
 /// A copy says only that it is incomplete, since not every member may know the names of files.
-pub const UNNAMED: &str = "a part of the state, which `swell snapshot list` names on its own machine";
+pub(crate) const UNNAMED: &str = "a part of the state, which `swell snapshot list` names on its own machine";
 
 /// Refuses `subject`, such as "snapshot 7", for what it `lacks`.
 pub fn refusal(what: &str, subject: &str, lacks: &str) -> Problem {
@@ -27,7 +27,7 @@ pub fn refusal(what: &str, subject: &str, lacks: &str) -> Problem {
 }
 
 /// Refuses an incomplete copy, unless the operator accepts lost data.
-pub fn check_copy(what: &str, head: &Head, accepts_loss: bool) -> Result<(), Problem> {
+pub(crate) fn check_copy(what: &str, head: &Head, accepts_loss: bool) -> Result<(), Problem> {
     if !head.is_incomplete || accepts_loss {
         return Ok(());
     }
@@ -36,7 +36,7 @@ pub fn check_copy(what: &str, head: &Head, accepts_loss: bool) -> Result<(), Pro
 }
 
 /// Returns what a machine's latest copy of the component lacks, and the time of that copy.
-pub fn latest_gap(daemon: &Daemon, owner: NodeId, component: &ComponentName) -> Option<(String, u64)> {
+pub(crate) fn latest_gap(daemon: &Daemon, owner: NodeId, component: &ComponentName) -> Option<(String, u64)> {
     let views = daemon.ask(owner, &request::State).ok()?;
     let view = views.into_iter().find(|view| view.component == *component)?;
     view.lacks.zip(view.unix_ms)

@@ -229,7 +229,7 @@ fn replace(path: &Path, text: &str) -> Result<(), Problem> {
 }
 
 /// Says which of a project's files lack later fixes, and how they get them.
-pub fn outdated_files(folder: &Path) -> Vec<String> {
+pub(crate) fn outdated_files(folder: &Path) -> Vec<String> {
     let Some(renewal) = Renewal::of(folder) else { return Vec::new() };
     let mut warnings: Vec<String> = renewal.edited.iter().map(|path| describe_edited(folder, path)).collect();
     if !renewal.outdated.is_empty() {

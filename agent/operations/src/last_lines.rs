@@ -28,7 +28,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const LINES_READ: u32 = 30;
 
 /// Returns the operator's keys, or the named ones, as far as they open without a question.
-pub fn ready_keys(context: &Context, passphrases: Vec<String>) -> Vec<KeyPair> {
+pub(crate) fn ready_keys(context: &Context, passphrases: Vec<String>) -> Vec<KeyPair> {
     let passphrases = Passphrases::new(passphrases, None);
     let files = context.key_files(RoleName::Operator).unwrap_or_default();
     files.iter().filter_map(|path| keys::unlock(path, &passphrases).ok()).take(SIGNATURES_MAX).collect()

@@ -48,8 +48,6 @@
 //! returned. Nothing runs an agent or decides a rollout. Building a project is in the crate `project`, and the formats of
 //! releases in `release`.
 
-#![allow(unreachable_pub, private_interfaces)]
-
 pub mod access;
 pub mod agent_trust;
 pub mod backups;
@@ -58,9 +56,9 @@ pub mod certificates;
 pub mod component;
 pub mod context;
 pub mod copies;
-pub mod courier;
+pub(crate) mod courier;
 pub mod daemon;
-pub mod datasets;
+pub(crate) mod datasets;
 pub mod delivery;
 pub mod deploy;
 pub mod doctor;
@@ -72,7 +70,7 @@ pub mod incomplete;
 pub mod ingress;
 pub mod init;
 pub mod last_lines;
-pub mod losses;
+pub(crate) mod losses;
 pub mod members;
 pub mod moves;
 pub mod new_file;
@@ -91,12 +89,12 @@ pub mod rollback;
 pub mod rollout;
 pub mod runner;
 pub mod saving;
-pub mod secret_readers;
+pub(crate) mod secret_readers;
 pub mod secrets_key;
 pub mod settings;
 pub mod silence;
 pub mod snapshot;
-pub mod stale_limits;
+pub(crate) mod stale_limits;
 pub mod status;
 pub mod transit;
 pub mod web;

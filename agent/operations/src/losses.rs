@@ -22,16 +22,16 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::truncated_join;
 
-pub use self::standing::StandingOrder;
+pub(crate) use self::standing::StandingOrder;
 use crate::moves::keeps_signatures;
 use crate::risks::Risk;
 
 /// How many things one message names.
-pub const NAMED_MAX: usize = 32;
+pub(crate) const NAMED_MAX: usize = 32;
 
 /// One thing that a policy undoes, and how to get it back afterwards.
 #[derive(Clone)]
-pub struct Loss {
+pub(crate) struct Loss {
     pub what: String,
     pub remedy: String,
 }
@@ -44,7 +44,7 @@ impl fmt::Display for Loss {
 
 /// All that an agent would lose to the newest policy of a bundle.
 #[derive(Clone, Default)]
-pub struct Losses {
+pub(crate) struct Losses {
     policy: u32,
     /// The new operator keys can sign these again.
     standing_orders: Vec<Loss>,
@@ -56,7 +56,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    pub fn find(status: &Status, bundle: &FleetBundle) -> Self {
+    pub(crate) fn find(status: &Status, bundle: &FleetBundle) -> Self {
         let newest = bundle.newest_policy();
         // Only a policy that lists the ended rollouts makes earlier signatures void.
         if newest.ended.is_none() || status.policy >= newest.version {
@@ -81,27 +81,27 @@ impl Losses {
     }
 
     /// Leaves out the standing orders, for a caller that sees to them.
-    pub fn without_standing_orders(self) -> Self {
+    pub(crate) fn without_standing_orders(self) -> Self {
         Self { standing_orders: Vec::new(), ..self }
     }
 
-    pub fn without_aborts(self) -> Self {
+    pub(crate) fn without_aborts(self) -> Self {
         Self { aborts: Vec::new(), ..self }
     }
 
     /// Leaves out what releasing again mends.
-    pub fn without_releases(self) -> Self {
+    pub(crate) fn without_releases(self) -> Self {
         Self { done_releases: Vec::new(), running_rollouts: Vec::new(), ..self }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Loss> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Loss> {
         [&self.standing_orders, &self.aborts, &self.done_releases, &self.running_rollouts]
             .into_iter()
             .flatten()
     }
 
     /// Fails if there are any.
-    pub fn check(&self) -> Result<(), Problem> {
+    pub(crate) fn check(&self) -> Result<(), Problem> {
         let losses: Vec<&str> = self.iter().map(|loss| loss.what.as_str()).collect();
         if losses.is_empty() {
             return Ok(());
@@ -130,12 +130,12 @@ impl Losses {
 }
 
 /// Returns the releases that new machines need, but refuse under `policy`.
-pub fn refused_releases(status: &Status, policy: &Policy) -> Vec<Loss> {
+pub(crate) fn refused_releases(status: &Status, policy: &Policy) -> Vec<Loss> {
     done_but_void(status, policy).into_iter().map(lost_release).collect()
 }
 
 /// Returns the agent's members that a newer member list in the bundle lacks.
-pub fn leaving_members<'a>(status: &'a Status, bundle: &FleetBundle) -> Vec<&'a MemberStatus> {
+pub(crate) fn leaving_members<'a>(status: &'a Status, bundle: &FleetBundle) -> Vec<&'a MemberStatus> {
     let Some(census) = bundle.census().filter(|census| census.version > status.census) else {
         return Vec::new();
     };
@@ -143,7 +143,7 @@ pub fn leaving_members<'a>(status: &'a Status, bundle: &FleetBundle) -> Vec<&'a 
 }
 
 /// Returns the components whose state is bound to this machine.
-pub fn bound_to(status: &Status, node: &NodeId) -> BTreeSet<ComponentName> {
+pub(crate) fn bound_to(status: &Status, node: &NodeId) -> BTreeSet<ComponentName> {
     let mut components = BTreeSet::new();
     for group in &status.placement.groups {
         if group.fixed.as_ref().is_some_and(|homes| homes.contains(node)) && !yields(group, node, status) {
@@ -154,7 +154,7 @@ pub fn bound_to(status: &Status, node: &NodeId) -> BTreeSet<ComponentName> {
 }
 
 /// Fails if the bundle has a retirement that was signed without an agent, of a machine to which state is bound.
-pub fn check_homes_stay(status: &Status, bundle: &FleetBundle) -> Result<(), Problem> {
+pub(crate) fn check_homes_stay(status: &Status, bundle: &FleetBundle) -> Result<(), Problem> {
     for member in leaving_members(status, bundle) {
         let node = &member.enrolment.node;
         if let Some(component) = bound_to(status, node).first() {
@@ -170,7 +170,7 @@ pub fn check_homes_stay(status: &Status, bundle: &FleetBundle) -> Result<(), Pro
 }
 
 /// Returns whether enough of `signers` have this role.
-pub fn meets_threshold<'a>(role: &Role, signers: impl Iterator<Item = &'a PublicKey>) -> bool {
+pub(crate) fn meets_threshold<'a>(role: &Role, signers: impl Iterator<Item = &'a PublicKey>) -> bool {
     signers.filter(|key| role.keys.contains(key)).count() >= usize::from(role.threshold)
 }
 

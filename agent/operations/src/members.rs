@@ -61,7 +61,7 @@ pub fn fingerprint(node: &NodeId) -> String {
 }
 
 /// Returns whether the member is likely to answer a call.
-pub fn may_answer(member: &MemberStatus, status: &Status) -> bool {
+pub(crate) fn may_answer(member: &MemberStatus, status: &Status) -> bool {
     if member.enrolment.node == status.node || member.linked {
         return true;
     }
@@ -74,7 +74,7 @@ pub fn may_answer(member: &MemberStatus, status: &Status) -> bool {
 }
 
 /// Returns the machines of the audience that are on. In a large fleet it is a sample, with some of each class.
-pub fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
+pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
     let mut classes = BTreeSet::new();
     let mut first_of_class = BTreeSet::new();
     let mut others = BTreeSet::new();
@@ -140,7 +140,7 @@ pub fn list(machines: &[Machine]) -> String {
 }
 
 /// Finds machines without asking an agent. A whole id stands for itself, and anything else for a member.
-pub fn find_nodes(
+pub(crate) fn find_nodes(
     texts: &[String],
     bundle: &FleetBundle,
     directory: &FleetDirectory,
@@ -148,7 +148,11 @@ pub fn find_nodes(
     texts.iter().map(|text| find_node(text, bundle, directory)).collect()
 }
 
-pub fn find_node(text: &str, bundle: &FleetBundle, directory: &FleetDirectory) -> Result<NodeId, Problem> {
+pub(crate) fn find_node(
+    text: &str,
+    bundle: &FleetBundle,
+    directory: &FleetDirectory,
+) -> Result<NodeId, Problem> {
     if let Some(node) = parse_node(text) {
         return Ok(node);
     }

@@ -18,7 +18,10 @@ pub fn in_force(placement: &PlacementStatus) -> impl Iterator<Item = (&Component
 }
 
 /// Returns the moves whose signatures may not count under the newest policy, whichever policy they were signed under.
-pub fn at_risk<'a>(status: &'a Status, bundle: &FleetBundle) -> Vec<(&'a ComponentName, &'a Directive)> {
+pub(crate) fn at_risk<'a>(
+    status: &'a Status,
+    bundle: &FleetBundle,
+) -> Vec<(&'a ComponentName, &'a Directive)> {
     let operators = &bundle.newest_policy().roles.operator;
     let is_safe = |directive: &Directive| {
         let signed_under = bundle.policy(directive.policy);
@@ -28,7 +31,7 @@ pub fn at_risk<'a>(status: &'a Status, bundle: &FleetBundle) -> Vec<(&'a Compone
 }
 
 /// Whether all that met the role `before` also meets it `after`.
-pub fn keeps_signatures(before: &Role, after: &Role) -> bool {
+pub(crate) fn keeps_signatures(before: &Role, after: &Role) -> bool {
     after.threshold <= before.threshold && before.keys.iter().all(|key| after.keys.contains(key))
 }
 

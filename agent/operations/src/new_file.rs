@@ -78,7 +78,7 @@ impl Write for NewFile {
 }
 
 /// Fails early if `target` exists and may not be replaced, or is not a regular file.
-pub fn check_vacant(target: &Path, replaces: bool) -> Result<(), Problem> {
+pub(crate) fn check_vacant(target: &Path, replaces: bool) -> Result<(), Problem> {
     let found = match fs::symlink_metadata(target) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         found => found.map_err(|error| Problem::writing(target, &error))?,

@@ -13,10 +13,10 @@ use crate::daemon::Daemon;
 
 /// The highest counter that is signed. A pin or kill with the highest possible counter could not be replaced, so an
 /// agent must not be able to suggest that.
-pub const COUNTER_MAX: u32 = 1_000_000;
+pub(crate) const COUNTER_MAX: u32 = 1_000_000;
 
 /// Returns the operator's keys, and the bundle to verify the agent's claims against. Without one the agent is trusted.
-pub fn keys_and_bundle(
+pub(crate) fn keys_and_bundle(
     trust: &AgentTrust,
     agent_fleet: FleetId,
     context: &Context,
@@ -27,7 +27,7 @@ pub fn keys_and_bundle(
 }
 
 /// Returns the operator's keys, and the fleet's documents as far as they can be verified.
-pub fn keys_and_documents(
+pub(crate) fn keys_and_documents(
     trust: &AgentTrust,
     daemon: &Daemon,
     agent_fleet: FleetId,
@@ -40,7 +40,7 @@ pub fn keys_and_documents(
 }
 
 /// Returns `keys`, or fails if there are none.
-pub fn at_least_one(keys: Vec<AnySigner>, context: &Context) -> Result<Vec<AnySigner>, Problem> {
+pub(crate) fn at_least_one(keys: Vec<AnySigner>, context: &Context) -> Result<Vec<AnySigner>, Problem> {
     if keys.is_empty() {
         let why = format!("there is no operator.key in {}", context.directory.keys_path().display());
         return Err(Problem::not_found("cannot sign as an operator", why, "name your key with --key"));

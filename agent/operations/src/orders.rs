@@ -56,12 +56,12 @@ fn member_named(text: &str, status: &Status, names: &Admitted) -> Result<Machine
 }
 
 /// Returns whether `--machine` is `all`.
-pub fn means_all(texts: &[String]) -> bool {
+pub(crate) fn means_all(texts: &[String]) -> bool {
     texts.iter().any(|text| text.trim().eq_ignore_ascii_case("all"))
 }
 
 /// Returns the machines of `--machine` that are in the audience. `all` stands for those that have the component.
-pub fn find_machines(
+pub(crate) fn find_machines(
     texts: &[String],
     audience: &Select,
     component: &ComponentName,
@@ -143,7 +143,11 @@ pub fn no_such_component(name: &str, agent: &AgentStatus) -> Problem {
 
 /// Returns the key that signs a request for another machine's output: the one that was named, else an operator's.
 /// Of several, it prefers one without limits, and then one that covers `subject`.
-pub fn reader_key(subject: Subject<'_>, daemon: &Daemon, context: &Context) -> Result<AnySigner, Problem> {
+pub(crate) fn reader_key(
+    subject: Subject<'_>,
+    daemon: &Daemon,
+    context: &Context,
+) -> Result<AnySigner, Problem> {
     let keys = context.keys(RoleName::Operator)?;
     let bundle = daemon.bundle()?;
     let policy = bundle.newest_policy();
@@ -163,6 +167,6 @@ pub fn reader_key(subject: Subject<'_>, daemon: &Daemon, context: &Context) -> R
 }
 
 /// Converts the error of a call, and calls the machine `name` in it.
-pub fn call_error_with_name(what: &str, error: &CallError, name: &str) -> Problem {
+pub(crate) fn call_error_with_name(what: &str, error: &CallError, name: &str) -> Problem {
     Problem { why: error.text_with_name(name), ..error.to_problem(what) }
 }

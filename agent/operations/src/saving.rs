@@ -48,7 +48,7 @@ pub struct Gap {
 
 impl Saved {
     /// Waits for the data of one component on one machine.
-    pub fn wait_for(
+    pub(crate) fn wait_for(
         &mut self,
         component: &ComponentName,
         machine: &Machine,

@@ -22,14 +22,14 @@ use crate::catalog::definition_of;
 
 /// Whether these settings are a directory of the operator's. Variables, certificates and Compose's values find their
 /// readers by themselves.
-pub fn is_directory(component: &ComponentName, definition: &str) -> bool {
+pub(crate) fn is_directory(component: &ComponentName, definition: &str) -> bool {
     variables::application_of(component).is_none()
         && !is_certificate(component)
         && !definition.starts_with(SEALED_VALUES_MARK)
 }
 
 /// One release of settings, and the services that read it.
-pub struct Readership<'a> {
+pub(crate) struct Readership<'a> {
     component: &'a ComponentName,
     audience: &'a Select,
     census: &'a Census,
@@ -38,7 +38,7 @@ pub struct Readership<'a> {
 
 impl<'a> Readership<'a> {
     /// `coming` has the releases that are published together with the settings.
-    pub fn new(
+    pub(crate) fn new(
         component: &'a ComponentName,
         audience: &'a Select,
         census: &'a Census,
@@ -98,7 +98,7 @@ impl<'a> Readership<'a> {
     }
 
     /// Says who could read the secrets among these files without need, if anybody could.
-    pub fn describe_strangers<'p>(&self, paths: impl IntoIterator<Item = &'p str>) -> Option<String> {
+    pub(crate) fn describe_strangers<'p>(&self, paths: impl IntoIterator<Item = &'p str>) -> Option<String> {
         let strangers = self.strangers(paths);
         let first = strangers.first()?;
         Some(format!(
@@ -113,7 +113,7 @@ impl<'a> Readership<'a> {
     }
 
     /// `command` is the one that takes the options which the remedy names.
-    pub fn refuse_strangers<'p>(
+    pub(crate) fn refuse_strangers<'p>(
         &self,
         paths: impl IntoIterator<Item = &'p str>,
         what: &str,

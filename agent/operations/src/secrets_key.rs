@@ -70,7 +70,7 @@ fn named_by_variable() -> Option<String> {
 }
 
 /// Returns the file of the key that commands use without `--secrets-key`, or `None` if that key is no file.
-pub fn usual_file(context: &Context) -> Option<PathBuf> {
+pub(crate) fn usual_file(context: &Context) -> Option<PathBuf> {
     match named_by_variable() {
         Some(named) => Some(PathBuf::from(named)).filter(|path| path.exists()),
         None => Some(context.directory.secrets_key_path()),
@@ -102,7 +102,7 @@ impl SecretsKey {
     }
 
     /// Returns the option for building what the operator has yet to agree to. It and its clones write no new key.
-    pub fn deferred(&self) -> Self {
+    pub(crate) fn deferred(&self) -> Self {
         Self { unsaved: Some(Arc::default()), ..self.clone() }
     }
 
@@ -147,7 +147,7 @@ impl SecretsKey {
     }
 
     /// Opens the key. The directory of a fleet from 0.5.0 or earlier may have none yet, and then gets one.
-    pub fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
+    pub(crate) fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
         if let Some(source) = self.existing(context)? {
             return Ok(source);
         }

@@ -4,7 +4,7 @@ use groundswell_application::scopes::stale::{Drift, StaleLimit};
 use groundswell_release::rollback::Renaming;
 use groundswell_units::formatting::shell_word;
 
-pub fn describe(StaleLimit { holder, drift, .. }: &StaleLimit<'_>) -> String {
+pub(crate) fn describe(StaleLimit { holder, drift, .. }: &StaleLimit<'_>) -> String {
     match drift {
         Drift::Loses(Renaming { from, .. }) => format!(
             "the key {holder} is limited to the name {from}, so it loses these applications, and would count for a later \
@@ -23,7 +23,7 @@ pub fn describe(StaleLimit { holder, drift, .. }: &StaleLimit<'_>) -> String {
     }
 }
 
-pub fn remedy(limit: &StaleLimit<'_>) -> String {
+pub(crate) fn remedy(limit: &StaleLimit<'_>) -> String {
     let command = rotation(limit);
     match &limit.drift {
         Drift::Loses(Renaming { to, .. }) => format!("once all its machines are in {to}, run `{command}`"),

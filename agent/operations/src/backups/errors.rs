@@ -11,7 +11,7 @@ use super::timestamp;
 pub(super) const DELETE_PACK: &str =
     "if the fleet still runs, delete that object, and its next backup will be complete";
 
-pub fn backup_error(error: BackupError) -> Problem {
+pub(crate) fn backup_error(error: BackupError) -> Problem {
     match error {
         BackupError::Folder { path, fault } => folder_error(&path, &fault),
         BackupError::Bucket { place, fault } => bucket_error(&place, &fault),
@@ -20,7 +20,7 @@ pub fn backup_error(error: BackupError) -> Problem {
 }
 
 /// Converts the error of either side of a transfer.
-pub fn copy_error(what: &str, error: CopyError) -> Problem {
+pub(crate) fn copy_error(what: &str, error: CopyError) -> Problem {
     match BackupError::try_from(error) {
         Ok(error) => backup_error(error),
         Err(CopyError::Member(error)) => error.to_problem(what),

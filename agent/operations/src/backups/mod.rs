@@ -19,8 +19,9 @@ use groundswell_state::restore_points::At;
 use tempfile::TempDir;
 
 pub use self::copies::SavedCopies;
-pub use self::errors::{backup_error, copy_error};
-pub use self::time::{at_text, parse_at, timestamp};
+pub(crate) use self::errors::{backup_error, copy_error};
+pub(crate) use self::time::at_text;
+pub use self::time::{parse_at, timestamp};
 use crate::context::Context;
 use crate::copies::RecoveryKey;
 
@@ -151,6 +152,6 @@ pub fn unlock(recovery: &RecoveryKey, context: &Context) -> Result<KeyPair, Prob
     recovery.unlock("cannot use an encrypted backup", "name its key with --recovery-key", context)
 }
 
-pub fn temporary_folder(parent: &Path) -> Result<TempDir, Problem> {
+pub(crate) fn temporary_folder(parent: &Path) -> Result<TempDir, Problem> {
     TempDir::with_prefix_in("swell-backup-", parent).map_err(|error| Problem::writing(parent, &error))
 }

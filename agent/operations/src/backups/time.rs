@@ -50,7 +50,7 @@ pub fn timestamp(unix_ms: u64) -> Timestamp {
     Timestamp::from_millisecond(unix_ms.cast_signed()).unwrap_or(Timestamp::MAX)
 }
 
-pub fn at_text(at: At) -> String {
+pub(crate) fn at_text(at: At) -> String {
     match at {
         At::Newest => "now".to_owned(),
         At::UnixMs(unix_ms) => timestamp(unix_ms).to_string(),

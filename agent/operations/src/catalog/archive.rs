@@ -9,7 +9,11 @@ use groundswell_release::rollback::{Past, PastRelease};
 use crate::daemon::Daemon;
 
 /// Returns a component's releases in the agent's archive. That is written in the background, so it may lack the newest.
-pub fn archived(component: &ComponentName, daemon: &Daemon, fleet: &FleetBundle) -> Result<Past, Problem> {
+pub(crate) fn archived(
+    component: &ComponentName,
+    daemon: &Daemon,
+    fleet: &FleetBundle,
+) -> Result<Past, Problem> {
     let archived = match daemon.request(async |client| client.releases(component).await) {
         Err(error) if error.kind == ProblemKind::NotFound => Vec::new(),
         archived => archived?,
@@ -18,7 +22,7 @@ pub fn archived(component: &ComponentName, daemon: &Daemon, fleet: &FleetBundle)
 }
 
 /// Returns the release of a rollout that the agent tracks, or `None` if the fleet's keys have not signed it.
-pub fn signed_release(
+pub(crate) fn signed_release(
     rollout: RolloutId,
     daemon: &Daemon,
     fleet: &FleetBundle,

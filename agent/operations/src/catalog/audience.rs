@@ -14,7 +14,7 @@ use groundswell_units::formatting::count;
 use super::{is_under_way_or_done, known_releases, rollouts_of, tracked_rollout};
 
 /// Finds another release with the same sequence that may be for the same machines. The two would stop each other.
-pub fn twin(node: &Status, id: RolloutId, manifest: &Manifest) -> Option<RolloutId> {
+pub(crate) fn twin(node: &Status, id: RolloutId, manifest: &Manifest) -> Option<RolloutId> {
     known_releases(node, &manifest.component)
         .filter(|(order, other)| *order == manifest.order && *other != id)
         .map(|(_, other)| other)
@@ -23,7 +23,7 @@ pub fn twin(node: &Status, id: RolloutId, manifest: &Manifest) -> Option<Rollout
 
 /// Whether the fleet has this release already, or one that has come since it was numbered and is for some of the same
 /// machines.
-pub fn is_overtaken(node: &Status, id: RolloutId, manifest: &Manifest) -> bool {
+pub(crate) fn is_overtaken(node: &Status, id: RolloutId, manifest: &Manifest) -> bool {
     if twin(node, id, manifest).is_some() {
         return true;
     }
@@ -34,7 +34,7 @@ pub fn is_overtaken(node: &Status, id: RolloutId, manifest: &Manifest) -> bool {
 
 /// Whether a twin or a later release for some of the same machines has come since the fleet had only those of `before`.
 /// A release that the fleet has itself is past that question.
-pub fn is_overtaken_since(
+pub(crate) fn is_overtaken_since(
     node: &Status,
     before: &BTreeSet<RolloutId>,
     id: RolloutId,
@@ -57,7 +57,7 @@ fn may_share_machines(node: &Status, other: RolloutId, manifest: &Manifest) -> b
 }
 
 /// Refuses a release whose completion would make the fleet drop another that machines still need.
-pub fn check_bound(node: &Status, manifest: &Manifest, what: &str) -> Result<(), Problem> {
+pub(crate) fn check_bound(node: &Status, manifest: &Manifest, what: &str) -> Result<(), Problem> {
     let live: Vec<_> =
         rollouts_of(node, &manifest.component).filter(|rollout| is_under_way_or_done(rollout)).collect();
     let mut still_needed = Vec::new();

@@ -8,7 +8,7 @@ use groundswell_protocol::trust::manifest::{Manifest, Select};
 use super::definition_of;
 
 /// Returns the hosts that a release would have on the machines of `within`.
-pub fn of_release(manifest: &Manifest, within: &Select, node: &Status) -> Vec<Claim> {
+pub(crate) fn of_release(manifest: &Manifest, within: &Select, node: &Status) -> Vec<Claim> {
     let Some(definition) = definition_of(manifest) else { return Vec::new() };
     let Some(audience) = manifest.select.intersection(within) else { return Vec::new() };
     let machines = node.members.iter().map(|member| member.enrolment.clone()).collect();

@@ -5,6 +5,6 @@ use groundswell_release::encryption::envelope::Header;
 pub use groundswell_release::encryption::seals::{Seal, seals_of};
 
 /// Returns the header of a release whose files are all encrypted.
-pub fn encryption_header(release: &ReleaseDirectory) -> Option<Header> {
+pub(crate) fn encryption_header(release: &ReleaseDirectory) -> Option<Header> {
     seals_of(release).into_iter().find(|seal| seal.covers_all_files).map(|seal| seal.header)
 }

@@ -2,15 +2,15 @@
 //!
 //! Building, publishing and rolling back all ask here. Nothing in this module changes the fleet.
 
-pub mod archive;
+pub(crate) mod archive;
 pub mod audience;
-pub mod claims;
+pub(crate) mod claims;
 pub mod envelopes;
 pub mod model;
-pub mod plain_values;
-pub mod predecessors;
-pub mod released_files;
-pub mod surroundings;
+pub(crate) mod plain_values;
+pub(crate) mod predecessors;
+pub(crate) mod released_files;
+pub(crate) mod surroundings;
 pub mod variables;
 
 use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
@@ -36,7 +36,7 @@ pub struct Agent<'a> {
 
 impl<'a> Agent<'a> {
     /// Pairs the two for a command that also works without an agent.
-    pub fn if_any(daemon: Option<&'a Daemon>, node: Option<&'a Status>) -> Option<Self> {
+    pub(crate) fn if_any(daemon: Option<&'a Daemon>, node: Option<&'a Status>) -> Option<Self> {
         Some(Self { daemon: daemon?, node: node? })
     }
 
@@ -52,7 +52,7 @@ pub fn title_of(manifest: &Manifest) -> String {
 }
 
 /// Names a release for a file, as in `web-1.2.0`.
-pub fn file_stem(component: &ComponentName, version: &str) -> String {
+pub(crate) fn file_stem(component: &ComponentName, version: &str) -> String {
     format!("{component}-{}", version.replace('/', "_"))
 }
 
@@ -62,7 +62,7 @@ pub fn definition_of(manifest: &Manifest) -> Option<Definition> {
 }
 
 /// Returns the application, if the release is that of a further process.
-pub fn application_of(manifest: &Manifest) -> Option<ComponentName> {
+pub(crate) fn application_of(manifest: &Manifest) -> Option<ComponentName> {
     definition_of(manifest)?.application
 }
 
@@ -72,30 +72,30 @@ pub fn is_removal(manifest: &Manifest) -> bool {
 }
 
 /// Returns a rollout's status, unless the agent has retired it or never knew it.
-pub fn tracked_rollout(node: &Status, id: RolloutId) -> Option<&RolloutStatus> {
+pub(crate) fn tracked_rollout(node: &Status, id: RolloutId) -> Option<&RolloutStatus> {
     node.rollouts.iter().find(|rollout| rollout.rollout == id)
 }
 
 /// Returns the rollouts of a component that the agent tracks, the oldest first.
-pub fn rollouts_of<'a>(
+pub(crate) fn rollouts_of<'a>(
     node: &'a Status,
     component: &ComponentName,
 ) -> impl DoubleEndedIterator<Item = &'a RolloutStatus> {
     node.rollouts.iter().filter(move |rollout| rollout.component == *component)
 }
 
-pub fn is_under_way_or_done(rollout: &RolloutStatus) -> bool {
+pub(crate) fn is_under_way_or_done(rollout: &RolloutStatus) -> bool {
     matches!(rollout.ending, None | Some(Ending::Done))
 }
 
 /// Whether the agent takes `application`, but would not take `accessory`, since its agent.toml lists only the former.
-pub fn lists_only(node: &Status, application: &ComponentName, accessory: &ComponentName) -> bool {
+pub(crate) fn lists_only(node: &Status, application: &ComponentName, accessory: &ComponentName) -> bool {
     let lists = |name: &ComponentName| node.components.iter().any(|local| local.component == *name);
     !node.takes_all && lists(application) && !lists(accessory)
 }
 
 /// Returns the newer of the fleet directory's documents and the agent's.
-pub fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, Problem> {
+pub(crate) fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, Problem> {
     own.newer_of(&daemon.bundle()?).map_err(|why| {
         let todo = "name the fleet directory and an agent of one fleet";
         Problem::refused("the fleet directory and the agent disagree", why, todo)
@@ -104,7 +104,7 @@ pub fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle
 
 /// Returns all releases of a component that the agent knows, including retired ones. Those that jurors ignore for their
 /// sequence are left out, or every later release would be numbered too far ahead as well.
-pub fn known_releases(
+pub(crate) fn known_releases(
     node: &Status,
     component: &ComponentName,
 ) -> impl Iterator<Item = (ReleaseOrder, RolloutId)> {
@@ -135,7 +135,11 @@ pub fn known_releases(
 
 /// Returns the orders that a new release for this audience is numbered after. Another audience's unfinished release counts
 /// only in the first half of what jurors accept, so that staging cannot use up production's sequences.
-pub fn orders_to_exceed(node: &Status, component: &ComponentName, audience: &Select) -> Vec<ReleaseOrder> {
+pub(crate) fn orders_to_exceed(
+    node: &Status,
+    component: &ComponentName,
+    audience: &Select,
+) -> Vec<ReleaseOrder> {
     let done = highest_done(node, component);
     let mut orders = Vec::new();
     for (order, id) in known_releases(node, component) {

@@ -16,7 +16,7 @@ pub fn read(agent: Agent<'_>) -> Result<Fleet, Problem> {
 }
 
 /// Returns the releases of one component that these machines run or are on their way to, the newest first.
-pub fn present_releases(
+pub(crate) fn present_releases(
     component: &ComponentName,
     audience: &Select,
     agent: Agent<'_>,
@@ -38,7 +38,10 @@ pub fn resolve(
     Ok(components)
 }
 
-pub fn read_some(agent: Agent<'_>, is_wanted: impl Fn(&ComponentName) -> bool) -> Result<Fleet, Problem> {
+pub(crate) fn read_some(
+    agent: Agent<'_>,
+    is_wanted: impl Fn(&ComponentName) -> bool,
+) -> Result<Fleet, Problem> {
     let bundle = agent.daemon.bundle()?;
     let mut releases = Vec::new();
     for rollout in agent.node.rollouts.iter().filter(|rollout| is_wanted(&rollout.component)) {

@@ -31,7 +31,7 @@ use crate::secrets_key::SecretsKey;
 const MEMBERS_ASKED_MAX: usize = 6;
 
 /// The key files at hand that a plain value may be sealed for.
-pub struct OwnKeys {
+pub(crate) struct OwnKeys {
     sources: RefCell<Vec<Box<dyn KeySource>>>,
     /// Why a key could not be used.
     trouble: RefCell<Option<Problem>>,
@@ -39,7 +39,7 @@ pub struct OwnKeys {
 
 impl OwnKeys {
     /// Takes the key for secrets, and the release keys. Any one is enough, so an unusable file is no error yet.
-    pub fn find(secrets_key: &SecretsKey, context: &Context) -> Result<Self, Problem> {
+    pub(crate) fn find(secrets_key: &SecretsKey, context: &Context) -> Result<Self, Problem> {
         let mut sources = Vec::new();
         let mut trouble = None;
         match secrets_key.existing(context) {
@@ -57,7 +57,7 @@ impl OwnKeys {
     }
 
     /// Returns the key of a plain value's envelope.
-    pub fn unwrap(&self, header: &Header) -> Option<DataKey> {
+    pub(crate) fn unwrap(&self, header: &Header) -> Option<DataKey> {
         let mut sources = self.sources.borrow_mut();
         for wrapped in plain::wrapped_keys(header) {
             let Some(index) = sources.iter().position(|source| source.id() == wrapped.by) else { continue };
@@ -214,13 +214,13 @@ impl<'a> Opener<'a> {
 }
 
 /// Returns the name of a plain value that has stayed closed.
-pub fn first_closed(variables: &Variables) -> Option<&str> {
+pub(crate) fn first_closed(variables: &Variables) -> Option<&str> {
     let closed = variables.iter().find(|(_, value)| matches!(value, Value::SealedPlain(_)));
     closed.map(|(name, _)| name.as_str())
 }
 
 /// Returns the members that values are sealed for. `what` says what is not done without any.
-pub fn census_of<'a>(fleet: &'a FleetBundle, what: &str) -> Result<&'a Census, Problem> {
+pub(crate) fn census_of<'a>(fleet: &'a FleetBundle, what: &str) -> Result<&'a Census, Problem> {
     let Some(census) = fleet.census() else {
         return Err(Problem::not_found(what, "no machine is known", "run `swell fleet sync`"));
     };
@@ -228,7 +228,7 @@ pub fn census_of<'a>(fleet: &'a FleetBundle, what: &str) -> Result<&'a Census, P
 }
 
 /// Returns the keys that may release `component` in the environments of `audience`, and so may read its plain values.
-pub fn deployers(fleet: &FleetBundle, audience: &Select, component: &ComponentName) -> Vec<PublicKey> {
+pub(crate) fn deployers(fleet: &FleetBundle, audience: &Select, component: &ComponentName) -> Vec<PublicKey> {
     let subject = Subject::new(&audience.rings, Some(component));
     fleet.newest_policy().role_for(RoleName::Release, subject).into_owned().keys
 }
@@ -237,7 +237,7 @@ pub fn deployers(fleet: &FleetBundle, audience: &Select, component: &ComponentNa
 /// secrets, and `before` the files of the release before it.
 ///
 /// No key is made for them, since the release keys open them as well.
-pub fn keeper(
+pub(crate) fn keeper(
     folder: &Folder,
     before: &Folder,
     secrets_key: &SecretsKey,

@@ -24,10 +24,10 @@ use super::{Agent, is_under_way_or_done, rollouts_of, title_of, tracked_rollout}
 use crate::risks::Risk;
 
 /// How `swell release build` is told to end a service, as a refusal suggests it.
-pub const END_SERVICE_OPTION: &str = "build with --end-service";
+pub(crate) const END_SERVICE_OPTION: &str = "build with --end-service";
 
 /// The releases that a new one replaces.
-pub struct Predecessors<'a> {
+pub(crate) struct Predecessors<'a> {
     pub holders: Holders<'a>,
     /// Each kind of machine has here its last release that was not stopped. The newest comes first.
     pub in_force: Vec<PastRelease>,
@@ -50,7 +50,7 @@ struct Candidate {
 }
 
 /// The new release, as far as it decides what machines lose.
-pub struct Successor<'a> {
+pub(crate) struct Successor<'a> {
     pub definition: Option<&'a str>,
     pub is_encrypted: bool,
     pub audience: &'a Select,
@@ -68,7 +68,7 @@ impl Successor<'_> {
 }
 
 /// Whether what a new release replaces is encrypted.
-pub enum Encrypted<'a> {
+pub(crate) enum Encrypted<'a> {
     No,
     Yes(&'a PastRelease),
     /// No machine that answers has this one.
@@ -78,7 +78,7 @@ pub enum Encrypted<'a> {
 impl<'a> Predecessors<'a> {
     /// Finds them at the agent, which knows best. Without one, the signed releases among `holders` count. So do those of
     /// `from`, unless the agent knows them or later ones.
-    pub fn find(
+    pub(crate) fn find(
         component: &ComponentName,
         select: &Select,
         fleet: &FleetBundle,
@@ -108,12 +108,21 @@ impl<'a> Predecessors<'a> {
     }
 
     /// Finds them at the agent alone.
-    pub fn at(agent: Agent<'a>, component: &ComponentName, select: &Select, fleet: &FleetBundle) -> Self {
+    pub(crate) fn at(
+        agent: Agent<'a>,
+        component: &ComponentName,
+        select: &Select,
+        fleet: &FleetBundle,
+    ) -> Self {
         Self::find(component, select, fleet, agent.holders(), &[])
     }
 
     /// Returns every release of a component that the agent knows, even from before a removal.
-    pub fn all_known(agent: Agent<'a>, component: &ComponentName, fleet: &FleetBundle) -> Vec<PastRelease> {
+    pub(crate) fn all_known(
+        agent: Agent<'a>,
+        component: &ComponentName,
+        fleet: &FleetBundle,
+    ) -> Vec<PastRelease> {
         candidates_at(agent, component, fleet).into_iter().map(|candidate| candidate.release).collect()
     }
 
@@ -152,7 +161,7 @@ impl<'a> Predecessors<'a> {
     }
 
     /// Warns if `version` replaces a higher one, as a job that was overtaken does. Only numbers with dots compare.
-    pub fn higher_version(&self, version: &str) -> Option<String> {
+    pub(crate) fn higher_version(&self, version: &str) -> Option<String> {
         let is_numbered =
             |text: &str| text.contains('.') && text.split('.').all(|part| part.parse::<u64>().is_ok());
         let is_higher = |other: &Manifest| {
@@ -168,7 +177,7 @@ impl<'a> Predecessors<'a> {
     }
 
     /// Finds out whether any of them is encrypted. Machines are asked only where `hint` does not know.
-    pub fn encrypted(&self, hint: impl Fn(&PastRelease) -> Option<bool>) -> Encrypted<'_> {
+    pub(crate) fn encrypted(&self, hint: impl Fn(&PastRelease) -> Option<bool>) -> Encrypted<'_> {
         let mut answer = Encrypted::No;
         for (index, release) in self.in_force.iter().chain(&self.abandoned).enumerate() {
             match hint(release).or_else(|| self.holders.is_encrypted(release)) {
@@ -181,7 +190,7 @@ impl<'a> Predecessors<'a> {
     }
 
     /// Refuses a loss that is not allowed, and returns the others.
-    pub fn check(&self, successor: &Successor<'_>, what: &str) -> Result<BTreeSet<Loss>, Problem> {
+    pub(crate) fn check(&self, successor: &Successor<'_>, what: &str) -> Result<BTreeSet<Loss>, Problem> {
         let mut lost = Vec::new();
         for earlier in self.definitions() {
             if let Some(loss) = Loss::between(Some(&earlier.text), successor.definition) {
@@ -222,7 +231,7 @@ impl<'a> Predecessors<'a> {
     }
 
     /// Refuses a manifest's `definition` whose default user would take data or a port from what runs.
-    pub fn check_user(&self, definition: &str, what: &str) -> Result<(), Problem> {
+    pub(crate) fn check_user(&self, definition: &str, what: &str) -> Result<(), Problem> {
         for PastRelease { manifest, .. } in &self.in_force {
             if let Some(change) = UnaskedChange::between(manifest.definition.as_deref(), definition) {
                 return Err(change.refusal(what, &title_of(manifest)).in_definition());
@@ -242,7 +251,7 @@ impl<'a> Predecessors<'a> {
 
 /// Checks a built release for losses again, since its builder may have known nothing of the fleet. Returns those that
 /// the builder has asked for.
-pub fn check_losses(
+pub(crate) fn check_losses(
     release: &ReleaseDirectory,
     fleet: &FleetBundle,
     holders: Holders<'_>,

@@ -68,7 +68,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Opens the build that machines of this platform have.
-    pub fn open_for(self, release: &PastRelease, platform: &str) -> Option<ReleasedFiles<'a>> {
+    pub(crate) fn open_for(self, release: &PastRelease, platform: &str) -> Option<ReleasedFiles<'a>> {
         let tree = if platform.is_empty() {
             release.manifest.tree
         } else {
@@ -93,7 +93,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Whether the release is encrypted, which its manifest does not say. Returns `None` if that cannot be found out.
-    pub fn is_encrypted(self, release: &PastRelease) -> Option<bool> {
+    pub(crate) fn is_encrypted(self, release: &PastRelease) -> Option<bool> {
         if !may_be_encrypted(&release.manifest) {
             return Some(false);
         }
@@ -190,7 +190,7 @@ fn fetch_missing(daemon: &Daemon, member: NodeId, digests: &[Digest], found: &mu
 }
 
 /// Maps the digest of each file in `tree` to its path in `folder`.
-pub fn files_by_digest(folder: &Path, tree: &Tree) -> BTreeMap<Digest, PathBuf> {
+pub(crate) fn files_by_digest(folder: &Path, tree: &Tree) -> BTreeMap<Digest, PathBuf> {
     let mut files = BTreeMap::new();
     for entry in tree.entries() {
         if let EntryKind::File { digest, .. } = &entry.kind {
@@ -208,19 +208,19 @@ pub struct LocalFiles {
     pub by_digest: BTreeMap<Digest, PathBuf>,
 }
 
-pub fn chunks_of(tree: &Tree) -> impl Iterator<Item = &ChunkRef> {
+pub(crate) fn chunks_of(tree: &Tree) -> impl Iterator<Item = &ChunkRef> {
     tree.entries().iter().flat_map(|entry| match &entry.kind {
         EntryKind::File { chunks, .. } => &chunks[..],
         _ => &[],
     })
 }
 
-pub fn digest_of(chunk: &ChunkRef) -> Digest {
+pub(crate) fn digest_of(chunk: &ChunkRef) -> Digest {
     Digest(*chunk.digest.as_bytes())
 }
 
 /// Puts a folder of settings together from the chunks that `read` joins.
-pub fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> Option<Folder> {
+pub(crate) fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> Option<Folder> {
     let mut folder = Folder::default();
     for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
         if let EntryKind::File { executable, chunks, .. } = &entry.kind {
@@ -232,7 +232,7 @@ pub fn folder_of(tree: &Tree, read: impl Fn(&[ChunkRef]) -> Option<Vec<u8>>) -> 
 }
 
 impl ReleasedFiles<'_> {
-    pub fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.chunks(KEYS_FILE).is_some()
     }
 
@@ -241,7 +241,7 @@ impl ReleasedFiles<'_> {
         if let EntryKind::File { chunks, .. } = &entry.kind { Some(chunks) } else { None }
     }
 
-    pub fn chunk_digests(&self) -> impl Iterator<Item = Digest> {
+    pub(crate) fn chunk_digests(&self) -> impl Iterator<Item = Digest> {
         chunks_of(&self.tree).map(digest_of)
     }
 
@@ -324,12 +324,12 @@ impl ReleasedFiles<'_> {
         folder_of(&self.tree, |chunks| self.read_chunks(chunks))
     }
 
-    pub fn read_chunks(&self, chunks: &[ChunkRef]) -> Option<Vec<u8>> {
+    pub(crate) fn read_chunks(&self, chunks: &[ChunkRef]) -> Option<Vec<u8>> {
         self.blobs.join(&chunks.iter().map(digest_of).collect::<Vec<_>>())
     }
 
     /// Reads up to `bytes` of a file from `offset` on, and fetches only the chunks that hold them.
-    pub fn read_part(&self, path: &str, offset: u64, bytes: u64) -> Option<Vec<u8>> {
+    pub(crate) fn read_part(&self, path: &str, offset: u64, bytes: u64) -> Option<Vec<u8>> {
         let mut wanted = Vec::new();
         let mut at = 0;
         let mut skipped = 0;

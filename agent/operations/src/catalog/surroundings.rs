@@ -26,19 +26,19 @@ use super::{Agent, archive, definition_of, rollouts_of};
 /// How many entries of a folder are looked at.
 const ENTRIES_MAX: usize = 4_096;
 
-pub struct Surroundings<'a> {
+pub(crate) struct Surroundings<'a> {
     fleet: &'a FleetBundle,
     agent: Option<Agent<'a>>,
     local: Vec<ReleaseDirectory>,
 }
 
 impl<'a> Surroundings<'a> {
-    pub fn new(fleet: &'a FleetBundle, agent: Option<Agent<'a>>) -> Self {
+    pub(crate) fn new(fleet: &'a FleetBundle, agent: Option<Agent<'a>>) -> Self {
         Self { fleet, agent, local: Vec::new() }
     }
 
     /// Adds the fleet's releases in the folder that holds `path`.
-    pub fn beside(mut self, path: &Path) -> Self {
+    pub(crate) fn beside(mut self, path: &Path) -> Self {
         let Ok(entries) = std::fs::read_dir(parent(path)) else { return self };
         let readable = entries.take(ENTRIES_MAX).filter_map(Result::ok);
         let mut neighbours: Vec<_> = readable.map(|entry| path.with_file_name(entry.file_name())).collect();
@@ -50,13 +50,13 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Adds the release or bundle at `path`. Ignores what is no release of the fleet.
-    pub fn add(&mut self, path: &Path) {
+    pub(crate) fn add(&mut self, path: &Path) {
         let releases = ReleaseSet::open(path).map(|set| set.releases().to_vec()).unwrap_or_default();
         self.local.extend(releases.into_iter().filter(|release| release.fleet() == self.fleet.fleet()));
     }
 
     /// Returns where the files of other releases may be.
-    pub fn holders(&self) -> Holders<'_> {
+    pub(crate) fn holders(&self) -> Holders<'_> {
         Holders { local: &self.local, agent: self.agent }
     }
 
@@ -117,7 +117,7 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Checks the needs and requirements of a release, or of a bundle's parts in their order.
-    pub fn check<'m>(&self, manifests: impl Iterator<Item = &'m Manifest>) -> Vec<Finding> {
+    pub(crate) fn check<'m>(&self, manifests: impl Iterator<Item = &'m Manifest>) -> Vec<Finding> {
         let manifests: Vec<&Manifest> = manifests.collect();
         if manifests.iter().all(|manifest| self.is_overtaken(self.rollout_id(manifest), manifest)) {
             return Vec::new();
@@ -184,7 +184,7 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Returns the requirement that stands for this version or a later one.
-    pub fn requirement_for(&self, need: &Need, audience: &Select) -> Result<Requirement, Problem> {
+    pub(crate) fn requirement_for(&self, need: &Need, audience: &Select) -> Result<Requirement, Problem> {
         let component = need.component.clone();
         let mut releases = self.releases_of(&component, audience);
         releases.sort_by_key(|release| std::cmp::Reverse(release.order));
@@ -211,7 +211,7 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Returns the definitions of the services that read these settings on some machine of the audience.
-    pub fn readers_of(
+    pub(crate) fn readers_of(
         &self,
         settings: &ComponentName,
         audience: &Select,
@@ -243,7 +243,7 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Warns if the release's deltas start from releases of other audiences.
-    pub fn missing_delta(&self, manifest: &Manifest) -> Option<String> {
+    pub(crate) fn missing_delta(&self, manifest: &Manifest) -> Option<String> {
         let archived = std::cell::LazyCell::new(|| self.archived(&manifest.component));
         describe_missing_delta(self.agent?.node, manifest, |id| {
             let release = archived.iter().find(|release| release.rollout == id)?;
@@ -252,7 +252,7 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Returns the last earlier release for some of its machines that completed, or else that was signed.
-    pub fn release_before(&self, manifest: &Manifest) -> Option<PastRelease> {
+    pub(crate) fn release_before(&self, manifest: &Manifest) -> Option<PastRelease> {
         let is_earlier = |other: &Manifest| {
             other.component == manifest.component
                 && other.order < manifest.order
@@ -302,7 +302,7 @@ fn needed_components(release: &KnownRelease) -> Vec<ComponentName> {
 }
 
 /// Refuses a release that cannot complete, unless `force` is set.
-pub fn refuse_fatal(findings: &[Finding], what: &str, force: bool) -> Result<(), Problem> {
+pub(crate) fn refuse_fatal(findings: &[Finding], what: &str, force: bool) -> Result<(), Problem> {
     if force {
         return Ok(());
     }

@@ -47,7 +47,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the release that was current in this environment when `application` was built there.
-    pub fn required_by(&self, application: &Manifest, environment: &Select) -> Option<&PastRelease> {
+    pub(crate) fn required_by(&self, application: &Manifest, environment: &Select) -> Option<&PastRelease> {
         let is_required = |release: &&PastRelease| {
             let Manifest { component, order, select, .. } = &*release.manifest;
             let mut requirements = application.requires.iter();
@@ -90,7 +90,7 @@ impl<'a> Record<'a> {
 }
 
 /// Fetches all files of a release of settings from its machines.
-pub fn fetch_folder(release: &PastRelease, agent: Agent<'_>) -> Option<Folder> {
+pub(crate) fn fetch_folder(release: &PastRelease, agent: Agent<'_>) -> Option<Folder> {
     agent.holders().open(release)?.folder()
 }
 
@@ -104,7 +104,7 @@ fn unavailable(title: &str) -> Problem {
 }
 
 /// Returns what a new release must wait for, so that no machine migrates or starts it before it has the variables.
-pub fn requirement(
+pub(crate) fn requirement(
     component: &ComponentName,
     definition: &Definition,
     audience: &Select,

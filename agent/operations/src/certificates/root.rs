@@ -55,13 +55,13 @@ impl RootFiles {
     }
 
     /// Returns the line with which a definition carries this root.
-    pub fn carrying(&self, stored: &Stored) -> String {
+    pub(crate) fn carrying(&self, stored: &Stored) -> String {
         let secret = serde_json::to_string(stored).expect("BUG: a secret is plain data");
         format!("{CARRIED_MARK}{} {secret}\n", self.scope)
     }
 
     /// Returns this root, if the release carries it.
-    pub fn carried_by(&self, manifest: &Manifest) -> Option<Stored> {
+    pub(crate) fn carried_by(&self, manifest: &Manifest) -> Option<Stored> {
         let (scope, stored) = carried(manifest)?;
         (scope == self.scope).then_some(stored)
     }
@@ -78,14 +78,14 @@ impl RootFiles {
     }
 
     /// Fails if another command has made a root meanwhile.
-    pub fn write_private(&self, stored: &Stored) -> Result<(), Problem> {
+    pub(crate) fn write_private(&self, stored: &Stored) -> Result<(), Problem> {
         let secrets = parent(&self.private);
         make_folder(secrets, 0o700)?;
         write_atomic(&parent(secrets).join(DEFINITION_FILE), b"kind = \"config\"\n", 0o600)?;
         write_new(&self.private, &stored.to_bytes(), 0o600)
     }
 
-    pub fn write_public(&self, root: &Certified) -> Result<(), Problem> {
+    pub(crate) fn write_public(&self, root: &Certified) -> Result<(), Problem> {
         make_folder(parent(&self.public), 0o755)?;
         write_atomic(&self.public, root.chain_pem().as_bytes(), 0o644)
     }
@@ -108,14 +108,14 @@ fn carried(manifest: &Manifest) -> Option<(&str, Stored)> {
 }
 
 /// Whether a release that the fleet has installed carries this root.
-pub fn is_released(root: &Stored, fleet: &Fleet) -> bool {
+pub(crate) fn is_released(root: &Stored, fleet: &Fleet) -> bool {
     let all = Select::default();
     let mut releases = fleet.components().flat_map(|component| fleet.installed(component, &all));
     releases.any(|release| carried(&release.manifest).is_some_and(|(_, stored)| stored == *root))
 }
 
 /// Returns the roots in a folder of keys, with their files.
-pub fn all_in(keys: &Path) -> Vec<(PathBuf, Stored)> {
+pub(crate) fn all_in(keys: &Path) -> Vec<(PathBuf, Stored)> {
     let any = keys.join(FOLDER).join(secrets::path_of("any"));
     let Ok(entries) = std::fs::read_dir(parent(&any)) else { return Vec::new() };
     let read = |path: PathBuf| read_json(&path).ok()?.map(|stored| (path, stored));
@@ -123,7 +123,7 @@ pub fn all_in(keys: &Path) -> Vec<(PathBuf, Stored)> {
 }
 
 /// Tells roots apart.
-pub fn id_of(root: &Certified) -> String {
+pub(crate) fn id_of(root: &Certified) -> String {
     format!("{:.8}", Digest::of(root.chain_pem().as_bytes()).to_string())
 }
 

@@ -64,7 +64,7 @@ impl CertificateSecret {
 }
 
 /// Whether these settings hold a certificate of the application. Fails if the application also reads them.
-pub fn holds_certificate(settings: &Settings, definition: &Definition) -> Result<bool, Problem> {
+pub(crate) fn holds_certificate(settings: &Settings, definition: &Definition) -> Result<bool, Problem> {
     let held = secrets::names(&settings.folder);
     let mut definitions = vec![definition];
     definitions.extend(definition.processes.values().map(|process| &process.definition));

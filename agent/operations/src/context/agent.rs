@@ -215,7 +215,7 @@ impl Context {
     }
 
     /// Connects like [`Self::daemon`], for a command that makes the fleet directory if it is not there.
-    pub fn daemon_for_new_directory(&self) -> Result<Daemon, Problem> {
+    pub(crate) fn daemon_for_new_directory(&self) -> Result<Daemon, Problem> {
         if self.directory.path().exists() || self.client.get().is_some() {
             return self.daemon();
         }
@@ -342,7 +342,7 @@ impl Context {
     }
 
     /// Fails if the fleet directory is there, and of another fleet than the agent.
-    pub fn check_fleet(&self, agent: &Status) -> Result<(), Problem> {
+    pub(crate) fn check_fleet(&self, agent: &Status) -> Result<(), Problem> {
         if !self.directory.bundle_path().exists() || self.directory.read_bundle()?.fleet() == agent.fleet {
             return Ok(());
         }

@@ -46,7 +46,7 @@ impl Context {
 
     /// Opens the signers for a release. A release takes every key that it is given and refuses those that `policy` has
     /// removed, so such keys of the directory are left out.
-    pub fn release_keys(&self, policy: &Policy) -> Result<Vec<AnySigner>, Problem> {
+    pub(crate) fn release_keys(&self, policy: &Policy) -> Result<Vec<AnySigner>, Problem> {
         let mut keys = match self.keys(RoleName::Release) {
             Err(problem) if problem.kind == ProblemKind::NotFound && !self.has_named_keys() => Vec::new(),
             keys => keys?,
@@ -62,7 +62,7 @@ impl Context {
     }
 
     /// Opens the named keys, the directory's, and those in `folder`. A new policy may need several roles.
-    pub fn all_keys(&self, folder: Option<&Path>) -> Result<Vec<AnySigner>, Problem> {
+    pub(crate) fn all_keys(&self, folder: Option<&Path>) -> Result<Vec<AnySigner>, Problem> {
         let mut files = self.args.key_files.clone();
         files.extend(self.files_in(&self.directory.keys_path())?);
         if let Some(folder) = folder {
@@ -84,7 +84,7 @@ impl Context {
     }
 
     /// Returns the files of `--key`.
-    pub fn named_key_files(&self) -> &[PathBuf] {
+    pub(crate) fn named_key_files(&self) -> &[PathBuf] {
         &self.args.key_files
     }
 

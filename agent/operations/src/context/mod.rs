@@ -26,7 +26,7 @@ use self::agent::SharedClient;
 pub use self::agent::{AgentSource, local_socket};
 use self::directory::{Above, find_above};
 pub use self::keys::read_passphrase;
-pub use self::search::other_fleet;
+pub(crate) use self::search::other_fleet;
 use crate::risks::Risk;
 
 const USUAL_DIRECTORY: &str = "fleet";
@@ -89,7 +89,7 @@ impl Context {
 
     /// Returns the context for a command on a folder of settings. Without a fleet directory here, the one beside that folder
     /// is meant.
-    pub fn beside(&self, folder: &Path) -> Self {
+    pub(crate) fn beside(&self, folder: &Path) -> Self {
         let beside = FleetDirectory::at(&folder.join("..").join(USUAL_DIRECTORY));
         if self.has_own_directory() || !beside.bundle_path().exists() {
             return self.clone();
@@ -98,7 +98,7 @@ impl Context {
     }
 
     /// Prefers a fleet directory above `folder` to one above the working directory, which may be another fleet's.
-    pub fn above(&self, folder: &Path) -> Self {
+    pub(crate) fn above(&self, folder: &Path) -> Self {
         if self.has_own_directory() {
             return self.clone();
         }
@@ -109,7 +109,7 @@ impl Context {
         }
     }
 
-    pub fn with_directory(&self, directory: FleetDirectory) -> Self {
+    pub(crate) fn with_directory(&self, directory: FleetDirectory) -> Self {
         Self { directory, above: None, client: self.client.detached(), ..self.clone() }
     }
 
@@ -129,12 +129,12 @@ impl Context {
     }
 
     /// Whether a fleet directory was named, or is in the working directory.
-    pub fn has_own_directory(&self) -> bool {
+    pub(crate) fn has_own_directory(&self) -> bool {
         self.has_directory() && !self.is_directory_from_parent()
     }
 
     /// Says that a fleet directory above was passed over, if one was.
-    pub fn note_foreign_directory(&self) {
+    pub(crate) fn note_foreign_directory(&self) {
         if let Some(Above::Foreign(path)) = &self.above {
             self.observer.note(&format!(
                 "{} is not used, since it or its parent belongs to another user; if you trust that user, add{}",
@@ -145,7 +145,7 @@ impl Context {
     }
 
     /// Whether a fleet directory was named or found.
-    pub fn has_directory(&self) -> bool {
+    pub(crate) fn has_directory(&self) -> bool {
         self.is_directory_named() || self.directory.bundle_path().exists()
     }
 
@@ -154,7 +154,7 @@ impl Context {
         self.args.accepted.contains(&risk)
     }
 
-    pub fn is_directory_named(&self) -> bool {
+    pub(crate) fn is_directory_named(&self) -> bool {
         self.args.dir.is_some()
     }
 

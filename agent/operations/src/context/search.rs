@@ -24,7 +24,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the error for an agent that does not go with the fleet directory.
-pub fn other_fleet() -> Problem {
+pub(crate) fn other_fleet() -> Problem {
     let why = "it belongs to another fleet than the fleet directory";
     let todo = "name another --agent or --dir; $SWELL_SOCKET and $SWELL_AGENT choose an agent too";
     Problem::refused("cannot use this agent", why, todo)

@@ -10,7 +10,7 @@ use super::{Context, path_word, variable};
 
 impl Context {
     /// Returns the spare copies below `$XDG_DATA_HOME`.
-    pub fn spares() -> Result<Spares, Problem> {
+    pub(crate) fn spares() -> Result<Spares, Problem> {
         let named = variable("XDG_DATA_HOME").map(PathBuf::from);
         let usual = std::env::home_dir().map(|home| home.join(".local/share"));
         let Some(data_home) = named.into_iter().chain(usual).find(|path| path.is_absolute()) else {
@@ -36,7 +36,7 @@ impl Context {
     }
 
     /// Says how to get the keys back, if their folder is gone and has left a spare copy.
-    pub fn way_to_deleted_keys(&self) -> Option<String> {
+    pub(crate) fn way_to_deleted_keys(&self) -> Option<String> {
         let folder = self.directory.keys_path();
         if folder.exists() {
             return None;

@@ -9,7 +9,7 @@ pub fn remember_first(context: &Context) -> String {
 
 /// Remembers the agent of `--agent` or `--socket`, which has proved to be a member's. Returns a line that says so, or
 /// nothing: the command has done its work also where the directory cannot be written.
-pub fn remember(context: &Context) -> String {
+pub(crate) fn remember(context: &Context) -> String {
     let Some(agent) = context.agent_of_options() else { return String::new() };
     if context.remember_agent(&agent).is_err() {
         return String::new();

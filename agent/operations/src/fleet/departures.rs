@@ -36,7 +36,7 @@ pub(super) struct Departures {
 }
 
 /// Fails if the bundle would retire a machine that has current data, unless the operator gives that up.
-pub fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<(), Problem> {
+pub(crate) fn check(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<(), Problem> {
     let status = daemon.status()?.node;
     if context.accepts(Risk::LostData) || leaving_members(&status, bundle).is_empty() {
         return Ok(());
@@ -214,7 +214,7 @@ fn current_data(
 }
 
 /// Returns the components of which a machine has state that is to be copied, as far as their releases say.
-pub fn expected_state(machine: &Enrolment, fleet: &Fleet, status: &Status) -> BTreeSet<ComponentName> {
+pub(crate) fn expected_state(machine: &Enrolment, fleet: &Fleet, status: &Status) -> BTreeSet<ComponentName> {
     let bound = bound_to(status, &machine.node);
     let mut components = BTreeSet::new();
     for component in fleet.components() {

@@ -14,7 +14,7 @@ pub struct Documents {
 
 impl Documents {
     /// Returns what the directory would have with these. It writes nothing.
-    pub fn added_to(&self, directory: &FleetDirectory) -> Result<Self, Problem> {
+    pub(crate) fn added_to(&self, directory: &FleetDirectory) -> Result<Self, Problem> {
         let own =
             if directory.bundle_path().exists() { directory.read_bundle()? } else { self.bundle.clone() };
         let bundle = own.newer_of(&self.bundle).map_err(|why| {

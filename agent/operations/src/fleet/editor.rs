@@ -53,7 +53,7 @@ impl Applicant {
     }
 
     /// Counts the machine against its token.
-    pub fn use_token(&self, admitted: &mut Admitted) -> Result<(), Problem> {
+    pub(crate) fn use_token(&self, admitted: &mut Admitted) -> Result<(), Problem> {
         if let Some(why) = self.problem.or(admitted.check(&self.request).err()) {
             let todo = match why {
                 BadToken::UsedUp => format!(
@@ -113,7 +113,7 @@ impl Editor {
     }
 
     /// Ends the editing, which frees the directory's lock.
-    pub fn into_daemon(self) -> Daemon {
+    pub(crate) fn into_daemon(self) -> Daemon {
         self.daemon
     }
 
@@ -191,7 +191,7 @@ impl Editor {
         self.store.commit(&self.bundle, &self.admitted, Some(&self.daemon))
     }
 
-    pub fn hand_over(&self) -> Result<(), Problem> {
+    pub(crate) fn hand_over(&self) -> Result<(), Problem> {
         handover::submit(&self.daemon, &self.bundle)
     }
 }

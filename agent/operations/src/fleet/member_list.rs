@@ -22,7 +22,7 @@ use crate::members::Machine;
 const MACHINES_SHOWN: usize = 20;
 
 #[derive(Clone, Debug, Default)]
-pub struct Changes {
+pub(crate) struct Changes {
     /// The entries that are new or changed. Of a machine that is here twice, the last counts.
     pub coming: Vec<Enrolment>,
     pub leaving: BTreeSet<NodeId>,
@@ -40,12 +40,12 @@ pub struct NextList {
     steps: Vec<String>,
 }
 
-pub fn members_of(bundle: &FleetBundle) -> Vec<Enrolment> {
+pub(crate) fn members_of(bundle: &FleetBundle) -> Vec<Enrolment> {
     bundle.census().map(|census| census.enrolments()).unwrap_or_default()
 }
 
 /// Applies the changes to the bundle's member list. Members without a name get theirs from `names`.
-pub fn plan(bundle: &FleetBundle, names: &Admitted, changes: &Changes) -> Result<NextList, Problem> {
+pub(crate) fn plan(bundle: &FleetBundle, names: &Admitted, changes: &Changes) -> Result<NextList, Problem> {
     check_are_members(&changes.leaving, bundle)?;
     let before = members_of(bundle);
     let names = names.clone().with_names_of(&before);

@@ -27,7 +27,7 @@
 
 pub mod admit;
 pub mod agent;
-pub mod departures;
+pub(crate) mod departures;
 pub mod documents;
 pub mod editor;
 mod ended_rollouts;
@@ -36,7 +36,7 @@ pub mod environments;
 mod handover;
 pub mod holder;
 pub mod init;
-pub mod member_list;
+pub(crate) mod member_list;
 pub mod membership;
 pub mod min_agent;
 mod namesakes;

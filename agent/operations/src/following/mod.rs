@@ -20,8 +20,9 @@ use groundswell_units::clock::unix_seconds;
 pub use self::progress::Naming;
 use self::progress::Progress;
 pub use self::report::{Followed, MACHINES_SHOWN};
-pub use self::verdict::{Outcome, has_only_failed, is_failing};
+pub use self::verdict::Outcome;
 use self::verdict::{Verdict, has_ended, has_version_before, judge};
+pub(crate) use self::verdict::{has_only_failed, is_failing};
 use crate::catalog::archive::signed_release;
 use crate::catalog::{Agent, application_of, tracked_rollout};
 use crate::context::Context;
@@ -47,7 +48,7 @@ pub enum Until {
 }
 
 /// Estimates the steps and times of a release that is published at `now`, in Unix seconds.
-pub fn estimate_for(manifest: &Manifest, fleet: &FleetBundle, now: u64) -> Option<Estimate> {
+pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle, now: u64) -> Option<Estimate> {
     let machines = Fleet::with_replicas(
         fleet.census()?,
         (&manifest.select, manifest.placement.as_deref()),

@@ -252,7 +252,7 @@ impl Followed {
     }
 
     /// Stops a release that has failed, so that it does not go live later when nobody expects that.
-    pub fn stop_if_failed(&mut self, abort: impl FnOnce(RolloutId) -> Result<(), Problem>) {
+    pub(crate) fn stop_if_failed(&mut self, abort: impl FnOnce(RolloutId) -> Result<(), Problem>) {
         if self.outcome != Outcome::Failed || self.is_in_doubt {
             return;
         }

@@ -49,14 +49,14 @@ pub(super) fn passed(part: &RolloutStatus) -> u32 {
 }
 
 /// Whether a machine has failed with it, and none has passed. Others may still be trying it.
-pub fn has_only_failed(part: &RolloutStatus) -> bool {
+pub(crate) fn has_only_failed(part: &RolloutStatus) -> bool {
     let mut tried = part.votes.iter().filter(|vote| vote.numbers != HealthNumbers::UNSTARTED);
     let has_passed = tried.any(|vote| vote.state == Some(VoteState::Healthy));
     is_failing(part) || (part.ending.is_none() && !has_passed && part.votes.iter().any(has_failed))
 }
 
 /// Whether it can get no further without a change: no machine has passed, and each that was opened has failed or refused.
-pub fn is_failing(part: &RolloutStatus) -> bool {
+pub(crate) fn is_failing(part: &RolloutStatus) -> bool {
     if part.component.is_os() {
         return cannot_begin_upgrade(part);
     }

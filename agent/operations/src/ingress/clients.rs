@@ -73,7 +73,7 @@ fn place(environment: &str) -> String {
 }
 
 /// Finds the names in these releases' `from` that their environments do not have.
-pub fn unknown(releases: &[Release], fleet: &Fleet) -> BTreeSet<Concern> {
+pub(crate) fn unknown(releases: &[Release], fleet: &Fleet) -> BTreeSet<Concern> {
     let mut concerns = BTreeSet::new();
     for release in releases.iter().filter(|release| release.definition.has_network_policy()) {
         let server = Service::of(release);
@@ -112,7 +112,7 @@ fn likely_meant<'a>(
 }
 
 /// Finds the programs that get in only because they have the user of a named client.
-pub fn sharing_a_user(fleet: &Fleet) -> BTreeSet<Concern> {
+pub(crate) fn sharing_a_user(fleet: &Fleet) -> BTreeSet<Concern> {
     let mut concerns = BTreeSet::new();
     for environment in fleet.environments(&Select::default()) {
         let services: Vec<_> = releases_in(fleet, environment).into_iter().map(Service::of).collect();
@@ -150,7 +150,7 @@ fn also_admitted<'a>(
 }
 
 /// Finds the clients that a deployment leaves without a service that they are known to use.
-pub fn shut_out(before: &Fleet, after: &Fleet) -> BTreeSet<Concern> {
+pub(crate) fn shut_out(before: &Fleet, after: &Fleet) -> BTreeSet<Concern> {
     let mut concerns = BTreeSet::new();
     for environment in after.environments(&Select::default()) {
         let old: Vec<_> = releases_in(before, environment).into_iter().map(Service::of).collect();

@@ -30,7 +30,7 @@ pub fn from(release: &Release, port: &Port, clients: &str) -> String {
 }
 
 /// Returns the line that trusts the proxies in `list`, which is written as in TOML.
-pub fn trusted_proxies(release: &Release, list: &str) -> String {
+pub(crate) fn trusted_proxies(release: &Release, list: &str) -> String {
     let separator = if compose_service(release).is_some() { ":" } else { " =" };
     format!("trusted_proxies{separator} {list}")
 }

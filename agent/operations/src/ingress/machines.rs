@@ -27,7 +27,7 @@ pub fn obstacles(machines: &[NodeId], agent: Agent<'_>) -> BTreeMap<String, Vec<
 }
 
 /// Finds the programs that other users of their machine can reach past the proxy.
-pub fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitted) -> BTreeSet<Concern> {
+pub(crate) fn unprotected(releases: &[Release], agent: Agent<'_>, names: &Admitted) -> BTreeSet<Concern> {
     let mut concerns = BTreeSet::new();
     for release in releases.iter().filter(|release| listens_behind_proxy(&release.definition)) {
         for (obstacle, machines) in obstacles(&machines_to_ask(agent.node, release.audience()), agent) {
@@ -48,7 +48,7 @@ fn listens_behind_proxy(definition: &Definition) -> bool {
 }
 
 /// Finds the machines of a release's named clients that cannot tell those from their other programs.
-pub fn unfiltered_clients(
+pub(crate) fn unfiltered_clients(
     release: &Release,
     fleet: &Fleet,
     agent: Agent<'_>,

@@ -2,11 +2,11 @@
 //!
 //! It goes by the signed definitions. A machine's `agent.toml` may move a port, and its own firewall may shut one.
 
-pub mod clients;
+pub(crate) mod clients;
 pub mod endpoints;
 pub mod lines;
 pub mod machines;
-pub mod old_defaults;
+pub(crate) mod old_defaults;
 
 /// A warning, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

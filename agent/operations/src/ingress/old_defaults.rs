@@ -8,7 +8,7 @@ use groundswell_release::definition::{Clients, Port, has_default_proxies};
 use super::{Concern, lines};
 
 /// Lists what these releases leave open without saying so.
-pub fn in_force(releases: &[Release]) -> BTreeSet<Concern> {
+pub(crate) fn in_force(releases: &[Release]) -> BTreeSet<Concern> {
     let mut concerns = BTreeSet::new();
     for release in releases {
         let definition = &release.definition;
@@ -26,7 +26,7 @@ pub fn in_force(releases: &[Release]) -> BTreeSet<Concern> {
 
 /// Lists the clients that `new` could lose by its defaults, where it replaces `old`. Machines have moved the ports with
 /// the names in `moved` to addresses that others can reach.
-pub fn at_stake(new: &Release, old: &Release, moved: &BTreeSet<String>) -> BTreeSet<Concern> {
+pub(crate) fn at_stake(new: &Release, old: &Release, moved: &BTreeSet<String>) -> BTreeSet<Concern> {
     let mut concerns = BTreeSet::new();
     for port in &new.definition.ports {
         let Some(before) = old.definition.counterpart_of(port) else { continue };

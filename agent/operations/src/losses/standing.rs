@@ -17,7 +17,7 @@ use super::{Loss, loses_commands, meets_threshold, title};
 use crate::moves::{self, keeps_signatures};
 
 #[derive(Clone, Debug)]
-pub enum StandingOrder {
+pub(crate) enum StandingOrder {
     Kill(Kill),
     Pin(Pin),
     Directive(Directive),
@@ -31,7 +31,7 @@ pub enum StandingOrder {
 
 impl StandingOrder {
     /// Returns the orders in force whose signatures may not count under the newest policy of the bundle.
-    pub fn at_risk(status: &Status, bundle: &FleetBundle) -> Vec<Self> {
+    pub(crate) fn at_risk(status: &Status, bundle: &FleetBundle) -> Vec<Self> {
         let moves = moves::at_risk(status, bundle).into_iter();
         let mut orders: Vec<Self> = moves.map(|(_, directive)| Self::Directive(directive.clone())).collect();
         let newest = bundle.newest_policy();
@@ -52,11 +52,11 @@ impl StandingOrder {
         orders
     }
 
-    pub fn is_move(&self) -> bool {
+    pub(crate) fn is_move(&self) -> bool {
         matches!(self, Self::Directive(Directive { demand: Demand::Move { .. }, .. }))
     }
 
-    pub fn is_in_force(&self) -> bool {
+    pub(crate) fn is_in_force(&self) -> bool {
         match self {
             Self::Kill(kill) => !kill.is_lifted,
             Self::Pin(pin) => pin.is_in_force(unix_seconds()),
@@ -69,7 +69,7 @@ impl StandingOrder {
     }
 
     /// Returns the same order under `policy`, with a counter that is higher by `steps`.
-    pub fn restated(&self, policy: u32, steps: u32) -> Statement {
+    pub(crate) fn restated(&self, policy: u32, steps: u32) -> Statement {
         let raised = |counter: u32| counter.saturating_add(steps);
         match self.clone() {
             Self::Kill(kill) => {
@@ -87,7 +87,7 @@ impl StandingOrder {
     }
 
     /// Returns words like `the kill of new-checkout`.
-    pub fn describe(&self, wording: &Wording) -> String {
+    pub(crate) fn describe(&self, wording: &Wording) -> String {
         match self {
             Self::Kill(kill) => format!("the kill of {}", kill.flag),
             Self::Pin(pin) => format!("the pin {:?}", pin.reason),
@@ -106,7 +106,7 @@ impl StandingOrder {
     }
 
     /// Says that it ends, and how to give it again.
-    pub fn loss(&self, wording: &Wording) -> Loss {
+    pub(crate) fn loss(&self, wording: &Wording) -> Loss {
         let unless_kept = "ends unless a key that stays has signed it";
         let (effect, command) = match self {
             Self::Kill(_) => ("ends, so that flag is live again", "flag kill".to_owned()),

@@ -70,7 +70,7 @@ impl Publication {
     }
 
     /// Checks it against the fleet as that is now.
-    pub fn recheck(&mut self, context: &Context) -> Result<(), Problem> {
+    pub(crate) fn recheck(&mut self, context: &Context) -> Result<(), Problem> {
         let daemon = context.daemon()?;
         let status = daemon.live_status()?;
         self.refuse_overtaken(&status.node)?;

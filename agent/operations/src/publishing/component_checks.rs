@@ -12,7 +12,7 @@ use groundswell_release::problem::Problem;
 use crate::status::describe_written_files;
 
 /// Refuses the name of a release that looks like a typo, unless `force` is set. Returns warnings.
-pub fn check_released(
+pub(crate) fn check_released(
     status: &AgentStatus,
     component: &ComponentName,
     definition: Option<&Definition>,
@@ -60,14 +60,14 @@ fn is_named_by(definition: Option<&Definition>, component: &ComponentName, node:
 }
 
 /// Rejects a requirement on an unknown component that looks like a typo.
-pub fn check_required(node: &Status, component: &ComponentName, what: &str) -> Result<(), Problem> {
+pub(crate) fn check_required(node: &Status, component: &ComponentName, what: &str) -> Result<(), Problem> {
     let Some(near) = likely_meant(node, component) else { return Ok(()) };
     let todo = format!("write {near} in --requires, or use --force if {component} is a new one");
     Err(refuse_typo(component, near, what, todo))
 }
 
 /// Warns of a need on an unknown component that looks like a typo.
-pub fn check_needed(node: &Status, component: &ComponentName) -> Option<String> {
+pub(crate) fn check_needed(node: &Status, component: &ComponentName) -> Option<String> {
     let near = likely_meant(node, component)?;
     Some(format!("the definition needs {component}, which the agent does not know; did you mean {near}?"))
 }

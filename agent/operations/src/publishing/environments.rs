@@ -55,7 +55,7 @@ pub(super) fn check(manifest: &Manifest, checker: &mut Checker<'_>) -> Result<Ve
 }
 
 /// Points out an environment that may be mistyped.
-pub fn describe_unknown(name: &str, known: &[&str]) -> String {
+pub(crate) fn describe_unknown(name: &str, known: &[&str]) -> String {
     let text = format!("no machine is in the environment {name} yet");
     match nearest(name, known) {
         Some(near) => format!("{text}; did you mean {near}?"),

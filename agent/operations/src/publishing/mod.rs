@@ -9,7 +9,7 @@
 mod acceptance;
 mod admission;
 mod checks;
-pub mod component_checks;
+pub(crate) mod component_checks;
 pub mod environments;
 mod failover;
 mod homes;
@@ -47,7 +47,7 @@ use crate::catalog::{title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 
-pub const UNPUBLISHED: &str = "the release was not published";
+pub(crate) const UNPUBLISHED: &str = "the release was not published";
 /// How long it may take a release to arrive here that somebody gave to another agent at the same moment.
 const TWIN_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TWIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -112,7 +112,7 @@ impl Publication {
     }
 
     /// Returns the warnings about one release of the set. Those about a whole bundle are with its last part.
-    pub fn warnings_of(&self, index: usize) -> Vec<String> {
+    pub(crate) fn warnings_of(&self, index: usize) -> Vec<String> {
         [self.findings.warnings[index].as_slice(), &self.measured[index]].concat()
     }
 
@@ -131,7 +131,7 @@ impl Publication {
     }
 
     /// Limits what the agent sends on while others can serve the release, in thousandths of the payload.
-    pub fn limit_egress(&mut self, permille: u32) {
+    pub(crate) fn limit_egress(&mut self, permille: u32) {
         self.egress_permille = Some(permille);
     }
 
@@ -143,7 +143,7 @@ impl Publication {
     }
 
     /// Whether more people must sign than have in [`Self::sign`].
-    pub fn lacks_signatures(&self) -> bool {
+    pub(crate) fn lacks_signatures(&self) -> bool {
         self.lacking.is_some()
     }
 
@@ -204,7 +204,7 @@ pub fn keys(fleet: &FleetBundle, context: &Context) -> Result<Vec<AnySigner>, Pr
 }
 
 /// Signs every release with those of the keys that fit it.
-pub fn sign_set(
+pub(crate) fn sign_set(
     set: &mut ReleaseSet,
     keys: &[AnySigner],
     fleet: &FleetBundle,
@@ -219,13 +219,13 @@ pub fn sign_set(
 }
 
 /// Returns each warning once, in their order.
-pub fn distinct(warnings: impl IntoIterator<Item = String>) -> Vec<String> {
+pub(crate) fn distinct(warnings: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     warnings.into_iter().filter(|warning| seen.insert(warning.clone())).collect()
 }
 
 /// Names a release in the list of what gets signed.
-pub fn describe_signed(manifest: &Manifest) -> String {
+pub(crate) fn describe_signed(manifest: &Manifest) -> String {
     let kind = if manifest.rolls_back { "rollback to" } else { "release" };
     let audience = audiences::suffix(&manifest.select);
     format!("the {kind} {}{audience}, with sequence {}", title_of(manifest), manifest.order.sequence)

@@ -13,7 +13,7 @@ use groundswell_units::formatting::count;
 use crate::catalog::rollouts_of;
 
 /// Returns the pins in force that keep the release from a member that it selects.
-pub fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Pin> {
+pub(crate) fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Pin> {
     let selected = selected(node, manifest);
     let in_force = node.pins.iter().filter(|status| status.in_force).map(|status| &status.pin);
     let blocking = in_force.filter(|pin| pin.blocks(&manifest.component, manifest.order));

@@ -26,7 +26,7 @@ pub enum Shipment {
 
 impl Publication {
     /// Publishes the releases once they are signed, or leaves them in the working directory if more people must sign.
-    pub fn ship(&mut self, context: &Context) -> Result<Shipment, Problem> {
+    pub(crate) fn ship(&mut self, context: &Context) -> Result<Shipment, Problem> {
         if let Some(signatures) = self.lacking.clone() {
             let stem = self.set.manifests().last().map(|last| file_stem(&last.component, &last.version));
             let directory = unused_path(&stem.unwrap_or_default());
@@ -62,7 +62,7 @@ impl Shipment {
         Ok(())
     }
 
-    pub fn last_under_way(&self) -> Option<RolloutId> {
+    pub(crate) fn last_under_way(&self) -> Option<RolloutId> {
         let Self::UnderWay(rollouts) = self else { return None };
         rollouts.last().copied()
     }

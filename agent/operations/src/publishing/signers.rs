@@ -41,7 +41,7 @@ pub fn fitting<'a>(
 }
 
 /// Fails if the limits of these keys rule out all of `subjects`, whatever their releases will contain.
-pub fn check_any_covered(
+pub(crate) fn check_any_covered(
     keys: &[PublicKey],
     subjects: &[Subject<'_>],
     policy: &Policy,

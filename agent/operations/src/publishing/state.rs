@@ -25,7 +25,7 @@ const ASKED_MAX: usize = 256;
 /// Refuses a definition that does not say what the files are which machines have in `$STATE_DIRECTORY`.
 ///
 /// A machine that is not asked or does not answer loses nothing: it leaves its files in use, and backups report them.
-pub fn check_declared(
+pub(crate) fn check_declared(
     component: &ComponentName,
     definition: &Definition,
     audience: &Select,
@@ -116,14 +116,14 @@ pub(super) fn check_migration(release: &ReleaseDirectory, what: &str) -> Result<
 }
 
 /// Whether it has a migration, and state on several machines of one environment: on `machines` now, or on more later.
-pub fn migrates_only_a_part(definition: &Definition, machines: usize) -> bool {
+pub(crate) fn migrates_only_a_part(definition: &Definition, machines: usize) -> bool {
     let may_spread =
         definition.is_on_each_machine || definition.replica_rules().is_some_and(|rules| rules.max > 1);
     definition.migrates() && definition.state.is_some() && (machines > 1 || may_spread)
 }
 
 /// Takes the environment of each machine, and returns how many machines the largest has.
-pub fn most_in_one(environments: impl Iterator<Item = impl Ord>) -> usize {
+pub(crate) fn most_in_one(environments: impl Iterator<Item = impl Ord>) -> usize {
     let mut machines = BTreeMap::new();
     for environment in environments {
         *machines.entry(environment).or_insert(0) += 1;

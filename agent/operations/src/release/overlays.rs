@@ -14,7 +14,7 @@ const ID_DIGITS: usize = 64;
 const ID_DIGITS_MIN: usize = 8;
 
 /// Gives the overlays that are named after a machine its whole id.
-pub fn name_machines(folder: &mut Folder, fleet: Option<&FleetBundle>, directory: &FleetDirectory) {
+pub(crate) fn name_machines(folder: &mut Folder, fleet: Option<&FleetBundle>, directory: &FleetDirectory) {
     let Some(census) = fleet.and_then(FleetBundle::census) else { return };
     let lacks_id = |overlay: &Overlay| matches!(overlay, Overlay::Machine(name) if name.len() != ID_DIGITS);
     if !folder.overlays.keys().any(lacks_id) {
@@ -35,7 +35,7 @@ pub fn name_machines(folder: &mut Folder, fleet: Option<&FleetBundle>, directory
 }
 
 /// Refuses mistakes, and also doubts unless `force` is set. Returns the warnings, if nothing stands in the way.
-pub fn refuse_findings(findings: &Findings, what: &str, force: bool) -> Result<Vec<String>, Problem> {
+pub(crate) fn refuse_findings(findings: &Findings, what: &str, force: bool) -> Result<Vec<String>, Problem> {
     if !findings.mistakes.is_empty() {
         let todo = "correct it; the fleet keeps what it has";
         return Err(Problem::bad_input(what, list_mistakes(&findings.mistakes), todo));

@@ -16,7 +16,7 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    pub fn temporary() -> Result<Self, Problem> {
+    pub(crate) fn temporary() -> Result<Self, Problem> {
         let folder = tempfile::Builder::new().prefix("swell-").tempdir();
         let folder = folder.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         Ok(Self { folder, _in_use: None })

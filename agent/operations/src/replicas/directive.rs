@@ -23,7 +23,7 @@ pub struct DirectiveRequest<'a> {
 
 impl DirectiveRequest<'_> {
     /// Signs the directive as an operator, and hands it to the agent. `what` is the headline of any error.
-    pub fn submit(
+    pub(crate) fn submit(
         self,
         daemon: &Daemon,
         trust: &AgentTrust,

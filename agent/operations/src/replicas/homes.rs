@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use groundswell_application::homes::stranded;
-pub use groundswell_application::homes::{
-    Home, all_holders, holders, is_bound_elsewhere, is_drained, leader_of, only, volume_owners,
+pub(crate) use groundswell_application::homes::{
+    Home, all_holders, holders, is_drained, leader_of, only, volume_owners,
 };
 use groundswell_explain::Wording;
 use groundswell_explain::health::member;
@@ -29,13 +29,13 @@ use crate::catalog::{Agent, definition_of};
 use crate::risks::Risk;
 
 /// Whether the release has its placement from a home, and not from `replicas`.
-pub fn is_bound(manifest: &Manifest) -> bool {
+pub(crate) fn is_bound(manifest: &Manifest) -> bool {
     manifest.placement.is_some()
         && definition_of(manifest).is_some_and(|definition| !definition.has_replicas())
 }
 
 /// Fails if all of the component's state is on machines that have left the audience, since it would start again empty.
-pub fn check_state_is_within(
+pub(crate) fn check_state_is_within(
     status: &Status,
     component: &ComponentName,
     audience: &Select,
@@ -46,7 +46,7 @@ pub fn check_state_is_within(
     }
 }
 
-pub fn stranded_error(
+pub(crate) fn stranded_error(
     status: &Status,
     component: &ComponentName,
     audience: &Select,
@@ -104,7 +104,11 @@ pub(super) fn placement(
 
 /// Returns the definition that a group runs, if it can be had. A service that only stays beside a database has no
 /// state in it.
-pub fn definition_of_group(group: &GroupStatus, agent: Agent<'_>, fleet: &FleetBundle) -> Option<Definition> {
+pub(crate) fn definition_of_group(
+    group: &GroupStatus,
+    agent: Agent<'_>,
+    fleet: &FleetBundle,
+) -> Option<Definition> {
     let in_force = Predecessors::at(agent, &group.component, &group.audience, fleet).in_force;
     let release = in_force.iter().find(|release| release.manifest.order == group.order)?;
     definition_of(&release.manifest)

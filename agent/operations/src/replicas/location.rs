@@ -21,7 +21,7 @@ use crate::datasets::{Datasets, Traces};
 
 /// A release with state that is to be placed.
 #[derive(Clone, Copy)]
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     pub agent: Agent<'a>,
     pub component: &'a ComponentName,
     pub audience: &'a Select,
@@ -32,7 +32,7 @@ pub struct Search<'a> {
 impl Search<'_> {
     /// Returns the machines that have the data, or are bound to get it. There are none before the first release, and
     /// none while the component runs without being bound.
-    pub fn run(&self, warnings: &mut Vec<String>) -> Result<BTreeSet<NodeId>, Problem> {
+    pub(crate) fn run(&self, warnings: &mut Vec<String>) -> Result<BTreeSet<NodeId>, Problem> {
         let Self { agent, component, audience, .. } = *self;
         let placed = holders(agent.node, component, audience);
         let in_force = Predecessors::at(agent, component, audience, &agent.daemon.bundle()?).in_force;

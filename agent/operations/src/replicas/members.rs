@@ -234,7 +234,7 @@ fn place(
 }
 
 /// Returns the machines that have a replica of the group, and are not giving it up.
-pub fn holders_of(group: &GroupStatus) -> Vec<NodeId> {
+pub(crate) fn holders_of(group: &GroupStatus) -> Vec<NodeId> {
     if let Some(fixed) = &group.fixed {
         return fixed.clone();
     }

@@ -5,8 +5,8 @@
 
 pub mod directive;
 pub mod drain;
-pub mod homes;
-pub mod location;
+pub(crate) mod homes;
+pub(crate) mod location;
 pub mod members;
 pub mod rebalance;
 pub mod scale;
@@ -40,7 +40,7 @@ const PROBLEM_TIMEOUT: Duration = Duration::from_secs(15);
 const WAIT_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Finds the one group of a component that `audience` means.
-pub fn find_group<'a>(
+pub(crate) fn find_group<'a>(
     component: &ComponentName,
     audience: &Select,
     status: &'a Status,
@@ -105,13 +105,13 @@ fn group_for<'a>(audience: &Select, groups: &[&'a GroupStatus]) -> Option<&'a Gr
     }
 }
 
-pub fn has_replica_on(group: &GroupStatus, node: NodeId) -> bool {
+pub(crate) fn has_replica_on(group: &GroupStatus, node: NodeId) -> bool {
     group.replicas.iter().any(|replica| replica.node == node)
 }
 
 /// Returns the agent's status, once grantors have said where all replicas are that a machine of `audience` could have.
 /// Those of other environments may be off.
-pub fn informed_status(
+pub(crate) fn informed_status(
     daemon: &Daemon,
     audience: &Select,
     what: &str,
@@ -148,13 +148,13 @@ pub fn informed_group(
 }
 
 /// Asks machines what they can offer to a replica. Those that do not answer are left out.
-pub fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
+pub(crate) fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
     let answers = daemon.answers(machines, &request::Offer).into_iter();
     answers.filter_map(|(node, offer)| Some((node, offer?))).collect()
 }
 
 /// Finds a machine of the group that may not start it on the data that it has. Only that machine knows why.
-pub fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
+pub(crate) fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
     let is_held = |trouble: &Trouble| {
         trouble.obstacle == Some(Obstacle::DataHeld) && trouble.component.as_ref() == Some(&group.component)
     };
@@ -170,7 +170,7 @@ pub fn find_held(daemon: &Daemon, group: &GroupStatus) -> Option<Trouble> {
 
 /// Shows a spinner with `label` while any group in `audience` is pending, and returns the status after that. Gives up on a
 /// problem that lasts; what was ordered stays in force then.
-pub fn wait_while(
+pub(crate) fn wait_while(
     daemon: &Daemon,
     audience: &Select,
     label: &str,

@@ -134,7 +134,7 @@ impl Scale {
 }
 
 /// Fails if the component is scaled to 0 for these machines, so that none of them has a replica to start.
-pub fn check_has_replicas(
+pub(crate) fn check_has_replicas(
     component: &ComponentName,
     machines: &[NodeId],
     status: &Status,

@@ -40,7 +40,7 @@ pub(super) fn check(
 }
 
 /// Returns the machine of a release that is bound to exactly one.
-pub fn home_of<'a>(placement: &Placement, census: &'a Census) -> Option<&'a Member> {
+pub(crate) fn home_of<'a>(placement: &Placement, census: &'a Census) -> Option<&'a Member> {
     let is_home =
         |node: &NodeId| census.index_of(node).is_some_and(|index| placement.members.contains(index));
     let homes = Vec::from_iter(census.members.iter().filter(|member| is_home(&member.node)));
@@ -49,7 +49,7 @@ pub fn home_of<'a>(placement: &Placement, census: &'a Census) -> Option<&'a Memb
 }
 
 /// Names the services that have standbys, and whose failover the new `census` ends.
-pub fn lost_under(census: &Census, status: &Status, wording: &Wording) -> Vec<String> {
+pub(crate) fn lost_under(census: &Census, status: &Status, wording: &Wording) -> Vec<String> {
     let mut notes = Vec::new();
     for group in &status.placement.groups {
         let Some(record) = &group.failover else { continue };

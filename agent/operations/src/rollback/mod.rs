@@ -98,7 +98,7 @@ impl Rollback {
     }
 
     /// Returns the versions that can be named, the newest first.
-    pub fn candidates(&self, context: &Context) -> Result<Vec<Candidate>, Problem> {
+    pub(crate) fn candidates(&self, context: &Context) -> Result<Vec<Candidate>, Problem> {
         let fleet = Fleet::read(self, context)?;
         Ok(choice::candidates(self, &fleet.model, &fleet.archive))
     }

@@ -177,7 +177,11 @@ fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem> {
 }
 
 /// Writes settings with their definition into a new folder inside `scratch`, and returns that.
-pub fn write_settings(folder: &Folder, definition: Option<&str>, scratch: &Path) -> Result<PathBuf, Problem> {
+pub(crate) fn write_settings(
+    folder: &Folder,
+    definition: Option<&str>,
+    scratch: &Path,
+) -> Result<PathBuf, Problem> {
     let tree = new_folder(scratch, "files")?;
     folder.write(&tree)?;
     write_definition(&tree, definition)?;

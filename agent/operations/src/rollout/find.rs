@@ -77,7 +77,7 @@ impl RolloutSelector {
     }
 
     /// Fails if it is a version that several components have had, tracked or not.
-    pub fn check_unique(&self, records: &[RolloutRecord]) -> Result<(), Problem> {
+    pub(crate) fn check_unique(&self, records: &[RolloutRecord]) -> Result<(), Problem> {
         let id = self.id.as_deref().unwrap_or_default().trim();
         let same: Vec<&RolloutRecord> = records.iter().filter(|record| record.version == id).collect();
         if same.iter().all(|record| record.component == same[0].component) {

@@ -227,7 +227,7 @@ fn name_of(rollout: &RolloutStatus) -> String {
 }
 
 /// Gives absent jurors a moment to be heard. Returns those that are still absent then, if the others are no quorum.
-pub fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<Vec<NodeId>, Problem> {
+pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<Vec<NodeId>, Problem> {
     let daemon = context.daemon()?;
     let since = Instant::now();
     loop {
@@ -241,7 +241,7 @@ pub fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<V
 }
 
 /// Aborts without asking, for the command that has published the release and seen it fail on every machine that tried.
-pub fn abort_failed(rollout: RolloutId, context: &Context) -> Result<(), Problem> {
+pub(crate) fn abort_failed(rollout: RolloutId, context: &Context) -> Result<(), Problem> {
     let request = Steer { reason: "it runs on no machine".to_owned(), ..Steer::new(rollout, Order::Abort) };
     Proposal::new(request, context)?.finish(context)?;
     Ok(())

@@ -193,7 +193,7 @@ impl SettingsFolder {
 }
 
 impl Settings {
-    pub fn published_path(&self) -> PathBuf {
+    pub(crate) fn published_path(&self) -> PathBuf {
         self.path.join(PUBLISHED_FILE)
     }
 

@@ -25,7 +25,7 @@ pub struct Keeping {
 }
 
 impl Keeping {
-    pub fn keeper(&self, what: &str) -> Result<&Machine, Problem> {
+    pub(crate) fn keeper(&self, what: &str) -> Result<&Machine, Problem> {
         let why = "that machine is not in the member list";
         self.keeper.as_ref().ok_or_else(|| Problem::refused(what, why, "run `swell fleet sync`"))
     }
@@ -38,7 +38,7 @@ pub(super) fn may_be_damage(error: &Problem) -> bool {
 
 impl RestoreFrom {
     /// Goes to the next place for as long as `goes_on` allows. Returns the one that has worked.
-    pub fn try_each<T>(
+    pub(crate) fn try_each<T>(
         &self,
         component: &ComponentName,
         goes_on: impl Fn(&Problem) -> bool,

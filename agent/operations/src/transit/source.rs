@@ -26,7 +26,7 @@ impl Source {
         Ok(Self::Tar(Box::new(file)))
     }
 
-    pub fn write_to(&mut self, stream: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write_to(&mut self, stream: &mut dyn Write) -> io::Result<()> {
         match self {
             Self::Folder(folder) => pack(folder, stream),
             Self::Tar(file) => match io::copy(&mut decompress(&mut **file)?, stream) {

@@ -42,7 +42,7 @@ fn gap_in(contents: &Contents) -> Option<&String> {
     contents.lacks.iter().find(|lack| !lack.starts_with('/'))
 }
 
-pub fn alert_of_lacks(contents: &Contents, context: &Context) {
+pub(crate) fn alert_of_lacks(contents: &Contents, context: &Context) {
     for lack in &contents.lacks {
         let remedy = if gap_in(contents) == Some(lack) { "" } else { "; export that with --folder" };
         context.observer.alert(&format!("this lacks {}{remedy}", literal(lack)));

@@ -36,7 +36,12 @@ pub(in crate::deploy) fn send_ahead(
 
 /// Sends the variables ahead of releases that no deployment has made. Those are published even if that fails, since
 /// their publisher may have no key, and machines wait for their values.
-pub fn try_sending_ahead(set: &ReleaseSet, secrets_key: &SecretsKey, node: &Status, context: &Context) {
+pub(crate) fn try_sending_ahead(
+    set: &ReleaseSet,
+    secrets_key: &SecretsKey,
+    node: &Status,
+    context: &Context,
+) {
     let releases = releases_in(set);
     let mut components = releases.iter().filter_map(|release| component_of(&program_of(release)?));
     if !components.any(|component| rollouts_of(node, &component).next().is_some()) {

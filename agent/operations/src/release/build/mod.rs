@@ -10,7 +10,7 @@ mod progress;
 mod rollout_plan;
 mod sealed;
 mod state;
-pub mod withheld;
+pub(crate) mod withheld;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ use groundswell_release::{losses, plan_file};
 
 use self::inputs::Inputs;
 use self::participants::Participants;
-pub use self::progress::report_progress;
+pub(crate) use self::progress::report_progress;
 use self::rollout_plan::ChosenPlan;
 use crate::catalog::predecessors::END_SERVICE_OPTION;
 use crate::catalog::surroundings::Surroundings;

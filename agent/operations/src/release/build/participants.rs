@@ -45,7 +45,7 @@ fn needed_by(required: &Requirement, node: &Status) -> Option<AgentVersion> {
 }
 
 /// Returns the members that `--leave-out` names.
-pub fn find_left_out(
+pub(crate) fn find_left_out(
     texts: &[String],
     fleet: &FleetBundle,
     directory: &FleetDirectory,

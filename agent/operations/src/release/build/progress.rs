@@ -3,7 +3,7 @@
 use groundswell_release::build::{BuildProgress, BuildStep};
 use groundswell_release::observer::Meter;
 
-pub fn report_progress(meter: &dyn Meter, at: BuildProgress) {
+pub(crate) fn report_progress(meter: &dyn Meter, at: BuildProgress) {
     if let BuildStep::Diff { left: Some(left), .. } = at.step {
         meter.set_deadline(left);
     }

@@ -8,7 +8,7 @@ use super::UNBUILT;
 use crate::catalog::predecessors::Predecessors;
 
 /// Returns a warning that names the files. Refuses to take a file like `.env` from a program that has had it so far.
-pub fn review(
+pub(crate) fn review(
     withheld: &[Found],
     wishes: &Wishes,
     before: &Predecessors<'_>,

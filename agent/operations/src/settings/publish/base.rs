@@ -113,7 +113,7 @@ pub(super) fn manifest_of<'a>(
 
 /// Refuses a folder that is not based on the fleet's newest release, since it would silently undo somebody's change.
 /// `override_option` is the option with which the running command goes on all the same.
-pub fn check_base(
+pub(crate) fn check_base(
     base: Option<&Published>,
     node: &Status,
     model: &Fleet,

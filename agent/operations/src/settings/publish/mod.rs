@@ -17,7 +17,8 @@ use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 
-pub use self::base::{Published, check_base};
+pub use self::base::Published;
+pub(crate) use self::base::check_base;
 use self::drafting::Basis;
 pub use self::edit::Edit;
 pub(super) use self::edit::{EditedFile, exceptions};
