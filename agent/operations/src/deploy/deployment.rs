@@ -138,6 +138,9 @@ impl Deployment {
 
     pub(super) fn refresh(&mut self) -> Result<(), Problem> {
         self.session.refresh()?;
+        for promoted in &self.contents.promoted {
+            promoted.check_still_done(&self.session.node)?;
+        }
         if let Some(publication) = &mut self.publication {
             publication.recheck(&self.session.context)?;
         }

@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use super::certificates::UnsavedRoot;
 use super::changes::Changes;
+use super::same_as::Promoted;
 use super::session::Session;
 use super::takeover::Takeover;
 use super::variables::django_key::MissingKeys;
@@ -109,6 +110,8 @@ pub(super) struct Contents {
     /// The hosts of all components, changed or not.
     pub(super) claims: Vec<Claim>,
     pub(super) warnings: Vec<String>,
+    /// The releases that `--same-as` repeats.
+    pub(super) promoted: Vec<Promoted>,
     pub(super) takeover: Takeover,
     pub(super) missing_keys: MissingKeys,
     pub(super) unsaved_roots: Vec<UnsavedRoot>,

@@ -9,6 +9,7 @@ use groundswell_application::variables::environments_by_size;
 use groundswell_project::credentials;
 use groundswell_project::image::BUILT_PREFIX;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -37,6 +38,26 @@ pub(super) struct Original<'a> {
     pub(super) manifest: Arc<Manifest>,
     /// Each platform comes with its files.
     builds: Vec<(String, ReleasedFiles<'a>)>,
+}
+
+/// Where a promoted release was found.
+pub(super) struct Promoted {
+    component: ComponentName,
+    machines: Select,
+    rollout: RolloutId,
+}
+
+impl Promoted {
+    /// Fails if those machines have been given another release since, such as a rollback.
+    pub(super) fn check_still_done(&self, status: &Status) -> Result<(), Problem> {
+        let now = original_rollout(status, &self.component, &self.machines, is_failing);
+        if now.is_ok_and(|rollout| rollout == self.rollout) {
+            return Ok(());
+        }
+        let why =
+            format!("{} has changed in {} meanwhile", self.component, audiences::describe(&self.machines));
+        Err(refused(why, "see `swell rollout list`, then try again"))
+    }
 }
 
 impl<'a> Parts<'a> {
@@ -178,6 +199,7 @@ impl<'a> Parts<'a> {
             let why = format!("{component} is encrypted for {environment}");
             return Err(refused(why, "deploy it from its project"));
         }
+        self.contents.promoted.push(Promoted { component: component.clone(), machines: there, rollout });
         Ok(original)
     }
 }
