@@ -21,6 +21,14 @@ pub fn lacks_beacons(status: &Status) -> bool {
     always_on.nth(DIRECT_FLEET_MAX).is_some() || has_drawn_jury(status)
 }
 
+/// Whether the agent has no link, although other members are always on.
+pub fn is_alone(status: &Status) -> bool {
+    let is_other =
+        |member: &&MemberStatus| member.enrolment.node != status.node && !member.enrolment.is_device();
+    let others: Vec<&MemberStatus> = status.members.iter().filter(is_other).collect();
+    !others.is_empty() && others.iter().all(|member| !member.linked)
+}
+
 fn has_drawn_jury(status: &Status) -> bool {
     let is_jury_full = status.quorum.jurors as usize >= JURY_MAX;
     let mut electors = status.members.iter().filter(|member| member.enrolment.elector);

@@ -95,7 +95,7 @@ impl<O: Operation> Proposal<O> {
     /// Plans anew from fresh facts, and returns whether the outline is the same.
     pub fn still_holds(&mut self, context: &Context) -> Result<bool, Problem> {
         let agreed = self.plan.outline();
-        self.operation.refresh(&mut self.facts, context)?;
+        context.with_live_agent(|| self.operation.refresh(&mut self.facts, context))?;
         self.plan = self.operation.plan(&self.facts)?;
         Ok(self.plan.outline() == agreed)
     }

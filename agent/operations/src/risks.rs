@@ -11,6 +11,8 @@ pub enum Risk {
     LostOrders,
     /// Settings that somebody else has published are replaced
     LostSettings,
+    /// An agent that is cut off takes a release, which undoes those that it has missed
+    LostReleases,
     /// A promotion leaves a service without its failover
     LostFailover,
     /// Files that were encrypted, or plain variables, are published in clear
@@ -30,10 +32,11 @@ pub enum Risk {
 }
 
 impl Risk {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::LostData,
         Self::LostOrders,
         Self::LostSettings,
+        Self::LostReleases,
         Self::LostFailover,
         Self::Unencrypted,
         Self::TruncatedWeights,
@@ -49,6 +52,7 @@ impl Risk {
             Self::LostData => "lost-data",
             Self::LostOrders => "lost-orders",
             Self::LostSettings => "lost-settings",
+            Self::LostReleases => "lost-releases",
             Self::LostFailover => "lost-failover",
             Self::Unencrypted => "unencrypted",
             Self::TruncatedWeights => "truncated-weights",

@@ -309,6 +309,21 @@ impl Context {
         self.reconnector_for(Arc::clone(&self.observer), false)
     }
 
+    /// Runs `ask`, which changes nothing. If the agent has gone since it was chosen, it is run once more with another.
+    pub(crate) fn with_live_agent<T>(
+        &self,
+        mut ask: impl FnMut() -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let lost = match ask() {
+            Err(problem) if problem.kind == ProblemKind::Unreachable => problem,
+            answer => return answer,
+        };
+        if self.reconnector_for(Arc::clone(&self.observer), self.is_unattended)().is_some() {
+            return ask();
+        }
+        Err(Problem { what: format!("nothing was done: {}", lost.what), ..lost })
+    }
+
     /// Like [`Self::reconnector`], for a command that has taken over the terminal.
     pub fn silent_reconnector(&self) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
         self.reconnector_for(Arc::new(Unobserved), true)

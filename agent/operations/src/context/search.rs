@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::Client;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::runtime::single_threaded;
+use groundswell_api::silence::is_alone;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{Signing, Status};
 use groundswell_release::bundle::FleetBundle;
@@ -64,9 +65,14 @@ impl Search {
         let candidates = self.candidates(&reached, bundle.as_ref(), unix_seconds());
         let has_others = candidates.len() > 1;
         let mut unadmitted = None;
+        let mut alone = None;
         let mut first_failure = None;
         let mut is_first_cut_short = false;
         for address in &candidates {
+            // In a fleet of two, the other machine would else delay every command.
+            if alone.is_some() && reached.is_postponed(address, unix_seconds()) {
+                break;
+            }
             let began = Instant::now();
             match self.attempt(address, has_others, bundle.as_ref(), &mut reached) {
                 // `swell fleet admit` needs an agent that is in no fleet yet, but a member is better.
@@ -74,6 +80,11 @@ impl Search {
                     if unadmitted.is_none() && self.named.contains(address) {
                         unadmitted = Some(found);
                     }
+                }
+                // It may be cut off, and then knows an old state of the fleet.
+                Ok((found, status)) if has_others && is_alone(&status) => {
+                    observer.note(&format!("{address} is linked to no other member"));
+                    alone.get_or_insert(found);
                 }
                 Ok((found, _)) => return Ok(found),
                 Err(problem) => {
@@ -92,7 +103,7 @@ impl Search {
             }
         }
 
-        if let Some(found) = unadmitted {
+        if let Some(found) = alone.or(unadmitted) {
             return Ok(found);
         }
         if is_first_cut_short {

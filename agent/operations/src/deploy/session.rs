@@ -123,6 +123,7 @@ impl Session {
     }
 
     pub(super) fn refresh(&mut self) -> Result<(), Problem> {
+        self.daemon = self.context.daemon()?;
         self.node = self.daemon.live_status()?.node;
         self.model = model::read(self.agent())?;
         Ok(())

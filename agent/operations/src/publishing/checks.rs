@@ -10,8 +10,8 @@ use groundswell_release::problem::Problem;
 use groundswell_release::release_set::ReleaseSet;
 
 use super::{
-    Origin, Publication, Terms, acceptance, admission, environments, failover, homes, hosts, obstacles,
-    ports, space, state,
+    Origin, Publication, Terms, acceptance, admission, contact, environments, failover, homes, hosts,
+    obstacles, ports, space, state,
 };
 use crate::catalog::predecessors::check_losses;
 use crate::catalog::surroundings::{Surroundings, refuse_fatal};
@@ -106,6 +106,13 @@ impl<'a> Checker<'a> {
     }
 
     fn check_set(&mut self, set: &ReleaseSet, status: &AgentStatus) -> Result<Findings, Problem> {
+        // All other checks rest on what the agent knows.
+        let mut audiences = Vec::from_iter(set.manifests().map(|manifest| &manifest.select));
+        audiences.dedup();
+        for audience in audiences {
+            contact::check(audience, self)?;
+        }
+
         let surroundings = Surroundings::new(self.fleet, Some(self.agent)).beside(set.path());
         let mut warnings = Vec::new();
         for release in set.releases() {

@@ -10,6 +10,7 @@ mod acceptance;
 mod admission;
 mod checks;
 pub(crate) mod component_checks;
+mod contact;
 pub mod environments;
 mod failover;
 mod homes;

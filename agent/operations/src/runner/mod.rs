@@ -93,7 +93,7 @@ impl Runner for Operator {
         let confirmed = confirmed.outline.clone();
         spawn(move || {
             let perform = || -> Result<End, Problem> {
-                let (preview, proposal) = request.propose(&context)?;
+                let (preview, proposal) = context.with_live_agent(|| request.propose(&context))?;
                 if preview.outline != confirmed {
                     return Ok(End::Outdated(Box::new(preview)));
                 }

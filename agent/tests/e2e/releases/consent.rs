@@ -10,7 +10,7 @@ use groundswell_operations::operation::Operation;
 use groundswell_release::observer::Unobserved;
 use groundswell_release::problem::Problem;
 
-use super::steps::{KEY, begin, building, until_done};
+use super::steps::{KEY, QUICK_PLAN, begin, building, until_done};
 use crate::support::{Fleet, SWELL};
 
 /// Runs its arguments on a terminal, whose keyboard and screen are its own input and output.
@@ -66,6 +66,63 @@ fn a_plan_that_changes_during_its_question_is_shown_and_asked_about_again() {
     let ended = terminal.wait_with_output().expect("an end");
     assert!(ended.status.success(), "{ended:?}");
     fleet.until_status(0, "the release", |status| status.node.rollouts.len() == 1);
+}
+
+#[test]
+fn a_promotion_is_refused_if_its_source_changes_during_the_question() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    fleet.write("plan.toml", QUICK_PLAN);
+    fleet.ok("fleet enrol a --labels ring=staging");
+    fleet.ok("fleet enrol b --labels ring=production");
+    let deploy = "deploy web --component web --plan plan.toml";
+    for version in ["1", "2"] {
+        building(&fleet, "web", version, "");
+        fleet.ok(&format!("{deploy} --ring staging --release-version {version} --yes"));
+    }
+
+    let mut terminal = on_terminal(&fleet, &format!("{deploy} --ring production --same-as staging"));
+    until_question(&mut terminal);
+    fleet.ok("rollback web --ring staging --yes");
+    agree(&mut terminal);
+    let ended = terminal.wait_with_output().expect("an end");
+    assert_eq!(ended.status.code(), Some(6), "{ended:?}");
+    assert!(String::from_utf8_lossy(&ended.stdout).contains("web has changed in"), "{ended:?}");
+}
+
+#[test]
+fn an_answer_goes_through_another_member_if_the_agent_has_died_meanwhile() {
+    let mut fleet = Fleet::joined(&["a", "b", "c"]);
+    fleet.write("plan.toml", QUICK_PLAN);
+    fleet.ok("pins @b");
+    building(&fleet, "web", "1", "");
+    let mut terminal = on_terminal(&fleet, "deploy web --component web --plan plan.toml --detach");
+    until_question(&mut terminal);
+
+    fleet.kill("a");
+    // The plan may now warn of the dead machine.
+    agree(&mut terminal);
+    agree(&mut terminal);
+    let ended = terminal.wait_with_output().expect("an end");
+    assert!(ended.status.success(), "{ended:?}");
+    fleet.until_status("b", "the release", |status| status.node.rollouts.len() == 1);
+}
+
+#[test]
+fn an_agent_that_is_cut_off_from_a_quorum_takes_a_release_only_by_consent() {
+    let mut fleet = begin();
+    building(&fleet, "web", "1", "");
+    let deploy = "deploy web --component web --plan plan.toml --detach --yes";
+    fleet.kill(1);
+    fleet.until_status(0, "one link", |status| {
+        status.node.members.iter().filter(|member| member.linked).count() == 1
+    });
+    fleet.ok(&format!("{deploy} --dry-run"));
+
+    fleet.kill(2);
+    fleet.until_status(0, "no link", |status| status.node.members.iter().all(|member| !member.linked));
+    fleet.says(&format!("{deploy} --force"), 6, &["does not reach", "--accept lost-releases"]);
+    assert!(fleet.status(0).node.rollouts.is_empty());
+    fleet.ok(&format!("{deploy} --accept lost-releases"));
 }
 
 #[test]
