@@ -7,7 +7,7 @@ use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_units::clock::local_time;
-use groundswell_web::operations::{End, LogNews, LogQuery, Preview, Progress, Refusal, Runner};
+use groundswell_web::operations::{End, Fulfilled, LogNews, LogQuery, Preview, Progress, Refusal, Runner};
 use tokio::sync::mpsc;
 
 use super::model::Model;
@@ -46,6 +46,18 @@ impl Answer {
         Self { operation, dialogue, verdict: None }
     }
 
+    fn of_preview(operation: Operation, preview: Preview) -> Self {
+        if let Some(fulfilled) = preview.fulfilled {
+            return Self::of_fulfilled(operation, fulfilled);
+        }
+        Self { operation, dialogue: Dialogue::Confirm(Box::new(preview)), verdict: None }
+    }
+
+    fn of_fulfilled(operation: Operation, fulfilled: Fulfilled) -> Self {
+        let verdict = Some(Verdict::Good(fulfilled.text.clone()));
+        Self { verdict, ..Self::text(operation, fulfilled.text) }
+    }
+
     fn of_refusal(operation: Operation, refusal: Refusal) -> Self {
         let Refusal { problem, alternatives } = refusal;
         let verdict = Some(Verdict::Bad(format!("{}: {}", problem.what, problem.why)));
@@ -82,6 +94,9 @@ impl Answer {
                 (Dialogue::Text { title, text: lines.join("\n"), scroll: 0 }, Some(verdict))
             }
             Some(End::Outdated(mut new)) => {
+                if let Some(fulfilled) = new.fulfilled.take() {
+                    return Self::of_fulfilled(operation, fulfilled);
+                }
                 new.title = format!("The fleet has changed. {}", new.title);
                 let verdict =
                     Verdict::Bad(format!("{name}: nothing was signed, since the fleet has changed"));
@@ -127,9 +142,7 @@ async fn serve(
     let answer = match (request, runner) {
         (Request::Preview(operation), Some(runner)) => {
             match runner.preview(client, operation.clone()).await {
-                Ok(preview) => {
-                    Answer { operation, dialogue: Dialogue::Confirm(Box::new(preview)), verdict: None }
-                }
+                Ok(preview) => Answer::of_preview(operation, preview),
                 Err(refusal) => Answer::of_refusal(operation, *refusal),
             }
         }

@@ -10,7 +10,7 @@ use groundswell_explain::health::operation::{Operation as Button, Verb};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
-use groundswell_web::operations::Preview;
+use groundswell_web::operations::{Fulfilled, Preview};
 
 use crate::agent_trust::AgentTrust;
 use crate::component::actions::Act;
@@ -41,10 +41,8 @@ pub(super) trait Proposed {
 
 /// How an operation appears on the console and the page.
 trait Shown: Operation + Sized + 'static {
-    /// Adds what the outline does not say. Fails if there is nothing to confirm.
-    fn annotate(_: &Proposal<Self>, _: &mut Preview) -> Result<(), Problem> {
-        Ok(())
-    }
+    /// Adds what the outline does not say.
+    fn annotate(_: &Proposal<Self>, _: &mut Preview) {}
 
     /// Returns the result in words.
     fn report(finished: Finished<Self>, context: &Context) -> Result<String, Problem>;
@@ -126,7 +124,7 @@ impl Request {
     fn offer<O: Shown>(&self, operation: O, context: &Context) -> Result<Offer, Problem> {
         let proposal = Proposal::new(operation, context)?;
         let mut preview = Preview::new(self.operation.clone(), proposal.plan().outline());
-        O::annotate(&proposal, &mut preview)?;
+        O::annotate(&proposal, &mut preview);
         Ok((preview, Box::new(proposal)))
     }
 
@@ -251,13 +249,10 @@ impl Shown for SetSilence {
 }
 
 impl Shown for Rollback {
-    fn annotate(proposal: &Proposal<Self>, preview: &mut Preview) -> Result<(), Problem> {
+    fn annotate(proposal: &Proposal<Self>, preview: &mut Preview) {
         let plan = proposal.plan();
-        if let Some(why) = &plan.unchanged {
-            return Err(Problem::refused(NOTHING, why, "see its rollout, or restart the component"));
-        }
+        preview.fulfilled = plan.unchanged.clone().map(|text| Fulfilled { text, rollout: plan.rollout });
         preview.review.clone_from(&plan.review);
-        Ok(())
     }
 
     fn report(finished: Finished<Self>, context: &Context) -> Result<String, Problem> {
@@ -269,7 +264,7 @@ impl Shown for Rollback {
 }
 
 impl Shown for Steer {
-    fn annotate(proposal: &Proposal<Self>, preview: &mut Preview) -> Result<(), Problem> {
+    fn annotate(proposal: &Proposal<Self>, preview: &mut Preview) {
         let target = proposal.facts().target();
         preview.title = format!("{} {}", preview.title, release_name(&target.rollout));
         preview.operation.value = target.rollout.rollout.to_string();
@@ -282,7 +277,6 @@ impl Shown for Steer {
                 .evidence
                 .extend(approval.remaining.iter().map(|line| format!("Still blocked by: {line}")));
         }
-        Ok(())
     }
 
     fn report(finished: Finished<Self>, _: &Context) -> Result<String, Problem> {

@@ -13,6 +13,7 @@ use groundswell_api::logs::LogLine;
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::Operation;
 use groundswell_explain::outline::Outline;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_release::problem::Problem;
 use tokio::sync::watch;
 
@@ -31,11 +32,29 @@ pub struct Preview {
     pub evidence: Vec<String>,
     /// The review of a release that would be signed. May be empty.
     pub review: String,
+    /// If it is set, there is nothing to confirm, and the command would exit with 0.
+    pub fulfilled: Option<Fulfilled>,
+}
+
+/// What an operation asks for is so already, or is under way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fulfilled {
+    /// What the command says.
+    pub text: String,
+    /// The rollout that brings it about.
+    pub rollout: RolloutId,
 }
 
 impl Preview {
     pub fn new(operation: Operation, outline: Outline) -> Self {
-        Self { title: operation.label(), operation, outline, evidence: Vec::new(), review: String::new() }
+        Self {
+            title: operation.label(),
+            operation,
+            outline,
+            evidence: Vec::new(),
+            review: String::new(),
+            fulfilled: None,
+        }
     }
 }
 

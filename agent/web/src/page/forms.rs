@@ -8,7 +8,7 @@ use maud::{Html, html};
 use super::Address;
 use super::attention::href;
 use super::parts::{capitalise, document, notice, sentence};
-use crate::operations::{End, Preview, Progress, Refusal};
+use crate::operations::{End, Fulfilled, Preview, Progress, Refusal};
 
 /// How long a reason may be. With the longest name before it, it fits a command's 256 bytes in most scripts.
 const NOTE_MAX: usize = 160;
@@ -107,6 +107,20 @@ pub(crate) fn refusal(operation: &Operation, refusal: &Refusal) -> String {
     small_page(&operation.label(), &content)
 }
 
+/// Says that there is nothing left to do, and leads to the rollout that does it.
+pub(crate) fn fulfilled(preview: &Preview, fulfilled: &Fulfilled) -> String {
+    let rollout_href = format!("rollout?id={}", fulfilled.rollout);
+    let content = html! {
+        div role="status" { (notice(Severity::Good, &with_stop(&fulfilled.text))) }
+        p.actions {
+            a.button href=(rollout_href) { "To its rollout" }
+            a #back href=(subject_href(&preview.operation)) { "Back to where you were" }
+        }
+        (value_form(&preview.operation))
+    };
+    small_page(&preview.title, &content)
+}
+
 /// A plan that waits for a visitor's consent.
 pub(crate) struct Confirmation<'a> {
     pub(crate) preview: &'a Preview,
@@ -119,7 +133,7 @@ pub(crate) struct Confirmation<'a> {
 
 pub(crate) fn confirmation(confirmation: &Confirmation<'_>) -> String {
     let Confirmation { preview, ticket, signature, earlier_note } = *confirmation;
-    let Preview { operation, title, outline, evidence, review } = preview;
+    let Preview { operation, title, outline, evidence, review, .. } = preview;
     let is_dangerous = outline.has_downtime() || !outline.risks.is_empty() || operation.verb == Verb::Abort;
     let content = html! {
         @if earlier_note.is_some() {
@@ -190,4 +204,27 @@ pub(crate) fn outcome(preview: &Preview, progress: &Progress) -> String {
         }
     };
     small_page(&preview.title, &content)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::outline::Outline;
+    use groundswell_protocol::digest::Digest;
+    use groundswell_protocol::facts::RolloutId;
+
+    use super::*;
+
+    fn rollback() -> Operation {
+        Operation::new(Verb::Rollback).of("jobs").within("staging")
+    }
+
+    #[test]
+    fn what_is_under_way_already_is_no_failure_and_leads_to_its_rollout() {
+        let rollout = RolloutId(Digest::of(b"jobs 2"));
+        let under_way = Fulfilled { text: "jobs 2 is being rolled out already".to_owned(), rollout };
+        let page = fulfilled(&Preview::new(rollback(), Outline::default()), &under_way);
+        assert!(page.contains("jobs 2 is being rolled out already."), "{page}");
+        assert!(page.contains(&format!("rollout?id={rollout}")), "{page}");
+        assert!(!page.contains("name=\"ticket\""), "{page}");
+    }
 }

@@ -135,12 +135,16 @@ async fn show_plan(site: &Site, visitor: &Visitor, operation: Operation) -> Resp
     }
 }
 
+/// Asks for consent to a plan, unless it leaves nothing to do.
 fn ask(
     operations: &Operations,
     visitor: &Visitor,
     preview: &Preview,
     earlier_note: Option<&str>,
 ) -> Response {
+    if let Some(fulfilled) = &preview.fulfilled {
+        return Html(forms::fulfilled(preview, fulfilled)).into_response();
+    }
     let ticket = operations.tickets().issue(preview.clone());
     let confirmation =
         Confirmation { preview, ticket: &ticket, signature: &signature(visitor), earlier_note };
