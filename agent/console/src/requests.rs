@@ -62,7 +62,8 @@ impl Answer {
         let Refusal { problem, alternatives } = refusal;
         let verdict = Some(Verdict::Bad(format!("{}: {}", problem.what, problem.why)));
         if alternatives.is_empty() {
-            return Self { verdict, ..Self::text(operation, describe(&problem)) };
+            let text = describe(&problem, &operation);
+            return Self { verdict, ..Self::text(operation, text) };
         }
         Self { operation, dialogue: Dialogue::Menu { operations: alternatives, chosen: 0 }, verdict }
     }
@@ -90,7 +91,7 @@ impl Answer {
                 let word = if problem.kind == ProblemKind::Waiting { "NOT FINISHED" } else { "FAILED" };
                 let title = format!("{name}: {word}");
                 let verdict = Verdict::Bad(format!("{title}: {}", problem.why));
-                lines.push(describe(&problem));
+                lines.push(describe(&problem, &operation));
                 (Dialogue::Text { title, text: lines.join("\n"), scroll: 0 }, Some(verdict))
             }
             Some(End::Outdated(mut new)) => {
@@ -107,8 +108,10 @@ impl Answer {
     }
 }
 
-fn describe(problem: &Problem) -> String {
-    format!("{}: {}\n{}", problem.what, problem.why, problem.todo)
+/// Ends with the command, since the hint may name options that the console does not have.
+fn describe(problem: &Problem, operation: &Operation) -> String {
+    let Problem { what, why, todo, .. } = problem;
+    format!("{what}: {why}\n{todo}\non the command line: {}", operation.command_line())
 }
 
 pub(super) struct Requests {

@@ -117,8 +117,15 @@ impl Request {
             .flatten()
             .map(|candidate| self.operation.clone().with(&candidate.argument))
             .collect();
-        buttons.retain(|button| *button != self.operation);
+        buttons.retain(|button| *button != self.operation && self.can_confirm(button, context));
         buttons
+    }
+
+    /// Plans the button in full, since some refusals show only once the release is drafted, such as that no value changes.
+    fn can_confirm(&self, button: &Button, context: &Context) -> bool {
+        let request =
+            Self { operation: button.clone(), reason: self.reason.clone(), trust: self.trust.clone() };
+        request.propose(context).is_ok_and(|(preview, _)| preview.fulfilled.is_none())
     }
 
     fn offer<O: Shown>(&self, operation: O, context: &Context) -> Result<Offer, Problem> {

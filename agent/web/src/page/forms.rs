@@ -95,16 +95,27 @@ pub(crate) fn number(operation: &Operation) -> String {
 /// Says why an operation has no plan, and offers the ways on.
 pub(crate) fn refusal(operation: &Operation, refusal: &Refusal) -> String {
     let Refusal { problem, alternatives } = refusal;
+    let has_no_way_back = operation.verb == Verb::Rollback && alternatives.is_empty();
     let content = html! {
         (notice(Severity::Bad, &format!("{}: {}", problem.what, problem.why)))
         p { (sentence(&capitalise(&problem.todo))) "." }
+        (as_command(operation))
         @if !alternatives.is_empty() {
             ul #alternatives { @for other in alternatives { li { a href=(href(other)) { (other.label()) } } } }
         }
-        (value_form(operation))
+        @if has_no_way_back {
+            p { "There is no other version that this page can roll back to now." }
+        } @else {
+            (value_form(operation))
+        }
         p { a #back href=(subject_href(operation)) { "Back" } }
     };
     small_page(&operation.label(), &content)
+}
+
+/// Shows the command that a problem's hint speaks of, since it may name options that the page does not have.
+fn as_command(operation: &Operation) -> Html {
+    html! { p.soft { "On the command line, where you can add options: " code { (operation.command_line()) } } }
 }
 
 /// Says that there is nothing left to do, and leads to the rollout that does it.
@@ -197,6 +208,7 @@ pub(crate) fn outcome(preview: &Preview, progress: &Progress) -> String {
         @if let Some(End::Failed(problem)) = &progress.end {
             p { (sentence(&with_stop(&format!("{}: {}", problem.what, problem.why)))) }
             p { (sentence(&with_stop(&capitalise(&problem.todo)))) }
+            (as_command(operation))
         }
         p.actions {
             a.button #back href="./" { "To the overview" }
@@ -216,6 +228,31 @@ mod tests {
 
     fn rollback() -> Operation {
         Operation::new(Verb::Rollback).of("jobs").within("staging")
+    }
+
+    fn refused(alternatives: Vec<Operation>) -> Refusal {
+        Refusal {
+            problem: Problem::refused("nothing was signed", "it is unclear", "add --class"),
+            alternatives,
+        }
+    }
+
+    #[test]
+    fn a_refusal_and_a_failure_show_the_command_that_their_hint_is_for() {
+        let refused = refused(Vec::new());
+        let failed = Progress { end: Some(End::Failed(refused.problem.clone())), ..Progress::default() };
+        let preview = Preview::new(rollback(), Outline::default());
+        for page in [refusal(&rollback(), &refused), outcome(&preview, &failed)] {
+            assert!(page.contains("<code>swell rollback jobs --ring staging</code>"), "{page}");
+        }
+    }
+
+    #[test]
+    fn a_rollback_asks_for_a_version_only_if_one_can_work() {
+        let without = refusal(&rollback(), &refused(Vec::new()));
+        assert!(without.contains("no other version") && !without.contains("<form"), "{without}");
+        let with = refusal(&rollback(), &refused(vec![rollback().with("1")]));
+        assert!(with.contains("Roll back jobs in staging to 1") && with.contains("<form"), "{with}");
     }
 
     #[test]
