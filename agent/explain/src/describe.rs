@@ -26,6 +26,7 @@ use groundswell_units::formatting::{count, micros};
 
 use gates::{clock_direction, describe_pin_for_history, lacks_budget, utc, waits_for_budget};
 
+pub(crate) use rollout_state::goes_on;
 pub use rollout_state::{RolloutState, is_planned_wait, needs_operator};
 
 /// The kinds of component, by their names on the command line.

@@ -76,3 +76,8 @@ pub fn needs_operator(rollout: &RolloutStatus) -> bool {
         RolloutState::GoingOn | RolloutState::Paused | RolloutState::Ended(_) => false,
     }
 }
+
+/// Whether a rollout has not ended, and gets on without anybody's help.
+pub(crate) fn goes_on(rollout: &RolloutStatus) -> bool {
+    rollout.ending.is_none() && !rollout.paused && !needs_operator(rollout)
+}

@@ -25,9 +25,10 @@ use serde::Serialize;
 
 use super::addresses::{self, ServiceAddress};
 use super::operation::{Operation, Verb};
+use crate::describe::goes_on;
 use crate::member_health::MemberHealth;
 use crate::replicas::{current_placement, is_scaled_to_zero};
-use crate::{Severity, Wording};
+use crate::{Severity, Wording, environments};
 
 const VERSIONS_SHOWN: usize = 2;
 
@@ -316,6 +317,9 @@ pub struct Row {
     pub stopped: usize,
     #[serde(skip)]
     pub is_scaled_to_zero: bool,
+    /// A rollout or a trial is under way, and no machine has failed, is lost or is stopped.
+    #[serde(skip)]
+    pub is_arriving: bool,
     pub devices: usize,
     pub has_replicas: bool,
     /// It has a process somewhere.
@@ -414,6 +418,7 @@ impl RowSource<'_> {
             not_known: machines.iter().filter(|machine| machine.standing == Standing::NotKnown).count(),
             stopped: machines.iter().filter(|machine| machine.standing == Standing::Stopped).count(),
             is_scaled_to_zero: has_replicas && self.groups.iter().all(|group| is_scaled_to_zero(group)),
+            is_arriving: is_arriving(agent, component, environment, &machines),
             devices: self.installations.len() - machines.len(),
             has_replicas,
             runs: has_replicas || reports.iter().any(|report| has_process(report)),
@@ -468,6 +473,25 @@ impl RowSource<'_> {
     }
 }
 
+/// Whether the machines that are not ready are only waiting for a release, or trying it.
+fn is_arriving(
+    agent: &AgentStatus,
+    component: &ComponentName,
+    environment: &str,
+    machines: &[Installation<'_>],
+) -> bool {
+    let has = |standing: Standing| machines.iter().any(|machine| machine.standing == standing);
+    if has(Standing::Unhealthy) || has(Standing::NotKnown) || has(Standing::Stopped) {
+        return false;
+    }
+    let mut rollouts = agent.node.rollouts.iter().filter(|rollout| rollout.component == *component);
+    if rollouts.any(|rollout| goes_on(rollout) && environments::includes(&rollout.select, environment)) {
+        return true;
+    }
+    // A machine that catches up has its trial after the rollout has ended.
+    has(Standing::OnTrial) && !has(Standing::Missing) && !has(Standing::NotReady)
+}
+
 impl Row {
     /// Returns the machines that it sums up.
     pub(crate) fn audience(&self) -> Select {
@@ -488,6 +512,8 @@ impl Row {
             Severity::Plain
         } else if self.is_well() {
             Severity::Good
+        } else if self.is_arriving {
+            Severity::Plain
         } else if self.ready == 0 && !self.is_stopped() {
             Severity::Bad
         } else {
@@ -497,6 +523,11 @@ impl Row {
 
     pub fn is_well(&self) -> bool {
         self.ready >= self.wanted
+    }
+
+    /// Whether it lacks ready machines for another reason than a release on its way.
+    pub fn has_problem(&self) -> bool {
+        !self.is_well() && !self.is_arriving
     }
 
     /// Whether an operator has stopped it wherever it should run.

@@ -88,7 +88,7 @@ impl<'a> ComponentDetail<'a> {
     pub fn is_well_in(&self, environment: &str) -> bool {
         let mut rows = self.rows.iter().filter(|row| row.environment == environment);
         let mut applications = self.applications.iter().filter(|row| row.environment == environment);
-        rows.all(|row| row.is_well()) && applications.all(|row| row.is_well())
+        rows.all(|row| !row.has_problem()) && applications.all(|row| row.is_well())
     }
 
     /// Returns the `wanted` environment if it is in that. Otherwise one with a problem comes first, and then production.

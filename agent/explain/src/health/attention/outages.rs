@@ -17,7 +17,7 @@ use groundswell_release::audiences;
 use super::Item;
 use super::survey::Survey;
 use crate::behind;
-use crate::describe::needs_operator;
+use crate::describe::goes_on;
 use crate::health::components::{self, Row};
 use crate::health::silences;
 
@@ -72,8 +72,7 @@ impl Survey<'_> {
     fn has_rollout_under_way(&self, row: &Row) -> bool {
         self.agent.node.rollouts.iter().any(|rollout| {
             let matters = rollout.component == row.component || rollout.kind == ComponentKind::Config;
-            let goes_on = rollout.ending.is_none() && !rollout.paused && !needs_operator(rollout);
-            matters && goes_on && rollout.select.overlaps(&row.audience())
+            matters && goes_on(rollout) && rollout.select.overlaps(&row.audience())
         })
     }
 

@@ -36,7 +36,7 @@ impl Applications {
         let used: BTreeSet<_> = rows.iter().flat_map(ApplicationRow::parts).map(key).collect();
         let mut unused = BTreeSet::new();
         for row in fleet.rows().iter().filter(|row| !used.contains(&key(row))) {
-            if !row.is_well() {
+            if row.has_problem() {
                 rows.push(assembly.application(vec![row.clone()]));
             } else if !used.iter().any(|(component, _)| *component == row.component) {
                 unused.insert(row.component.clone());
@@ -192,7 +192,7 @@ impl Assembly<'_> {
         let mut problems = Vec::new();
         for process in &application.processes {
             // The count of ready machines says enough of a single process.
-            if !process.is_well() && application.processes.len() > 1 {
+            if process.has_problem() && application.processes.len() > 1 {
                 problems.push(process.component.as_str());
             }
             for item in self.items_of(process) {
@@ -205,7 +205,7 @@ impl Assembly<'_> {
                     TroubleKind::Unenforced | TroubleKind::Rejected => problems.push("network"),
                     TroubleKind::Host => problems.push("host"),
                     TroubleKind::RolloutHeld | TroubleKind::Behind => problems.push("rollout"),
-                    _ if process.is_well() => problems.push("warning"),
+                    _ if !process.has_problem() => problems.push("warning"),
                     _ => {}
                 }
             }
@@ -232,7 +232,8 @@ impl Assembly<'_> {
 
     /// A machine that does not answer is one problem, and not one of every file that it holds.
     fn has_own_problem(&self, row: &Row) -> bool {
-        row.ready + row.not_known < row.wanted || !self.items_of(row).is_empty()
+        let lacks_machines = row.has_problem() && row.ready + row.not_known < row.wanted;
+        lacks_machines || !self.items_of(row).is_empty()
     }
 
     fn items_of(&self, row: &Row) -> Vec<&Item> {

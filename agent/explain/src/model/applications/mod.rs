@@ -106,7 +106,7 @@ impl ApplicationRow {
     }
 
     pub fn is_well(&self) -> bool {
-        self.problems.is_empty() && self.least_ready().is_well()
+        self.problems.is_empty() && !self.least_ready().has_problem()
     }
 
     pub fn figures(&self) -> Figures {

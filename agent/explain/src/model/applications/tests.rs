@@ -157,3 +157,27 @@ fn a_worker_that_is_turned_off_is_named_beside_the_ready_machines() {
     agent.node.placement.groups.push(group);
     assert_eq!(ready_in_staging(&agent), "1 of 1, shop-jobs scaled to 0");
 }
+
+#[test]
+fn a_trial_is_no_problem_and_does_not_choose_the_environment() {
+    let (mut agent, releases) = shop();
+    let chosen = |agent: &AgentStatus| {
+        let wording = Wording::sample();
+        let model = FleetModel::new(agent, &[], &wording).with_releases(&releases);
+        let shop = model.component("shop").unwrap();
+        shop.choose_environment(None).unwrap().to_owned()
+    };
+    let in_staging = &mut agent.health.reports[4].components[1];
+    in_staging.health = None;
+    in_staging.is_on_trial = true;
+    assert_eq!(chosen(&agent), "live");
+
+    agent.health.reports[4].components[1].is_on_trial = false;
+    assert_eq!(chosen(&agent), "staging");
+
+    agent.node.rollouts[0] = sample::rollout("shop", 2);
+    assert_eq!(chosen(&agent), "live");
+
+    add_trouble(&mut agent, 4, "shop", &[]);
+    assert_eq!(chosen(&agent), "staging");
+}
