@@ -385,6 +385,12 @@ pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>], signed: &Fl
     rows
 }
 
+/// Sums up the component of `row` anew, from only these of its installations.
+pub(crate) fn part_of(agent: &AgentStatus, row: &Row, installations: Vec<Installation<'_>>) -> Row {
+    let source = RowSource { installations, groups: Vec::new() };
+    source.sum_up(agent, &row.component, &row.environment)
+}
+
 /// The installations and the groups of replicas that count in one row.
 #[derive(Default)]
 struct RowSource<'a> {
@@ -500,6 +506,11 @@ impl Row {
         } else {
             groundswell_application::environment(&self.environment)
         }
+    }
+
+    /// Whether the installation is one of those that it sums up.
+    pub(crate) fn counts(&self, agent: &AgentStatus, installation: &Installation<'_>) -> bool {
+        *installation.component == self.component && environment_of(agent, installation) == self.environment
     }
 
     /// Returns the name of its application, which for a main process is its own.

@@ -173,9 +173,8 @@ impl<'a> FleetModel<'a> {
     /// Returns a row's installations that have a report or are not ready, the worst first.
     pub fn notable_installations(&self, row: &Row) -> Vec<Installation<'a>> {
         self.worst_first(|installation| {
-            *installation.component == row.component
+            row.counts(self.agent, installation)
                 && (installation.report.is_some() || installation.standing != Standing::Ready)
-                && components::environment_of(self.agent, installation) == row.environment
         })
     }
 

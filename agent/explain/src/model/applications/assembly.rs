@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::reports::TroubleKind;
 use groundswell_application::{Release, Role, certificate_of};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::{ApplicationRow, Applications};
 use crate::health::addresses::ServiceAddress;
 use crate::health::attention::Item;
-use crate::health::components::Row;
+use crate::health::components::{self, Installation, Row};
 use crate::health::environment_of;
 use crate::hosts::{self, Condition, HostRow};
 use crate::model::FleetModel;
@@ -85,12 +86,14 @@ impl Assembly<'_> {
         let own_variables = Role::VariablesOf(name.clone());
         let settings: BTreeSet<_> = processes.iter().flat_map(|process| self.settings_of(process)).collect();
         let with_state = processes.iter().filter(|process| self.has_state(process));
+        let variable_rows =
+            self.rows_in(&environment, |component| self.accessories.role(component) == Some(&own_variables));
+        let settings_rows = self.rows_in(&environment, |component| {
+            settings.contains(component) && !self.accessories.contains(component)
+        });
         let mut application = ApplicationRow {
-            variables: self
-                .rows_in(&environment, |component| self.accessories.role(component) == Some(&own_variables)),
-            settings: self.rows_in(&environment, |component| {
-                settings.contains(component) && !self.accessories.contains(component)
-            }),
+            variables: variable_rows.into_iter().map(|row| self.where_read(row, &processes)).collect(),
+            settings: settings_rows.into_iter().map(|row| self.where_read(row, &processes)).collect(),
             certificates: self.certificates_of(&hosts, &environment),
             state: with_state.map(|process| process.component.clone()).collect(),
             copies: processes.iter().flat_map(|process| self.copies_of(process)).collect(),
@@ -112,6 +115,23 @@ impl Assembly<'_> {
         rows.filter(|row| covers(environment, &row.environment) && is_wanted(&row.component))
             .cloned()
             .collect()
+    }
+
+    /// Counts only the machines that have one of the processes. Others may keep an earlier version, which they never read.
+    fn where_read(&self, files: Row, processes: &[Row]) -> Row {
+        let readers = processes.iter().flat_map(|process| self.installations_of(process));
+        let machines: BTreeSet<NodeId> = readers.map(|installation| installation.node()).collect();
+        let mut read = self.installations_of(&files);
+        read.retain(|installation| machines.contains(&installation.node()));
+        if read.is_empty() {
+            return files;
+        }
+        components::part_of(self.fleet.agent, &files, read)
+    }
+
+    fn installations_of(&self, row: &Row) -> Vec<Installation<'_>> {
+        let all = self.fleet.installations.iter().copied();
+        all.filter(|installation| row.counts(self.fleet.agent, installation)).collect()
     }
 
     fn releases_of(&self, process: &Row) -> Vec<&Release> {

@@ -181,3 +181,17 @@ fn a_trial_is_no_problem_and_does_not_choose_the_environment() {
     add_trouble(&mut agent, 4, "shop", &[]);
     assert_eq!(chosen(&agent), "staging");
 }
+
+#[test]
+fn variables_count_only_where_the_application_runs() {
+    let (mut agent, releases) = shop();
+    for machine in &mut agent.health.reports[1..4] {
+        machine.components.retain(|report| !matches!(report.component.as_str(), "shop" | "shop-jobs"));
+        for report in &mut machine.components {
+            report.version = "1".to_owned();
+        }
+    }
+    let rows = applications(&agent, &releases).rows;
+    let shop = rows.iter().find(|row| row.name.as_str() == "shop" && row.environment == "live").unwrap();
+    assert_eq!(shop.details()[0].text, "version 2, ready on 1 of 1");
+}
