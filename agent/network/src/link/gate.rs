@@ -31,6 +31,8 @@ pub(super) struct Gate {
     own: NodeId,
     bootstrap: BTreeSet<NodeId>,
     members: Option<Arc<BTreeSet<NodeId>>>,
+    /// The nodes that have left the census since this agent started.
+    retired: BTreeSet<NodeId>,
     /// Those of the members that are devices.
     pub(super) devices: Arc<BTreeSet<NodeId>>,
     pub(super) join_handler: Option<Arc<dyn JoinHandler>>,
@@ -39,11 +41,22 @@ pub(super) struct Gate {
 impl Gate {
     /// Creates a gate that lets only bootstrap peers pass, until a census is known.
     pub(super) fn new(own: NodeId, bootstrap: BTreeSet<NodeId>) -> Self {
-        Self { own, bootstrap, members: None, devices: Arc::default(), join_handler: None }
+        Self {
+            own,
+            bootstrap,
+            members: None,
+            retired: BTreeSet::new(),
+            devices: Arc::default(),
+            join_handler: None,
+        }
     }
 
     /// From now on, admits census members, and bootstrap peers on outbound connections.
     pub(super) fn admit(&mut self, members: Arc<BTreeSet<NodeId>>) {
+        if let Some(earlier) = &self.members {
+            self.retired.extend(earlier.difference(&members).copied());
+        }
+        self.retired.retain(|node| !members.contains(node));
         self.members = Some(members);
     }
 
@@ -66,6 +79,10 @@ impl Gate {
     /// Returns whether the node is outside the census, but has shown a token that allows it a link.
     pub(super) fn is_guest(&self, node: &NodeId) -> bool {
         !self.is_member(node) && self.join_handler.as_ref().is_some_and(|handler| handler.is_guest(node))
+    }
+
+    pub(super) fn was_retired(&self, node: &NodeId) -> bool {
+        self.retired.contains(node)
     }
 
     pub(super) fn has_census(&self) -> bool {
@@ -179,6 +196,17 @@ mod tests {
     const OWN: NodeId = PublicKey([0; 32]);
     const BOOTSTRAP: NodeId = PublicKey([1; 32]);
     const MEMBER: NodeId = PublicKey([2; 32]);
+
+    #[test]
+    fn a_node_that_leaves_the_census_is_retired_until_it_returns() {
+        let [own, other, stranger] = [1, 2, 3].map(node);
+        let mut gate = Gate::new(own, BTreeSet::new());
+        gate.admit(Arc::new(BTreeSet::from([own, other])));
+        gate.admit(Arc::new(BTreeSet::from([own])));
+        assert!(gate.was_retired(&other) && !gate.was_retired(&stranger));
+        gate.admit(Arc::new(BTreeSet::from([own, other])));
+        assert!(!gate.was_retired(&other));
+    }
 
     #[test]
     fn before_a_census_only_bootstrap_peers_pass() {

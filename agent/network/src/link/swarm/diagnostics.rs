@@ -256,12 +256,19 @@ impl SwarmTask {
             let host = ip_of(from).map_or_else(|| from.to_string(), |ip: IpAddr| ip.to_string());
             let what =
                 format!("node {} at {host} was turned away: it is no member of this fleet", node.short());
-            let todo = format!(
-                "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node}`; if it is of \
-                 another fleet, correct its `bootstrap`"
-            );
+            let todo = self.advice_for_stranger(&node);
             self.raise(NoticeKind::Stranger, Some(node), what, todo, Instant::now());
         }
+    }
+
+    fn advice_for_stranger(&self, node: &NodeId) -> String {
+        if self.swarm.behaviour().gate.was_retired(node) {
+            return "it was retired, so run `swell leave` on it, or stop its agent".to_owned();
+        }
+        format!(
+            "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node}`; if it is of \
+             another fleet, correct its `bootstrap`"
+        )
     }
 }
 
