@@ -199,13 +199,12 @@ mod tests {
 
     #[test]
     fn a_node_that_leaves_the_census_is_retired_until_it_returns() {
-        let [own, other, stranger] = [1, 2, 3].map(node);
-        let mut gate = Gate::new(own, BTreeSet::new());
-        gate.admit(Arc::new(BTreeSet::from([own, other])));
-        gate.admit(Arc::new(BTreeSet::from([own])));
-        assert!(gate.was_retired(&other) && !gate.was_retired(&stranger));
-        gate.admit(Arc::new(BTreeSet::from([own, other])));
-        assert!(!gate.was_retired(&other));
+        let mut gate = Gate::new(OWN, BTreeSet::new());
+        gate.admit(Arc::new(BTreeSet::from([OWN, MEMBER])));
+        gate.admit(Arc::new(BTreeSet::from([OWN])));
+        assert!(gate.was_retired(&MEMBER) && !gate.was_retired(&BOOTSTRAP));
+        gate.admit(Arc::new(BTreeSet::from([OWN, MEMBER])));
+        assert!(!gate.was_retired(&MEMBER));
     }
 
     #[test]
