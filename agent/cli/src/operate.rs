@@ -1,5 +1,6 @@
 //! Takes an operation through a terminal: shows its plan, asks, applies it, and reports.
 
+use clap::Args;
 use groundswell_explain::outline::Outline;
 use groundswell_operations::context::Context;
 use groundswell_operations::operation::{Finished, Operation, Plan, Proposal};
@@ -12,6 +13,24 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 pub(crate) struct Consent {
     pub(crate) yes: bool,
     pub(crate) dry_run: bool,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct DryRunArgs {
+    /// Only show what would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+impl DryRunArgs {
+    /// For a command without `--yes`.
+    pub(crate) fn consent(self) -> Consent {
+        self.consent_with(false)
+    }
+
+    pub(crate) fn consent_with(self, yes: bool) -> Consent {
+        Consent { yes, dry_run: self.dry_run }
+    }
 }
 
 pub(crate) struct Question {
@@ -44,8 +63,9 @@ pub(crate) trait Command: Operation + Sized {
 
     /// Returns the result of `--dry-run`.
     fn preview(proposal: &Proposal<Self>, _: &Context, _: Screen) -> Result<CommandOutput, Problem> {
-        let text = proposal.plan().outline().lines().into_iter().map(|line| line + "\n").collect();
-        Ok(CommandOutput::new(text, &serde_json::json!({ "dry_run": true })))
+        let mut lines = proposal.plan().outline().lines();
+        lines.push("nothing was changed, since this is a dry run".to_owned());
+        Ok(CommandOutput::new(lines.join("\n") + "\n", &serde_json::json!({ "dry_run": true })))
     }
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem>;

@@ -12,7 +12,7 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde_json::json;
 
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, Consent, DryRunArgs, Question};
 use crate::options::{AudienceArgs, ReasonArgs};
 
 #[derive(Args, Debug)]
@@ -31,6 +31,8 @@ pub struct Target {
     /// Do not ask for confirmation before causing downtime on another machine
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 #[derive(Args, Debug)]
@@ -47,10 +49,10 @@ pub(super) fn start(args: StartArgs, context: &Context, screen: Screen) -> Resul
     if !args.as_is {
         return run(args.target, Action::Start, context, screen);
     }
-    let Target { component, machine, audience, reason, yes } = args.target;
+    let Target { component, machine, audience, reason, yes, preview } = args.target;
     let start =
         StartAsIs { component, machines: machine, audience: audience.select(), reason: reason.reason };
-    operate::run(start, Consent { yes, ..Consent::default() }, context, screen)
+    operate::run(start, preview.consent_with(yes), context, screen)
 }
 
 pub(super) fn run(
@@ -59,21 +61,21 @@ pub(super) fn run(
     context: &Context,
     screen: Screen,
 ) -> Result<CommandOutput, Problem> {
-    let Target { component, machine, audience, reason, yes } = target;
+    let Target { component, machine, audience, reason, yes, preview } = target;
     let act =
         Act { component, action, machines: machine, audience: audience.select(), reason: reason.reason };
-    act_anywhere(act, yes, context, screen)
+    act_anywhere(act, preview.consent_with(yes), context, screen)
 }
 
 /// Acts on the machines that are named, or else on this one.
 pub(super) fn act_anywhere(
     act: Act,
-    yes: bool,
+    consent: Consent,
     context: &Context,
     screen: Screen,
 ) -> Result<CommandOutput, Problem> {
     if !act.machines.is_empty() {
-        return operate::run(act, Consent { yes, ..Consent::default() }, context, screen);
+        return operate::run(act, consent, context, screen);
     }
     if !act.audience.is_everybody() {
         let what = "cannot choose machines by their labels";
@@ -81,10 +83,10 @@ pub(super) fn act_anywhere(
         return Err(Problem::usage(what, why, "add --machine all"));
     }
 
-    let predicts = prompt::is_interactive() && !screen.json;
+    let predicts = consent.dry_run || (prompt::is_interactive() && !screen.json);
     let here = ActHere { component: act.component, action: act.action, predicts };
     // This never asks, since scripts have always used it.
-    operate::run(here, Consent { yes: true, ..Consent::default() }, context, screen)
+    operate::run(here, Consent { yes: true, ..consent }, context, screen)
 }
 
 fn render(outcome: &ActionOutcome) -> CommandOutput {

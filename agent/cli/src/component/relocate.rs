@@ -13,7 +13,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::span;
 use serde::Serialize;
 
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 use crate::options::{AudienceArgs, TrustArgs};
 use crate::recovery_key::RecoveryArgs;
 use crate::saving;
@@ -48,6 +48,8 @@ pub struct MoveArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     recovery: RecoveryArgs,
     #[command(flatten)]
     own: TrustArgs,
@@ -71,7 +73,7 @@ pub(super) fn run(args: MoveArgs, context: &Context, screen: Screen) -> Result<C
         recovery: args.recovery.key(),
         trust: args.own.trust(),
     };
-    operate::run(request, Consent { yes: args.yes, dry_run: false }, context, screen)
+    operate::run(request, args.preview.consent_with(args.yes), context, screen)
 }
 
 fn names<'a>(groups: impl IntoIterator<Item = &'a GroupStatus>) -> String {

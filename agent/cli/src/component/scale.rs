@@ -11,7 +11,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::GroupArgs;
 use super::actions::act_anywhere;
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::{ReasonArgs, TrustArgs};
 
 /// Sets a component's number of replicas in the fleet, or of instances on one machine
@@ -43,6 +43,8 @@ pub struct ScaleArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     reason: ReasonArgs,
     #[command(flatten)]
     own: TrustArgs,
@@ -69,18 +71,19 @@ fn parse_instances(text: &str) -> Result<Action, &'static str> {
 }
 
 pub(super) fn run(args: ScaleArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let ScaleArgs { group, instances, machine, replicas, detach, yes, reason, own } = args;
+    let ScaleArgs { group, instances, machine, replicas, detach, yes, preview, reason, own } = args;
+    let consent = preview.consent_with(yes);
     let audience = group.audience.select();
     let component = group.component;
     let reason = reason.reason;
     if let Some(Number(number)) = replicas {
         let scale = Scale { component, audience, number, detach, reason, trust: own.trust() };
-        return operate::run(scale, Consent { yes, ..Consent::default() }, context, screen);
+        return operate::run(scale, consent, context, screen);
     }
 
     let action = instances.unwrap_or(Action::ScaleAuto);
     let act = Act { component, action, machines: Vec::from_iter(machine), audience, reason };
-    act_anywhere(act, yes, context, screen).map_err(|mut error| {
+    act_anywhere(act, consent, context, screen).map_err(|mut error| {
         if error.kind == ProblemKind::Unreachable {
             error.todo.push_str("; --replicas sets the number of machines");
         }

@@ -11,7 +11,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::{AudienceArgs, ReasonArgs};
 
 /// Runs one of a component's [tasks] on one machine, and shows its output
@@ -37,14 +37,16 @@ pub struct TaskArgs {
     audience: AudienceArgs,
     #[command(flatten)]
     reason: ReasonArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: TaskArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let TaskArgs { component, task, machine, audience, reason } = args;
+    let TaskArgs { component, task, machine, audience, reason, preview } = args;
     let sink: Option<OutputSink> = if screen.json { None } else { Some(Box::new(print_line)) };
     let request =
         RunTask { component, task, machine, audience: audience.select(), reason: reason.reason, sink };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, preview.consent(), context, screen)
 }
 
 fn print_line(line: &str) {

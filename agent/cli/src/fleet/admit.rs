@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::arguments::SecondStateArgs;
 use super::lines::{render_lines, render_notes};
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 
 /// Lists the machines that ask to join, and admits them
 #[derive(Args, Debug)]
@@ -43,6 +43,8 @@ pub struct AdmitArgs {
     /// Do not ask for confirmation. Unless machines are named, this admits all machines with a valid token
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
     /// Labels to give them, instead of those that they ask for; keys other than `zone`, `ring` and `class` are custom
     /// labels
     #[arg(long, value_name = "KEY=VALUE,...")]
@@ -67,17 +69,21 @@ struct ApplicantReport<'a> {
 }
 
 pub(super) fn run(args: &AdmitArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
+    let may_ask = !screen.json && prompt::is_interactive();
     let choice = if !args.machines.is_empty() {
         Choice::Named(args.machines.clone())
     } else if args.all || args.yes {
         Choice::All
-    } else if !screen.json && prompt::is_interactive() {
+    } else if may_ask && args.preview.dry_run {
+        // These are the machines that the question would offer.
+        Choice::All
+    } else if may_ask {
         let listing = Proposal::new(args.request(Choice::None), context)?;
         ask(listing.plan(), screen)
     } else {
         Choice::None
     };
-    operate::run(args.request(choice), Consent::default(), context, screen)
+    operate::run(args.request(choice), args.preview.consent(), context, screen)
 }
 
 impl AdmitArgs {

@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::arguments::{TermsArgs, parse_role_key, parse_role_number};
 use super::questions::{NewKeyArgs, ask_for_missing};
 use super::token::describe;
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::parse_days;
 
 /// Creates a fleet: generates its keys and signs its first policy
@@ -62,6 +62,8 @@ pub struct InitArgs {
     places: NewKeyArgs,
     #[command(flatten)]
     terms: TermsArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 #[derive(Serialize)]
@@ -90,7 +92,7 @@ pub(super) fn run(args: InitArgs, context: &Context, screen: Screen) -> Result<C
     let mut storage = args.places.storage(context)?;
     let mut roles =
         Roles { thresholds: args.threshold, keys: args.keys, add: args.add, emergency: args.emergency };
-    let may_ask = !screen.json && roles.keys.is_empty() && roles.add.is_empty();
+    let may_ask = !screen.json && !args.preview.dry_run && roles.keys.is_empty() && roles.add.is_empty();
     if may_ask && prompt::is_interactive() {
         ask_for_missing(&mut roles.thresholds, &mut storage, &context.directory)?;
     }
@@ -101,7 +103,7 @@ pub(super) fn run(args: InitArgs, context: &Context, screen: Screen) -> Result<C
         storage,
         terms: args.terms.terms(),
     };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 impl Command for CreateFleet {

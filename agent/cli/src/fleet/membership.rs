@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::arguments::{MinAgentArgs, SecondStateArgs};
 use super::lines::{render_handover, render_lines, render_notes};
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 use crate::options::SecretsKeyArgs;
 
 /// Adds machines to the member list, or changes the labels of members
@@ -61,6 +61,8 @@ pub struct EnrolArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     secrets_key: SecretsKeyArgs,
 }
 
@@ -87,6 +89,8 @@ pub struct RetireArgs {
     nodes: Vec<String>,
     #[command(flatten)]
     least_agent: MinAgentArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn enrol(args: EnrolArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
@@ -101,7 +105,7 @@ pub(super) fn enrol(args: EnrolArgs, context: &Context, screen: Screen) -> Resul
     };
     let action = Action::Enrol(Box::new(enrol));
     let request = ChangeMembers { machines: args.nodes, action, min_agent: args.least_agent.min_agent() };
-    operate::run(request, Consent { yes: args.yes || screen.json, dry_run: false }, context, screen)
+    operate::run(request, args.preview.consent_with(args.yes || screen.json), context, screen)
 }
 
 pub(super) fn retire(args: RetireArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
@@ -110,7 +114,7 @@ pub(super) fn retire(args: RetireArgs, context: &Context, screen: Screen) -> Res
         action: Action::Retire,
         min_agent: args.least_agent.min_agent(),
     };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 impl Command for ChangeMembers {

@@ -13,7 +13,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::lines::render_lines;
 use super::recovered;
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 use crate::options::{BadValue, SecretsKeyArgs};
 use crate::recovery_key::RecoveryArgs;
 
@@ -47,6 +47,8 @@ pub struct ReplaceArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     recovery: RecoveryArgs,
     #[command(flatten)]
     secrets_key: SecretsKeyArgs,
@@ -71,7 +73,7 @@ pub(super) fn run(args: ReplaceArgs, context: &Context, screen: Screen) -> Resul
         recovery: args.recovery.key(),
         secrets_key: args.secrets_key.key(),
     };
-    operate::run(request, Consent { yes: args.yes, dry_run: false }, context, screen)
+    operate::run(request, args.preview.consent_with(args.yes), context, screen)
 }
 
 impl Command for Replace {

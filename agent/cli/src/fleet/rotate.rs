@@ -19,7 +19,7 @@ use super::arguments::{
 };
 use super::lines::{render_handover, render_named_keys, render_notes};
 use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::parse_days;
 
 /// Signs a new policy, with new keys, thresholds or expiry
@@ -93,6 +93,8 @@ pub struct RotateArgs {
     places: NewKeyArgs,
     #[command(flatten)]
     least_agent: MinAgentArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 #[derive(Args, Debug)]
@@ -127,7 +129,7 @@ impl HolderArgs {
 
 pub(super) fn run(args: RotateArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let mut storage = args.places.storage(context)?;
-    if !args.new.is_empty() {
+    if !args.new.is_empty() && !args.preview.dry_run {
         ask_for_missing_passphrase(&mut storage, screen)?;
     }
     let request = Rotate {
@@ -143,7 +145,7 @@ pub(super) fn run(args: RotateArgs, context: &Context, screen: Screen) -> Result
         no_limits: args.no_limits,
         min_agent: args.least_agent.min_agent(),
     };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 impl Command for Rotate {

@@ -9,7 +9,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::lines::render_notes;
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 
 /// Fetches newer policies and the member list from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
@@ -32,12 +32,14 @@ pub struct SyncArgs {
     /// Do not ask for confirmation before signing the orders that the agent reports
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: &SyncArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let context = &if args.trust_agent { context.without_parents() } else { context.clone() };
     let request = SyncDocuments { trust_agent: args.trust_agent, force: args.force };
-    operate::run(request, Consent { yes: args.yes, dry_run: false }, context, screen)
+    operate::run(request, args.preview.consent_with(args.yes), context, screen)
 }
 
 impl Command for SyncDocuments {

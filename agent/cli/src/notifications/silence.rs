@@ -10,7 +10,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::{ReasonArgs, TrustArgs};
 
 /// Silences notifications about a component or a machine for a while
@@ -41,6 +41,8 @@ pub(super) struct SilenceArgs {
     reason: ReasonArgs,
     #[command(flatten)]
     own: TrustArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: &SilenceArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
@@ -52,7 +54,7 @@ pub(super) fn run(args: &SilenceArgs, context: &Context, screen: Screen) -> Resu
         reason: args.reason.reason.clone(),
         trust: args.own.trust(),
     };
-    operate::run(silence, Consent::default(), context, screen)
+    operate::run(silence, args.preview.consent(), context, screen)
 }
 
 impl Command for SetSilence {

@@ -14,7 +14,7 @@ use groundswell_protocol::trust::names::is_note;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::TrustArgs;
 
 #[derive(Args, Debug)]
@@ -68,6 +68,8 @@ pub struct PinArgs {
     replace: bool,
     #[command(flatten)]
     own: TrustArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 /// Lifts a pin before it expires
@@ -82,6 +84,8 @@ pub struct UnpinArgs {
     scope: ScopeArgs,
     #[command(flatten)]
     own: TrustArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 fn parse_reason(text: &str) -> Result<String, &'static str> {
@@ -106,7 +110,7 @@ pub(crate) fn pin(args: PinArgs, context: &Context, screen: Screen) -> Result<Co
         replace: args.replace,
         trust: args.own.trust(),
     };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 impl Command for SetPin {
@@ -129,7 +133,7 @@ fn render_pinned(report: &Pinned, wording: &Wording, screen: Screen) -> String {
 
 pub(crate) fn unpin(args: UnpinArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let request = LiftPins { scope: args.scope.into(), trust: args.own.trust() };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 impl Command for LiftPins {

@@ -13,7 +13,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::bytes;
 use serde_json::json;
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 
 /// Writes releases into one file, for machines without a network
 #[derive(Args, Debug)]
@@ -44,13 +44,15 @@ pub struct ExportArgs {
     /// install it without waves
     #[arg(long)]
     approve: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: ExportArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let ExportArgs { releases, out, delta, platform, approve } = args;
+    let ExportArgs { releases, out, delta, platform, approve, preview } = args;
     operate::run(
         Export { releases, out, delta, platforms: platform, approve },
-        Consent::default(),
+        preview.consent(),
         context,
         screen,
     )

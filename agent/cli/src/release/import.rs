@@ -10,7 +10,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::bytes;
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::next;
 
 /// Installs an exported file on this machine, with the usual trial and automatic rollback
@@ -25,10 +25,12 @@ EXAMPLES:
 pub struct ImportArgs {
     /// A file that `swell release export` wrote
     file: PathBuf,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: ImportArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    operate::run(Import { file: args.file }, Consent::default(), context, screen)
+    operate::run(Import { file: args.file }, args.preview.consent(), context, screen)
 }
 
 impl Command for Import {

@@ -14,7 +14,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::formatting::{bytes, count};
 
 use super::{output, render_unwatched};
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::next;
 
 /// Uploads a signed release or bundle to an agent, which distributes it; this machine may then go offline
@@ -41,6 +41,8 @@ pub struct PublishArgs {
     /// would drop another audience's release
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 /// Reads `1.05x`, or `1.05`, as thousandths.
@@ -61,7 +63,7 @@ fn parse_multiple(text: &str) -> Result<u32, &'static str> {
 
 pub(super) fn run(args: PublishArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
     let deliver = Deliver { release: args.release, egress_permille: args.egress, force: args.force };
-    operate::run(deliver, Consent::default(), context, screen)
+    operate::run(deliver, args.preview.consent(), context, screen)
 }
 
 impl Command for Deliver {

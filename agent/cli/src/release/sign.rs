@@ -11,7 +11,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::output;
 use super::review::render_reviews;
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::next;
 
 /// Shows what a release or a bundle changes, and adds signatures to it
@@ -34,10 +34,12 @@ pub struct SignArgs {
     /// Sign even if it and other releases wait for each other
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: SignArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    operate::run(Sign { release: args.release, force: args.force }, Consent::default(), context, screen)
+    operate::run(Sign { release: args.release, force: args.force }, args.preview.consent(), context, screen)
 }
 
 impl Command for Sign {

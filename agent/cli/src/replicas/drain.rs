@@ -7,7 +7,7 @@ use groundswell_operations::replicas::drain::{Drain, Undrain};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::{TrustArgs, next, parse_note};
 
 /// Moves a machine's replicas elsewhere, and places no new ones on it until the drain is lifted
@@ -34,6 +34,8 @@ pub struct DrainArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     own: TrustArgs,
 }
 
@@ -41,7 +43,7 @@ pub(crate) fn run(args: &DrainArgs, context: &Context, screen: Screen) -> Result
     let machine = args.machine.clone();
     let reason = args.reason.clone();
     let trust = args.own.trust();
-    let consent = Consent { yes: args.yes, ..Consent::default() };
+    let consent = args.preview.consent_with(args.yes);
     if args.lift {
         return operate::run(Undrain { machine, reason, trust }, consent, context, screen);
     }

@@ -14,7 +14,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde::Serialize;
 
 use super::{WhichArgs, approve};
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 use crate::options::{TrustArgs, parse_note};
 use crate::status::rollouts::rollout_line;
 
@@ -45,6 +45,8 @@ impl CommandArgs {
 pub struct PauseArgs {
     #[command(flatten)]
     order: CommandArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 /// Resumes a paused rollout
@@ -55,6 +57,8 @@ pub struct PauseArgs {
 pub struct ResumeArgs {
     #[command(flatten)]
     order: CommandArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 /// Opens a rollout to more machines without waiting for the jury
@@ -79,6 +83,8 @@ pub struct PromoteArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 /// Stops a rollout permanently, and rolls back every machine that runs it
@@ -94,6 +100,8 @@ pub struct AbortArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 fn parse_target(text: &str) -> Result<PromoteTarget, &'static str> {
@@ -108,11 +116,11 @@ fn parse_target(text: &str) -> Result<PromoteTarget, &'static str> {
 }
 
 pub(super) fn pause(args: &PauseArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    operate::run(args.order.request(Order::Pause), Consent::default(), context, screen)
+    operate::run(args.order.request(Order::Pause), args.preview.consent(), context, screen)
 }
 
 pub(super) fn resume(args: &ResumeArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    operate::run(args.order.request(Order::Resume), Consent::default(), context, screen)
+    operate::run(args.order.request(Order::Resume), args.preview.consent(), context, screen)
 }
 
 pub(super) fn promote(
@@ -120,12 +128,12 @@ pub(super) fn promote(
     context: &Context,
     screen: Screen,
 ) -> Result<CommandOutput, Problem> {
-    let consent = Consent { yes: args.yes, ..Consent::default() };
+    let consent = args.preview.consent_with(args.yes);
     operate::run(args.order.request(Order::Promote(args.to)), consent, context, screen)
 }
 
 pub(super) fn abort(args: &AbortArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let consent = Consent { yes: args.yes, ..Consent::default() };
+    let consent = args.preview.consent_with(args.yes);
     operate::run(args.order.request(Order::Abort), consent, context, screen)
 }
 

@@ -15,7 +15,7 @@ use groundswell_units::formatting::{count, literal};
 use serde_json::json;
 
 use super::{FolderArgs, OverlayArgs, PublishArgs, SaveArgs};
-use crate::operate::{self, Consent};
+use crate::operate::{self, DryRunArgs};
 use crate::options::AudienceArgs;
 
 /// Checks, compares, changes and publishes a settings directory
@@ -114,6 +114,8 @@ pub struct WholeArgs {
     #[arg(long, conflicts_with_all = ["zone", "class", "label"])]
     everywhere: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     how: PublishArgs,
 }
 
@@ -135,7 +137,7 @@ fn publish(args: &WholeArgs, context: &Context, screen: Screen) -> Result<Comman
         ..args.how.options()
     };
     let request = PublishSettings { settings: &settings, options: &options, edit: None };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 fn check(settings: &Settings, screen: Screen) -> CommandOutput {

@@ -8,7 +8,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::formatting::literal;
 
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::options::{TrustArgs, parse_note};
 
 /// Turns a flag off on every machine at once, until the kill is lifted
@@ -38,12 +38,14 @@ pub struct KillArgs {
     force: bool,
     #[command(flatten)]
     own: TrustArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 pub(super) fn run(args: KillArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let KillArgs { flag, variant, reason, lift, force, own } = args;
+    let KillArgs { flag, variant, reason, lift, force, own, preview } = args;
     let request = KillFlag { flag, variant, reason, lift, force, trust: own.trust() };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, preview.consent(), context, screen)
 }
 
 impl Command for KillFlag {

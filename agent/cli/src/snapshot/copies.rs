@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Target;
-use crate::operate::{self, Command, Consent};
+use crate::operate::{self, Command, DryRunArgs};
 use crate::recovery_key::RecoveryArgs;
 
 /// Fetches a copy from other members, and stores it here as a snapshot
@@ -38,6 +38,8 @@ pub struct FetchArgs {
     copy: Option<u64>,
     #[command(flatten)]
     recovery: RecoveryArgs,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 #[derive(Serialize)]
@@ -88,7 +90,7 @@ pub(super) fn fetch(args: FetchArgs, context: &Context, screen: Screen) -> Resul
         unix_ms: args.copy,
         recovery: args.recovery.key(),
     };
-    operate::run(request, Consent::default(), context, screen)
+    operate::run(request, args.preview.consent(), context, screen)
 }
 
 impl Command for Fetch {

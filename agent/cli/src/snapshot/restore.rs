@@ -20,7 +20,7 @@ use groundswell_units::formatting::when;
 use serde_json::json;
 
 use super::transfer::{StateArgs, output_to};
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 use crate::recovery_key::RecoveryArgs;
 use crate::saving;
 
@@ -59,17 +59,19 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "PLACE")]
     backup: Option<Place>,
     /// Write it to a new directory, or a new file that ends in .tar, .tar.gz or .tar.zst, on this computer
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", conflicts_with = "dry_run")]
     to: Option<PathBuf>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    preview: DryRunArgs,
+    #[command(flatten)]
     recovery: RecoveryArgs,
 }
 
 pub(super) fn run(args: RestoreArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let consent = Consent { yes: args.yes, dry_run: false };
+    let consent = args.preview.consent_with(args.yes);
     if let Some(id) = args.id {
         return operate::run(
             RestoreSnapshot { component: args.state.component, id },

@@ -18,7 +18,7 @@ use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::bytes;
 
-use crate::operate::{self, Command, Consent, Question};
+use crate::operate::{self, Command, DryRunArgs, Question};
 use crate::options::TrustArgs;
 use crate::recovery_key::RecoveryArgs;
 use crate::saving;
@@ -46,6 +46,8 @@ pub struct ImportArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    preview: DryRunArgs,
 }
 
 /// Writes a component's state to a directory or tar file on this computer
@@ -114,7 +116,7 @@ fn parse_owners(text: &str) -> Result<Owners, &'static str> {
 }
 
 pub(super) fn import(args: ImportArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let ImportArgs { state, source: path, owner, outside_links, yes } = args;
+    let ImportArgs { state, source: path, owner, outside_links, yes, preview } = args;
     let source =
         if path == Path::new("-") { Source::Tar(Box::new(io::stdin())) } else { Source::open(&path)? };
     let request = Import {
@@ -123,7 +125,7 @@ pub(super) fn import(args: ImportArgs, context: &Context, screen: Screen) -> Res
         source_name: path.display().to_string(),
         rules: ImportRules { owners: owner.unwrap_or(Owners::Fitting), allows_outside_links: outside_links },
     };
-    operate::run(request, Consent { yes, dry_run: false }, context, screen)
+    operate::run(request, preview.consent_with(yes), context, screen)
 }
 
 impl Command for Import {

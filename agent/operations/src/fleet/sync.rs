@@ -60,6 +60,9 @@ impl SyncPlan {
 impl Plan for SyncPlan {
     fn outline(&self) -> Outline {
         Outline {
+            steps: vec![
+                "this directory and the agent give each other the documents that they lack".to_owned(),
+            ],
             signs: self.renewal.signs.clone(),
             risks: [&self.renewal.losses[..], &self.undone[..]].concat(),
             warnings: self.advice.clone(),

@@ -5,6 +5,7 @@ mod access;
 mod approvals_and_pins;
 mod at_a_glance;
 mod devices;
+mod dry_runs;
 mod exports;
 mod failover;
 mod few_links;
