@@ -235,7 +235,7 @@ impl Command for ChangeVariables {
 
 fn overview(proposal: &Proposal<ChangeVariables>) -> String {
     let outline = proposal.plan().outline();
-    outline.risks.into_iter().chain(outline.steps).map(|line| line + "\n").collect()
+    outline.risks.into_iter().chain(outline.steps).chain(outline.downtime).map(|line| line + "\n").collect()
 }
 
 fn to_json(targets: &[Changed], untried: &[String]) -> serde_json::Value {

@@ -2,7 +2,7 @@
 
 use groundswell_operations::context::{Context, path_word};
 use groundswell_operations::following::{MACHINES_SHOWN, Outcome};
-use groundswell_operations::operation::Finished;
+use groundswell_operations::operation::{Finished, Proposal};
 use groundswell_operations::settings::publish::{PublishReport, PublishSettings, Published};
 use groundswell_protocol::node::record::Ending;
 use groundswell_release::audiences;
@@ -12,13 +12,18 @@ use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::formatting::literal;
 
 use crate::following::describe_last_lines;
-use crate::operate::Command;
+use crate::operate::{Command, Question};
 use crate::options::next;
 use crate::release::render_unwatched;
 
 impl Command for PublishSettings<'_> {
     /// The report has all of the plan.
     const ANNOUNCES: bool = false;
+
+    /// It never asks, not even before downtime, since scripts have always used it.
+    fn question(_: &Proposal<Self>) -> Option<Question> {
+        None
+    }
 
     fn report(finished: Finished<Self>, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
         let report = finished.outcome;

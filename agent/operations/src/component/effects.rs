@@ -6,11 +6,31 @@ use groundswell_explain::health::effects::of_switch;
 use groundswell_explain::health::environment_of;
 use groundswell_explain::outline::Outline;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::count;
 
 use crate::orders::FleetView;
+
+/// Returns the downtime that a restart of the component causes on those machines of the audience that report it.
+pub(crate) fn downtime_of_restart(
+    component: &ComponentName,
+    audience: &Select,
+    fleet: &FleetView,
+) -> Vec<String> {
+    let agent = &fleet.agent;
+    let selected = agent.node.members.iter().filter(|member| audience.selects(&member.enrolment));
+    let mut machines: Vec<NodeId> = selected.map(|member| member.enrolment.node).collect();
+    machines.retain(|node| {
+        agent.health.report_of(node).is_some_and(|report| report.component(component).is_some())
+    });
+
+    let mut outline = Outline::default();
+    let subject = Subject { component, machines: &machines, fleet };
+    subject.describe_restart(&fleet.wording.machines(&machines), &mut outline);
+    outline.downtime
+}
 
 /// One component on the machines that an action is for.
 pub(super) struct Subject<'a> {

@@ -4,6 +4,6 @@ pub mod actions;
 pub mod as_is;
 pub mod check;
 pub mod clean;
-mod effects;
+pub(crate) mod effects;
 pub mod logs;
 pub mod task;

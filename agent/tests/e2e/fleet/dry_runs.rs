@@ -79,3 +79,23 @@ fn a_dry_run_shows_the_plan_and_changes_no_file_history_or_process() {
     }
     assert!(fleet.ok("pins").contains("audit"));
 }
+
+#[test]
+fn variables_and_settings_list_the_downtime_of_the_restart_that_they_cause() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.write("web-settings/component.toml", "kind = 'config'");
+    fleet.write("web-settings/app.toml", "workers = 1");
+    fleet.write_plan();
+    let publish = "config publish --tree web-settings --plan plan.toml";
+    fleet.ok(&format!("{publish} --wait"));
+    release_web(&fleet, "1", "", "config = ['web-settings']");
+    fleet.exits("rollout wait web", 0);
+
+    let downtime = |command: &str| fleet.json(&format!("{command} --dry-run"))["outline"]["downtime"].clone();
+    until("web to be ready", || downtime("component restart web")[0].is_string());
+    let of_restart = downtime("component restart web");
+    fleet.write("web-settings/app.toml", "workers = 2");
+    assert_eq!(downtime(publish), of_restart);
+    assert_eq!(downtime("env set web WORKERS=2"), of_restart);
+    fleet.says("env set web WORKERS=2 --plan plan.toml", 0, &["downtime: web: "]);
+}

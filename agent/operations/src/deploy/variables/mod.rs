@@ -44,9 +44,11 @@ use super::Options;
 use super::session::Session;
 use crate::catalog::plain_values::{Opener, first_closed};
 use crate::catalog::variables::Record;
+use crate::component::effects::downtime_of_restart;
 use crate::context::Context;
 use crate::operation::{self, Operation};
-use crate::publishing::Shipment;
+use crate::orders::FleetView;
+use crate::publishing::{Shipment, distinct};
 use crate::secrets_key::SecretsKey;
 
 pub const UNCHANGED: &str = "the variables were not changed";
@@ -61,10 +63,15 @@ pub struct ChangeVariables {
 pub struct Facts {
     session: Session,
     situations: Vec<Situation>,
+    /// The machines' reports say what a restart interrupts.
+    reports: FleetView,
 }
 
-/// The targets change in this order.
-pub struct Plan(Vec<TargetPlan>);
+pub struct Plan {
+    /// They change in this order.
+    targets: Vec<TargetPlan>,
+    downtime: Vec<String>,
+}
 
 impl Plan {
     /// Returns what would change for each target, with nothing released.
@@ -73,14 +80,14 @@ impl Plan {
             changes: plan.releases.changes.clone(),
             ..Changed::nothing(&plan.target)
         };
-        self.0.iter().map(unreleased).collect()
+        self.targets.iter().map(unreleased).collect()
     }
 }
 
 impl operation::Plan for Plan {
     fn outline(&self) -> Outline {
-        let mut outline = Outline::default();
-        for plan in &self.0 {
+        let mut outline = Outline { downtime: self.downtime.clone(), ..Outline::default() };
+        for plan in &self.targets {
             plan.add_to(&mut outline);
         }
         outline
@@ -123,21 +130,29 @@ impl Operation for ChangeVariables {
             }
             situations.push(situation);
         }
-        Ok(Facts { session, situations })
+        let status = session.daemon.fleet_status(&*context.observer)?;
+        let reports = FleetView::new(status, &session.context);
+        Ok(Facts { session, situations, reports })
     }
 
     fn plan(&self, facts: &Facts) -> Result<Plan, Problem> {
-        let mut plans = Vec::new();
+        let model = &facts.session.model;
+        let mut targets = Vec::new();
+        let mut downtime = Vec::new();
         for situation in &facts.situations {
-            plans.push(situation.plan(&facts.session.model, self.goal(), self.options.force)?);
+            let plan = situation.plan(model, self.goal(), self.options.force)?;
+            for process in plan.restarted(model) {
+                downtime.extend(downtime_of_restart(process, &plan.target.environment, &facts.reports));
+            }
+            targets.push(plan);
         }
-        Ok(Plan(plans))
+        Ok(Plan { targets, downtime: distinct(downtime) })
     }
 
     /// Changes one target after the other, and ends at the first that does not take it.
     fn apply(&self, plan: &Plan, facts: &mut Facts, _: &Context) -> Result<Outcome, Problem> {
         let releaser = self.releaser(&facts.session);
-        let mut remaining = facts.situations.iter().zip(&plan.0);
+        let mut remaining = facts.situations.iter().zip(&plan.targets);
         let mut changed = Vec::new();
         for (situation, plan) in remaining.by_ref() {
             let result = if changed.is_empty() {

@@ -9,6 +9,7 @@ use groundswell_explain::outline::Outline;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_settings::folder::Folder;
@@ -171,6 +172,18 @@ impl TargetPlan {
             lines.push(format!("version {version} has not completed, and its changes are dropped"));
         }
         lines
+    }
+
+    /// Returns the processes that restart for it.
+    pub(super) fn restarted<'a>(&self, model: &'a Fleet) -> Vec<&'a ComponentName> {
+        let Plan { steps, restarts, .. } = &self.releases;
+        if steps.iter().all(|step| step.kind == StepKind::Move) {
+            return Vec::new();
+        }
+        let mut components: Vec<_> = model.components().collect();
+        components
+            .retain(|name| model.releases(name).iter().any(|release| restarts.contains(&release.rollout)));
+        components
     }
 
     pub(super) fn add_to(&self, outline: &mut Outline) {

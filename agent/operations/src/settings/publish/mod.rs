@@ -4,6 +4,7 @@ mod base;
 mod drafting;
 mod edit;
 mod report;
+mod restarts;
 
 use std::path::PathBuf;
 
@@ -23,6 +24,7 @@ use self::drafting::Basis;
 pub use self::edit::Edit;
 pub(super) use self::edit::{EditedFile, exceptions};
 pub use self::report::PublishReport;
+use self::restarts::Restarts;
 use super::folder::Settings;
 use crate::catalog::{Agent, newest_documents};
 use crate::context::Context;
@@ -75,6 +77,7 @@ struct Built {
     note: Published,
     /// These came up while it was built.
     warnings: Vec<String>,
+    restarts: Option<Restarts>,
     /// If it is new, it is saved once the release is signed.
     secrets_key: SecretsKey,
     _scratch: Scratch,
@@ -106,6 +109,8 @@ impl Operation for PublishSettings<'_> {
         let release = built.output.release;
         let note = Published { everywhere: draft.everywhere, ..Published::of(&release, draft.encrypt) };
 
+        let restarts = Restarts::gather(release.manifest(), agent, context)?;
+
         let terms = Terms { origin: Origin::New, force: options.force, what: UNPUBLISHED.to_owned() };
         let publication = Publication::check(release.into(), terms, &fleet, &status, context)?;
         let built = Built {
@@ -113,6 +118,7 @@ impl Operation for PublishSettings<'_> {
             fleet,
             note,
             warnings: built.warnings,
+            restarts,
             secrets_key: draft.secrets_key,
             _scratch: scratch,
         };
@@ -121,7 +127,7 @@ impl Operation for PublishSettings<'_> {
 
     fn plan(&self, facts: &Facts) -> Result<Outline, Problem> {
         let audience = facts.basis.audience(self.options, self.edit)?;
-        let Built { publication, note, warnings, .. } =
+        let Built { publication, note, warnings, restarts, .. } =
             facts.built.as_ref().expect("BUG: it was not refused");
         let mut outline = publication.outline();
         outline.steps.push(format!(
@@ -130,6 +136,7 @@ impl Operation for PublishSettings<'_> {
             note.version,
             describe(&audience)
         ));
+        outline.downtime.extend(restarts.iter().flat_map(Restarts::downtime));
         outline.warnings = distinct(warnings.iter().cloned().chain(outline.warnings));
         outline.warnings.retain(|warning| !outline.risks.contains(warning));
         Ok(outline)
@@ -144,6 +151,10 @@ impl Operation for PublishSettings<'_> {
             PublishReport::new(note.clone(), publication.set().releases()[0].manifest(), warnings);
         publication.sign(&signing_keys(fleet, context)?)?;
         secrets_key.save(context)?;
+        // No command shows this plan beforehand, and the report may come only after the rollout.
+        for line in &plan.downtime {
+            context.observer.say(line);
+        }
         report.unsigned = publication.ship(context)?.directory().cloned();
         if let Err(Problem { what, why, .. }) = note.write(&self.settings.published_path()) {
             report.warnings.push(format!("the next publication will need --replace: {what}: {why}"));
