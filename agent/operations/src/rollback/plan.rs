@@ -118,8 +118,9 @@ fn add_effects(choice: &Choice<'_>, reviews: &[Review], outline: &mut Outline) {
             main_steps.push((step, review));
         }
     }
+    let is_alone = main_steps.len() == 1 && processes.interrupted().is_empty();
     for (step, review) in &main_steps {
-        step.add_effects(review, main_steps.len() == 1, outline);
+        step.add_effects(review, is_alone, outline);
     }
 
     processes.add_effects(outline);

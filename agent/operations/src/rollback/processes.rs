@@ -1,9 +1,12 @@
 //! What a rollback does to an application's further processes: it leaves those that the target version had.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use groundswell_api::reports::Downtime;
 use groundswell_application::plan::ProcessChanges;
 use groundswell_application::plan::removal::Removal;
+use groundswell_explain::health::effects::of_switch;
 use groundswell_explain::outline::Outline;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
@@ -38,6 +41,18 @@ impl<'a> Processes<'a> {
         Self { steps, returning: changes.added, ending: changes.ending }
     }
 
+    /// Returns the processes that the switch interrupts, by the way in which it does.
+    pub(super) fn interrupted(&self) -> BTreeMap<Downtime, Vec<&ComponentName>> {
+        let mut interrupted: BTreeMap<Downtime, Vec<&ComponentName>> = BTreeMap::new();
+        // One that returns does not run now.
+        for step in self.steps.iter().filter(|step| !self.returning.contains(&step.name)) {
+            if let Some(downtime) = step.interruption() {
+                interrupted.entry(downtime).or_default().push(&step.name);
+            }
+        }
+        interrupted
+    }
+
     pub(super) fn add_effects(&self, outline: &mut Outline) {
         let names: Vec<_> = self.steps.iter().map(|step| &step.name).collect();
         if !names.is_empty() {
@@ -45,8 +60,9 @@ impl<'a> Processes<'a> {
                 .steps
                 .push(format!("its other processes follow: {}", truncated_list(&names, NAMES_SHOWN)));
         }
-        for step in &self.steps {
-            step.add_downtime_of_process(outline);
+        for (downtime, names) in self.interrupted() {
+            let names = truncated_list(&names, NAMES_SHOWN);
+            outline.downtime.push(format!("downtime of {names}: {}", of_switch(downtime)));
         }
         if !self.ending.is_empty() {
             let names = truncated_list(&self.ending, NAMES_SHOWN);

@@ -291,8 +291,7 @@ impl<'a> Step<'a> {
             outline.steps.push(line.to_owned());
             return;
         }
-        let label = if is_alone { "downtime".to_owned() } else { format!("downtime of {name}") };
-        add_downtime(&self.target.manifest, &label, outline);
+        add_downtime(&self.target.manifest, is_alone, outline);
         outline.steps.extend(self.describe_migration());
     }
 
@@ -323,19 +322,16 @@ impl<'a> Step<'a> {
         Some("no migration is undone".to_owned())
     }
 
-    /// Adds what the clients of a further process notice, if it has any.
-    pub(super) fn add_downtime_of_process(&self, outline: &mut Outline) {
-        let definition = definition_of(&self.target.manifest).unwrap_or_default();
-        if !definition.ports.is_empty()
-            && let Some(downtime) = Downtime::of(&definition)
-            && downtime != Downtime::None
-        {
-            outline.downtime.push(format!("downtime of {}: {}", self.name, of_switch(downtime)));
-        }
+    /// Returns how the switch interrupts its process, if it does.
+    pub(super) fn interruption(&self) -> Option<Downtime> {
+        let definition = definition_of(&self.target.manifest)?;
+        Downtime::of(&definition).filter(|downtime| *downtime != Downtime::None)
     }
 }
 
-fn add_downtime(manifest: &Manifest, label: &str, outline: &mut Outline) {
+fn add_downtime(manifest: &Manifest, is_alone: bool, outline: &mut Outline) {
+    let name = &manifest.component;
+    let label = if is_alone { "downtime".to_owned() } else { format!("downtime of {name}") };
     if manifest.reboots() {
         outline.downtime.push(format!("{label}: each machine reboots"));
         return;
@@ -350,7 +346,10 @@ fn add_downtime(manifest: &Manifest, label: &str, outline: &mut Outline) {
                 .steps
                 .push(format!("where two versions do not fit, {}", of_switch(Downtime::ConnectionsWait)));
         }
-        Some(Downtime::None) => outline.steps.push(format!("on each machine, {}", of_switch(Downtime::None))),
+        Some(Downtime::None) => {
+            let limit = if is_alone { String::new() } else { format!(" for {name} itself") };
+            outline.steps.push(format!("on each machine, {}{limit}", of_switch(Downtime::None)));
+        }
         Some(downtime) => {
             outline.downtime.push(format!("{label}: on each machine, {}", of_switch(downtime)));
         }

@@ -29,6 +29,21 @@ fn runs(fleet: &Fleet, machine: usize, component: &str) -> String {
 }
 
 #[test]
+fn the_plan_of_a_rollback_has_the_downtime_of_processes_without_ports() {
+    let fleet = begin(1);
+    for version in [1, 2] {
+        write_shop(
+            &fleet,
+            &format!("environment.EDITION = '{version}'\n{RUN}\nprocesses.mail.{RUN}\nprocesses.sms.{RUN}"),
+        );
+        fleet.exits(&format!("{DEPLOY} --release-version {version}"), 0);
+    }
+    let preview = fleet.exits("rollback shop --dry-run", 0);
+    let line = preview.lines().find(|line| line.contains("downtime of") && line.contains("shop-mail"));
+    assert!(line.is_some_and(|line| line.contains("shop-sms")), "{preview}");
+}
+
+#[test]
 fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
     let fleet = begin(1);
     let all = || ["shop", "shop-mail", "shop-sms"].map(|component| runs(&fleet, 0, component));
