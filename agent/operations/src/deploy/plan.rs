@@ -92,6 +92,8 @@ pub enum Replicas {
         added: Option<String>,
         /// The added ones are more than are wanted, until the rollout is done.
         has_extra: bool,
+        /// The added ones get none of the data that the kept ones have.
+        starts_empty: bool,
     },
 }
 
@@ -292,9 +294,11 @@ impl Replicas {
         let wanted =
             group.map_or(0, |group| group.wanted).clamp(placement.replicas.min, placement.replicas.max);
         let has_extra = placement.members.indexes().count() > usize::from(wanted);
+        // The first replicas may start on state that was imported for them.
+        let starts_empty = placement.replicas.has_state && !kept.is_empty();
         let [kept, added] =
             [kept, added].map(|nodes| (!nodes.is_empty()).then(|| facts.wording.machines(&nodes)));
-        Some(Self::Placed { kept, added, has_extra })
+        Some(Self::Placed { kept, added, has_extra, starts_empty })
     }
 
     /// Returns sentences about the component, each as its verb and the rest.
@@ -304,11 +308,13 @@ impl Replicas {
             Self::WithData(machines) => {
                 vec![("stays", format!("on {machines}, with the data; no other machine starts it"))]
             }
-            Self::Placed { kept, added, has_extra } => {
+            Self::Placed { kept, added, has_extra, starts_empty } => {
                 let extra = if *has_extra { ", as an extra replica until it is done" } else { "" };
+                let state =
+                    if *starts_empty { "; each new replica starts with empty state of its own" } else { "" };
                 let stays = kept.iter().map(|machines| ("stays", format!("on {machines}")));
                 stays
-                    .chain(added.iter().map(|machines| ("starts", format!("on {machines}{extra}"))))
+                    .chain(added.iter().map(|machines| ("starts", format!("on {machines}{extra}{state}"))))
                     .collect()
             }
         }
@@ -357,6 +363,21 @@ mod tests {
         ("run = ['serve']\nports.http = { address = 8080, opened_by = 'proxy' }", false),
         ("run = ['serve']\nports.http = { address = 8080, opened_by = 'program' }", true),
     ];
+
+    #[test]
+    fn added_replicas_with_state_are_said_to_start_empty() {
+        let placed = |starts_empty| Replicas::Placed {
+            kept: Some("m0".to_owned()),
+            added: Some("m2, m1".to_owned()),
+            has_extra: false,
+            starts_empty,
+        };
+        assert_eq!(
+            placed(true).describe()[1].1,
+            "on m2, m1; each new replica starts with empty state of its own"
+        );
+        assert_eq!(placed(false).describe()[1].1, "on m2, m1");
+    }
 
     proptest! {
         #[test]

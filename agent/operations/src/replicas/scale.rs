@@ -183,7 +183,11 @@ fn check_bounds(number: u16, rules: &Replicas, what: &str) -> Result<(), Problem
     }
 
     let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
-    let todo = if has_state {
+    let todo = if has_state && number > max {
+        format!(
+            "write replicas = {number} in its definition, and deploy that; each new replica starts with empty state of its own"
+        )
+    } else if has_state {
         format!("write replicas = {number} in its definition, and deploy that")
     } else {
         format!(
@@ -214,6 +218,14 @@ mod tests {
         assert_eq!(check(Some(0)).unwrap_err().todo, "run `swell component scale web --replicas auto`");
         assert!(check(Some(1)).is_ok());
         assert!(check(None).is_ok());
+    }
+
+    #[test]
+    fn more_replicas_with_state_are_said_to_start_empty() {
+        let rules = Replicas { min: 2, max: 2, has_state: true, ..Replicas::default() };
+        let todo = |number| check_bounds(number, &rules, "db was not scaled").unwrap_err().todo;
+        assert!(todo(3).ends_with("each new replica starts with empty state of its own"));
+        assert!(!todo(1).contains("empty"));
     }
 
     proptest! {
