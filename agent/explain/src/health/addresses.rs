@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::components::Installation;
 use crate::hosts::HostRow;
+use crate::members::member;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ServiceAddress {
@@ -48,7 +49,7 @@ fn authority(agent: &AgentStatus, machine: &Enrolment, bound: SocketAddr) -> Str
     if !bound.ip().is_unspecified() {
         return bound.to_string();
     }
-    if let Some(ip) = dialled_ip(agent, machine.node)
+    if let Some(ip) = linked_ip(agent, machine.node)
         && (ip.is_ipv4() || bound.is_ipv6())
     {
         return SocketAddr::new(ip, bound.port()).to_string();
@@ -59,8 +60,47 @@ fn authority(agent: &AgentStatus, machine: &Enrolment, bound: SocketAddr) -> Str
     }
 }
 
-/// Returns an address at which another member has reached the machine. One that it has called from may be a NAT's.
-fn dialled_ip(agent: &AgentStatus, node: NodeId) -> Option<IpAddr> {
+/// Returns an address at which another member is linked to the machine.
+///
+/// Which of two machines has dialled can change with every new link, so both directions count. But one that it has
+/// called from may be a NAT's, unless it announces that as its own.
+fn linked_ip(agent: &AgentStatus, node: NodeId) -> Option<IpAddr> {
+    let announced = member(&agent.node, &node).map(|member| member.addresses.as_slice()).unwrap_or_default();
+    let rank = |ip: IpAddr| announced.iter().position(|address| leads_directly_to(address, ip));
+
     let routes = agent.health.reports.iter().flat_map(|report| &report.routes).chain(&agent.swarm.routes);
-    routes.filter(|route| route.node == node && route.outbound).find_map(|route| route.ip)
+    let mut ips = Vec::new();
+    for route in routes.filter(|route| route.node == node) {
+        let Some(ip) = route.ip else { continue };
+        if route.outbound || rank(ip).is_some() {
+            ips.push(ip);
+        }
+    }
+    // A machine announces its best address first.
+    ips.into_iter().min_by_key(|ip| (rank(*ip).unwrap_or(usize::MAX), *ip))
+}
+
+fn leads_directly_to(multiaddress: &str, ip: IpAddr) -> bool {
+    !multiaddress.contains("/p2p-circuit") && multiaddress.contains(&format!("/{ip}/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_api::network::{Route, RouteKind};
+
+    use super::*;
+    use crate::health::sample::fleet;
+
+    #[test]
+    fn an_address_does_not_depend_on_who_has_dialled_and_is_never_that_of_a_nat() {
+        let mut agent = fleet();
+        agent.node.members[2].addresses = vec!["/ip4/10.0.0.2/tcp/9746".to_owned()];
+        let node = agent.node.members[2].enrolment.node;
+        let own = Some(IpAddr::from([10, 0, 0, 2]));
+        let of_nat = Some(IpAddr::from([192, 0, 2, 1]));
+        for (ip, outbound, expected) in [(own, true, own), (own, false, own), (of_nat, false, None)] {
+            agent.swarm.routes = vec![Route { node, kind: RouteKind::Tcp, outbound, ip }];
+            assert_eq!(linked_ip(&agent, node), expected);
+        }
+    }
 }
