@@ -42,7 +42,7 @@ fn a_dry_run_shows_the_plan_and_changes_no_file_history_or_process() {
     let (pids_before, files_before) = (pids(), files());
 
     for command in [
-        "component restart web".to_owned(),
+        "component restart web @a".to_owned(),
         format!("component restart web --machine all --reason {REASON}"),
         format!("component stop web --machine b --yes --reason {REASON}"),
         format!("component start web --machine b --reason {REASON}"),
@@ -63,7 +63,7 @@ fn a_dry_run_shows_the_plan_and_changes_no_file_history_or_process() {
         fleet.says(&format!("{command} --dry-run"), 0, &["since this is a dry run"]);
     }
     // Without a terminal, only a dry run predicts what happens on this machine.
-    let restart = fleet.json("component restart web --dry-run");
+    let restart = fleet.json("component restart web --dry-run @a");
     assert!(restart["outline"]["downtime"][0].is_string(), "{restart}");
     fleet.says("snapshot restore web --at now --to copy --dry-run", 2, &["--dry-run"]);
 
@@ -82,7 +82,9 @@ fn a_dry_run_shows_the_plan_and_changes_no_file_history_or_process() {
 
 #[test]
 fn variables_and_settings_list_the_downtime_of_the_restart_that_they_cause() {
-    let fleet = Fleet::joined(&["a"]);
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--component web-settings");
+    fleet.admit(&["a"]);
     fleet.write("web-settings/component.toml", "kind = 'config'");
     fleet.write("web-settings/app.toml", "workers = 1");
     fleet.write_plan();
@@ -92,8 +94,8 @@ fn variables_and_settings_list_the_downtime_of_the_restart_that_they_cause() {
     fleet.exits("rollout wait web", 0);
 
     let downtime = |command: &str| fleet.json(&format!("{command} --dry-run"))["outline"]["downtime"].clone();
-    until("web to be ready", || downtime("component restart web")[0].is_string());
-    let of_restart = downtime("component restart web");
+    until("web to be ready", || downtime("component restart web @a")[0].is_string());
+    let of_restart = downtime("component restart web @a");
     fleet.write("web-settings/app.toml", "workers = 2");
     assert_eq!(downtime(publish), of_restart);
     assert_eq!(downtime("env set web WORKERS=2"), of_restart);
