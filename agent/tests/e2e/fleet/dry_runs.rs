@@ -83,7 +83,7 @@ fn a_dry_run_shows_the_plan_and_changes_no_file_history_or_process() {
 #[test]
 fn variables_and_settings_list_the_downtime_of_the_restart_that_they_cause() {
     let mut fleet = Fleet::founded();
-    fleet.join("a", "--component web-settings");
+    fleet.join("a", "--component web-settings --component web.variables");
     fleet.admit(&["a"]);
     fleet.write("web-settings/component.toml", "kind = 'config'");
     fleet.write("web-settings/app.toml", "workers = 1");
