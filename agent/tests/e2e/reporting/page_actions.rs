@@ -114,12 +114,17 @@ fn an_action_on_the_fleet_is_signed_once_and_asks_again_after_a_change() {
     fleet.until_prints("status @a", "2 of 2  ");
     visit.ask(PAGE, &scale, "1");
     let to_one = visit.keep_form();
-    visit.ask("machine?name=b", &button("drain"), "");
-    let drain_with_a_replica = visit.keep_form();
+    let drains = ["a", "b"].map(|name| {
+        visit.ask(&format!("machine?name={name}"), &button("drain"), "");
+        visit.keep_form()
+    });
     fleet.ok("component scale web --replicas 1 @a");
     fleet.until_prints("status @a", "1 of 1  ");
     visit.send_outdated(&to_one);
-    visit.send_outdated(&drain_with_a_replica);
+    // Only the plan for the machine that has lost its replica has changed.
+    let replicas = &fleet.status("a").node.placement.groups[0].replicas;
+    let stays = replicas.iter().find(|replica| !replica.is_leaving).expect("one replica");
+    visit.send_outdated(&drains[1 - fleet.place_of(&stays.node)]);
 
     for (page, verb, sign, is_in_force) in [
         ("machine?name=b", "drain", "drained b", true),
