@@ -239,6 +239,9 @@ fn a_standby_is_not_ready_while_it_lacks_a_program() {
     let fleet = deployed();
     std::fs::remove_file(fleet.path("programs/1/server")).unwrap();
     fleet.until_prints("status --json @a", "this standby is not ready: for web, it needs the program");
+    fleet.until_status("a", "the other standby to notice too", |status| {
+        status.node.placement.groups[0].failover.as_ref().is_some_and(|record| record.ready.is_empty())
+    });
     fleet.says("component move web --yes @a", 6, &["no standby is ready"]);
 
     fleet.write("programs/2/server", "");
