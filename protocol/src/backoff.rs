@@ -1,6 +1,6 @@
 //! Pauses between retries, which double up to a limit. The core, the simulator and the agent all use this one type.
 
-use std::time::Duration;
+use core::time::Duration;
 
 use crate::time::Span;
 
