@@ -24,9 +24,9 @@
 //! | checking, signing and publishing it | [`publishing`]; [`following`] waits for its outcome |
 //! | moving state | the steps and the executor of [`transit`] |
 //! | changing the member list | `fleet/member_list.rs` plans, and `fleet/store.rs` writes |
-//! | orders to machines, and standing orders | [`orders`] finds the machines and [`courier`] signs; [`operator`], `replicas/directive.rs` |
+//! | orders to machines, and standing orders | [`orders`] finds the machines and `courier` signs; [`operator`], `replicas/directive.rs` |
 //!
-//! [`catalog`], [`datasets`], [`copies`] and [`backups`] look up which releases and which data exist.
+//! [`catalog`], `datasets`, [`copies`] and [`backups`] look up which releases and which data exist.
 //!
 //! # Invariants
 //! - **An operation gets its agent, keys and fleet directory only from `Context`.**
