@@ -252,6 +252,12 @@ pub const WITNESSED_MAX: Span = Span::seconds(120);
 /// How long a fault that may be an outage is borne in a release that may change data, or if it has come with the switch
 /// and hits both versions.
 pub const PATIENCE_WITH_DATA: Span = Span::seconds(30);
+/// For so long after its switch a done release is watched however many requests it has served, and for any fault.
+pub const WATCH_MIN: Span = Span::seconds(300);
+/// How long a fault is borne in a done release that had served well, since it may be an outage.
+pub const WATCH_PATIENCE: Span = Span::seconds(60);
+/// The longest watch, in seconds.
+pub const WATCH_MAX_S: u32 = 24 * 3600;
 /// How long after its time a trial without a verdict may keep that of another component waiting.
 pub const OTHER_TRIAL_WAIT_MAX: Span = Span::seconds(180);
 /// Pause before the last trial if the old version has not recovered. By then its history shows what has become usual.

@@ -236,6 +236,24 @@ mutations! {
     LostVotesIgnored: ["S26"];
     /// A standby that has no room for newer copies renews no lease.
     FullStandbyRefuses: ["L13"];
+    /// Brief trials open the next wave although no machine has had a full one.
+    BriefTrialsSuffice: ["S28", "S4"];
+    /// Passes without requests outweigh a failure with them.
+    IdlePassesOutweigh: ["S28"];
+    /// A rollout finishes while a trial is finding errors.
+    ErrorsOvertaken: ["S28"];
+    /// The machines after the canary wait for neither its check nor its approval.
+    CanaryGateSkipped: ["S12"];
+    /// One machine of several can recall a release.
+    OneMachineRecalls: ["S29"];
+    /// Machines go back under watch although the plan allows only an alarm.
+    AlarmRollsBack: ["S29"];
+    /// A pinned machine goes back under watch, or after a recall.
+    RecallIgnoresPins: ["S29"];
+    /// A watch never ends.
+    WatchWithoutEnd: ["S29"];
+    /// The release before a watched one is retired, so that a recall leaves new machines without any.
+    ReserveRetired: ["L1", "L16"];
 }
 
 #[cfg(feature = "mutations")]

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, CONFINES, DEFINITION, DEVICES,
-    EMERGENCY, ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES,
-    NAMED_KEYS, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN, SCHEDULE,
-    TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
+    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CANARY, CHANGES, CHECK, CLOCK, CONFINES, DEFINITION,
+    DEVICES, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LATER, LEAST_AGENT, LEFT_OUT, LIMITS,
+    MIGRATES, NAMED_KEYS, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN,
+    SCHEDULE, TRAFFIC, TRIAL, UNAVAILABLE, USES, WATCH, WHOLE_WAVES, WITH_CLIENTS, min_agent_extension,
+    min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
@@ -50,6 +51,10 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (DEVICES, (!manifest.devices.is_empty()).then(|| codec::encode(&manifest.devices))),
         (BUSY, plan.busy_s.as_ref().map(codec::encode)),
         (CONFINES, manifest.confines().then(|| codec::encode(&manifest.confines_to))),
+        (LATER, plan.later.as_ref().map(codec::encode)),
+        (WATCH, plan.watch.as_ref().map(codec::encode)),
+        (CANARY, (!plan.canary.is_empty()).then(|| codec::encode(&plan.canary))),
+        (WITH_CLIENTS, (!manifest.with_clients.is_empty()).then(|| codec::encode(&manifest.with_clients))),
     ]
 }
 
@@ -120,6 +125,10 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         DEVICES => manifest.devices = codec::decode(value)?,
         BUSY => plan.busy_s = Some(codec::decode(value)?),
         CONFINES => manifest.confines_to = codec::decode(value)?,
+        LATER => plan.later = Some(codec::decode(value)?),
+        WATCH => plan.watch = Some(codec::decode(value)?),
+        CANARY => plan.canary = codec::decode(value)?,
+        WITH_CLIENTS => manifest.with_clients = codec::decode(value)?,
         BUILDS => manifest.builds = Some(codec::decode(value)?),
         PLACEMENT => manifest.placement = Some(Arc::new(codec::decode(value)?)),
         OWN_LABELS => {
@@ -158,10 +167,9 @@ impl Statement {
             Self::Vote(x) => {
                 let readings = (READINGS, x.readings.as_deref().map(codec::encode));
                 let build = x.readings.as_ref().filter(|all| all.build > 0).map(|all| vec![all.build]);
-                (
-                    AgentVersion::FIRST,
-                    vec![readings, (CHECK, x.check.as_deref().map(codec::encode)), (BUILD, build)],
-                )
+                let check = (CHECK, x.check.as_deref().map(codec::encode));
+                let trial = (TRIAL, x.trial.as_ref().map(codec::encode));
+                (AgentVersion::FIRST, vec![readings, check, (BUILD, build), trial])
             }
             Self::Pin(x) if x.register >= PINS_MAX => (AgentVersion::V0_5, Vec::new()),
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::V0_2, Vec::new()),
@@ -226,6 +234,7 @@ impl Statement {
                 vote.readings.as_mut().ok_or(Malformed)?.build = codec::decode(value)?;
             }
             (CHECK, Self::Vote(vote)) => vote.check = Some(Box::new(codec::decode(value)?)),
+            (TRIAL, Self::Vote(vote)) => vote.trial = Some(codec::decode(value)?),
             (CLOCK, Self::Beacon(beacon)) => beacon.clock = Some(codec::decode(value)?),
             (ENDED, Self::Policy(policy)) => Arc::make_mut(policy).ended = Some(codec::decode(value)?),
             (LIMITS, Self::Policy(policy)) => Arc::make_mut(policy).limits = Some(codec::decode(value)?),

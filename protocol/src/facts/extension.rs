@@ -37,6 +37,11 @@
 //! | 28 | policy | [`RUN`]: whether machines may allow `swell run` | 0.4.0 |
 //! | 29 | policy | [`NAMED_KEYS`]: the names and limits of keys | 0.5.0 |
 //! | 30 | manifest | [`CONFINES`]: the rings beyond which earlier releases end | 0.5.0 |
+//! | 31 | manifest | [`LATER`]: the plan's brief trials after the canary | 0.6.0 |
+//! | 32 | manifest | [`WATCH`]: the plan's watch once it is done | 0.6.0 |
+//! | 33 | manifest | [`CANARY`]: the check and approval after the canary | 0.6.0 |
+//! | 34 | manifest | [`WITH_CLIENTS`]: the members that had clients, which go first | 0.6.0 |
+//! | 35 | vote | [`TRIAL`]: the evidence behind it, and its watch | 0.6.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //! | 41 | beacon | [`RESTS`]: the next one comes late | may be ignored |
 //! | 42 | manifest | [`BY_OLD`]: the plan has `judge = 3`, which its fixed form states as 2 | may be ignored |
@@ -83,6 +88,11 @@ pub const BUILD: u16 = 27;
 pub const RUN: u16 = 28;
 pub const NAMED_KEYS: u16 = 29;
 pub const CONFINES: u16 = 30;
+pub const LATER: u16 = 31;
+pub const WATCH: u16 = 32;
+pub const CANARY: u16 = 33;
+pub const WITH_CLIENTS: u16 = 34;
+pub const TRIAL: u16 = 35;
 pub const BEHIND: u16 = 40;
 pub const RESTS: u16 = 41;
 pub const BY_OLD: u16 = 42;

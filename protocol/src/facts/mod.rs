@@ -11,6 +11,7 @@ pub mod key;
 pub mod registers;
 pub mod relayed;
 pub mod statements;
+pub mod trial;
 
 pub use body::{Body, Signatures};
 pub use fact::{BadFact, Fact, KeySignature, SignedFact, Statement};
@@ -21,5 +22,6 @@ pub use statements::{
     Ballot, BallotKind, BallotValue, Beacon, BeaconActive, BeaconBehind, BeaconInstalled, BehindReason,
     Failure, Heads, Propose, RolloutId, SkipReason, StopReason, Vote, VoteState,
 };
+pub use trial::{TrialReport, WatchState};
 
 pub(crate) use statements::{are_valid_addresses, valid_addresses};

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::health::HealthNumbers;
+use super::trial::TrialReport;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, ATTEMPTS_MAX, BEACON_ACTIVE_MAX, BEACON_BEHIND_MAX};
 use crate::identity::NodeId;
 use crate::measure::Readings;
@@ -79,6 +80,9 @@ pub struct Vote {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<Box<CheckResult>>,
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<TrialReport>,
 }
 
 impl Vote {
@@ -163,6 +167,8 @@ pub enum StopReason {
     Comparison,
     /// Another part of its bundle is stopped.
     Bundle,
+    /// It was done, and machines have found it worse under watch. Only if its plan allows that.
+    Recall,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]

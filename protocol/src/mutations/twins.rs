@@ -50,6 +50,17 @@ twins! {
     may_propose() -> bool { ProposeWithoutLeading => true }
     should_replace_leader() -> bool { LeaderForLife => false }
 
+    // Evidence and the watch
+    counts_brief_trials() -> bool { BriefTrialsSuffice => true }
+    outweighs() -> bool { IdlePassesOutweigh => false }
+    is_finding_errors() -> bool { ErrorsOvertaken => false }
+    canary_gate<T>() -> Option<T> { CanaryGateSkipped => None }
+    is_blamed_by_enough() -> bool { OneMachineRecalls => true }
+    may_go_back() -> bool { AlarmRollsBack => true }
+    is_kept_by_pin() -> bool { RecallIgnoresPins => false }
+    has_watch_time_left() -> Option<bool> { WatchWithoutEnd => Some(true) }
+    is_reserve() -> bool { ReserveRetired => false }
+
     // The gate
     wave_is_complete(good: u32, target: u32) -> bool { GateOneEarly => target <= good + 1 }
     has_baked() -> bool { BakeIgnored => true }

@@ -89,6 +89,7 @@ impl Node {
                 let is_unknown = |manifest: &Manifest| match ballot.say {
                     BallotValue::Stop(StopReason::Comparison) => !manifest.plan.is_measured(),
                     BallotValue::Stop(StopReason::Bundle) => manifest.bundle.is_none(),
+                    BallotValue::Stop(StopReason::Recall) => !manifest.may_be_recalled(),
                     _ => false,
                 };
                 if self.rollouts.get(ballot.rollout).is_some_and(|rollout| is_unknown(&rollout.manifest)) {
@@ -161,8 +162,11 @@ impl Node {
         if self.is_withdrawn(fact, Some(*rollout), RoleName::Release) {
             return Err(Refusal::StalePolicy);
         }
-        let of_component: Vec<_> =
-            self.rollouts.of_component(component).filter(|r| self.ruling(r) != Some(Ruling::Void)).collect();
+        let of_component: Vec<_> = self
+            .rollouts
+            .with_reserves_of(component)
+            .filter(|r| self.ruling(r) != Some(Ruling::Void))
+            .collect();
         // Two with its very audience already stop everything that it would.
         let is_duplicate =
             |other: &Manifest| other.order == *order && other.select.is_same_as(&manifest.select);
@@ -223,7 +227,11 @@ impl Node {
             Instruction::Promote(open) | Instruction::Waive(Waiver { open, .. }) => {
                 open <= rollout.roster.done()
             }
-            Instruction::Approve(ring) => (ring as usize) < rollout.manifest.plan.rings.len(),
+            Instruction::Approve(ring) => {
+                let plan = &rollout.manifest.plan;
+                (ring as usize) < plan.rings.len()
+                    || plan.canary.approve && ring as usize == plan.canary_approval()
+            }
             Instruction::Flow { .. } | Instruction::Stop => true,
         };
         if !is_in_range {

@@ -72,11 +72,9 @@ impl Rollout {
 
 impl Node {
     pub(super) fn part_of(&self, rollout: &Rollout, part: &Part) -> Option<&Rollout> {
-        self.rollouts.iter().find(|other| {
+        self.rollouts.with_reserves_of(&part.component).find(|other| {
             let manifest = &other.manifest;
-            manifest.order == part.order
-                && manifest.component == part.component
-                && manifest.bundle == rollout.manifest.bundle
+            manifest.order == part.order && manifest.bundle == rollout.manifest.bundle
         })
     }
 
@@ -209,7 +207,7 @@ impl Node {
         let mut time = Span(0);
         for other in rollout.other_parts().1.iter().filter_map(|part| self.part_of(rollout, part)) {
             let install = &other.install;
-            let runs_here = matches!(install.stage, Stage::Healthy | Stage::Confirmed)
+            let runs_here = matches!(install.stage, Stage::Healthy | Stage::Confirmed) && !other.is_reserve
                 || install.is_in_progress() && !install.cannot_revert();
             if runs_here && other.is_stopped() {
                 return None;

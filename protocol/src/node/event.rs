@@ -5,7 +5,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use crate::digest::Digest;
 use crate::facts::health::{HealthNumbers, HealthReport};
-use crate::facts::{RolloutId, StopReason, VoteState};
+use crate::facts::{RolloutId, StopReason, VoteState, WatchState};
 use crate::identity::NodeId;
 use crate::measure::compare::Verdict;
 use crate::measure::{Rule, Value};
@@ -347,6 +347,14 @@ pub enum Event {
     /// A release came from a file, here or at a neighbour.
     Imported {
         rollout: RolloutId,
+    },
+    /// A machine has found a done release clearly worse, or that is over.
+    Watched {
+        rollout: RolloutId,
+        node: NodeId,
+        state: WatchState,
+        /// What is wrong.
+        note: String,
     },
 }
 

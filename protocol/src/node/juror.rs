@@ -294,7 +294,7 @@ impl Rollout {
         };
         self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
-        let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
+        let fails = self.tally.has_too_many_failures();
         // What the jurors did before a failure says nothing on whether they see it: ranks may open while members retry.
         if self.view.take_new_failure() {
             self.timers.failures = None;
@@ -428,6 +428,7 @@ impl Rollout {
             Hold::WaitingForHealth if !self.view.clock_runs() => Hold::TooFewJurors,
             Hold::Failures if self.tally.bad + self.tally.doubt == self.tally.not_known => Hold::NotKnown,
             Hold::Failures if self.tally.bad + self.tally.doubt == self.tally.by_rules => Hold::Rule,
+            Hold::Failures if self.tally.bad + self.tally.doubt < self.tally.hold_at => Hold::Unrefuted,
             hold => hold,
         }
     }

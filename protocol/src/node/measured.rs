@@ -15,7 +15,7 @@ use crate::measure::alarm::{Alarm, is_enough};
 use crate::measure::condition::{AlertLevel, Condition, MetricValue, RuleCondition, ScoreHistory, score};
 use crate::measure::rule::usual_rules;
 use crate::measure::series::Series;
-use crate::measure::traffic::Traffic;
+use crate::measure::traffic::{Outcomes, Traffic};
 use crate::measure::versus::History;
 use crate::measure::words::amount;
 use crate::measure::{Budget, Measurement, Metric, Missing, Rule, RuleState, Sample, Served, Value, Wanted};
@@ -207,7 +207,16 @@ impl Node {
                 rollout.install.add_traffic(&traffic, rollout.manifest.tree == tree, now);
             }
         }
-        if self.rollouts.of_component(name).any(Rollout::awaits_measurements) {
+        let mut is_awaited = self.rollouts.of_component(name).any(Rollout::awaits_measurements);
+        let has_requests = traffic.total() != Outcomes::default();
+        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.install.judging.is_some()) {
+            let is_heard = rollout.install.add_traffic_of_caller(name, &traffic, now);
+            is_awaited |= is_heard && rollout.awaits_measurements();
+            is_awaited |= (is_heard || rollout.manifest.component == *name)
+                && has_requests
+                && rollout.install.is_watchful();
+        }
+        if is_awaited {
             self.schedule.mark_changed();
         }
     }
@@ -219,9 +228,10 @@ impl Node {
     pub fn wanted(&self, name: &ComponentName) -> Option<Wanted> {
         let running = self.components.get(name)?.running()?.rollout;
         let mut wanted = Wanted { metrics: Vec::new(), every: MEASURE_EVERY_MAX, served_over_s: None };
-        let mut rollouts: Vec<&Rollout> = self.rollouts.of_component(name).collect();
+        let mut rollouts: Vec<&Rollout> = self.rollouts.with_reserves_of(name).collect();
         rollouts.retain(|rollout| {
-            rollout.panel.is_some() && (rollout.id == running || rollout.awaits_measurements())
+            let is_awaited = rollout.awaits_measurements() || rollout.install.is_watchful();
+            rollout.panel.is_some() && (rollout.id == running || is_awaited && !rollout.is_reserve)
         });
         rollouts.sort_by_key(|rollout| rollout.manifest.order);
         for rollout in &rollouts {
@@ -234,15 +244,29 @@ impl Node {
                 _ => true,
             };
             wanted.metrics.extend(panel.rules().iter().map(|rule| &rule.metric).filter(may_measure).cloned());
-            if rollout.awaits_measurements() {
-                wanted.every = wanted.every.min(panel.measure_every());
-            }
             let objective = rollout.manifest.plan.objective;
             wanted.served_over_s = objective.map(|objective| objective.over_s).or(wanted.served_over_s);
         }
+        let judged = self.rollouts.iter().filter(|rollout| rollout.install.hears(name));
+        let mut is_wanted = !rollouts.is_empty();
+        for rollout in rollouts.into_iter().chain(judged) {
+            let Some(panel) = &rollout.panel else { continue };
+            if rollout.manifest.component != *name {
+                // The callers' requests are all that it is asked for.
+                wanted
+                    .metrics
+                    .extend(usual_rules().map(|rule| rule.metric).into_iter().filter(Metric::is_of_requests));
+                is_wanted = true;
+            }
+            if rollout.awaits_measurements()
+                || rollout.install.is_watchful() && rollout.install.has_suspicion()
+            {
+                wanted.every = wanted.every.min(panel.measure_every());
+            }
+        }
         wanted.metrics.sort_unstable();
         wanted.metrics.dedup();
-        (!rollouts.is_empty()).then_some(wanted)
+        is_wanted.then_some(wanted)
     }
 
     /// Of the components that are being measured. Much cheaper than [`Node::status`].

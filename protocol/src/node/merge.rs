@@ -52,10 +52,24 @@ impl Node {
         }
     }
 
+    /// Call before merging.
+    fn report_watch(&self, fact: &Fact, out: &mut impl Outbox) {
+        let Statement::Vote(vote) = &fact.statement else { return };
+        let Some(report) = vote.trial else { return };
+        let before =
+            self.rollouts.get(vote.rollout).and_then(|one| one.vote_of(&self.registers, vote.node)?.trial);
+        let before = before.unwrap_or_default().watch;
+        if before != report.watch && (before.is_trouble() || report.watch.is_trouble()) {
+            let note = vote.note.clone();
+            out.report(Event::Watched { rollout: vote.rollout, node: vote.node, state: report.watch, note });
+        }
+    }
+
     pub(super) fn merge(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         self.note_needs(fact);
         let repeats = self.repeats_vote(fact);
         self.report_check(fact, out);
+        self.report_watch(fact, out);
         self.registers.merge(fact);
         if !fact.key.is_beacon() {
             self.last_change = now;
@@ -353,6 +367,9 @@ impl Node {
                 moved.push(position);
                 self.note_news(now, self.rollouts.at(position).ended());
             }
+        }
+        if !moved.is_empty() {
+            self.review_reserves(out);
         }
         moved
     }

@@ -31,6 +31,7 @@
 //! | `waiver`, `leaving` | going on without absent jurors; an orderly end of the agent |
 //! | `signers`, `withdrawn` | who signed a document; the effect of removing keys |
 //! | `succession`, `retention`, `tombstones` | which release supersedes which; retiring old rollouts |
+//! | `recall` | stopping a done release under watch; the release before it, in reserve |
 //! | `restore`, `report`, `sizes` | start from records; status; table sizes |
 
 mod accept;
@@ -67,6 +68,7 @@ mod publishers;
 mod pulling;
 mod quiet;
 pub mod reader;
+mod recall;
 pub mod record;
 mod relays;
 mod replicas;
@@ -351,7 +353,9 @@ impl Node {
             Input::Activated { component, tree, outcome } => {
                 self.handle_activated(now, &component, tree, outcome, out);
             }
-            Input::Probed { component, tree, report } => self.handle_probed(&component, tree, &report, out),
+            Input::Probed { component, tree, report } => {
+                self.handle_probed(now, &component, tree, &report, out)
+            }
             Input::Measured { component, tree, measurement } => {
                 self.handle_measured(now, &component, tree, measurement, out);
             }

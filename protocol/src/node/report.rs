@@ -68,16 +68,7 @@ impl Node {
             members: self.member_statuses(now),
             components: self.component_statuses(now),
             rollouts: self.rollout_statuses(now),
-            ended: self
-                .tombstones
-                .iter()
-                .map(|t| EndedStatus {
-                    rollout: t.rollout,
-                    component: t.component.clone(),
-                    order: t.order,
-                    ending: t.ending,
-                })
-                .collect(),
+            ended: self.ended_statuses(),
             facts: self.registers.len() as u64,
             takes_all: self.takes_all,
             needs_agent: self
@@ -95,6 +86,23 @@ impl Node {
             check_in: self.check_in_status(now),
             watch: None,
         }
+    }
+
+    fn ended_statuses(&self) -> Vec<EndedStatus> {
+        let retired = self.tombstones.iter().map(|one| EndedStatus {
+            rollout: one.rollout,
+            component: one.component.clone(),
+            order: one.order,
+            ending: one.ending,
+        });
+        let mut reserves: Vec<&Rollout> =
+            self.rollouts.with_reserves().filter(|one| one.is_reserve).collect();
+        reserves.sort_by_key(|one| one.manifest.order);
+        let reserves = reserves.into_iter().filter_map(|one| {
+            let component = one.manifest.component.clone();
+            Some(EndedStatus { rollout: one.id, component, order: one.manifest.order, ending: one.ending()? })
+        });
+        retired.chain(reserves).collect()
     }
 
     /// Much cheaper than [`Node::status`]. `None` for an unknown rollout.
@@ -203,7 +211,7 @@ impl Node {
 
     /// The tree indexes and deltas that tracked rollouts refer to.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
-        let builds = self.rollouts.iter().flat_map(|rollout| rollout.manifest.all_builds());
+        let builds = self.rollouts.with_reserves().flat_map(|rollout| rollout.manifest.all_builds());
         builds.flat_map(|one| one.deltas.into_iter().map(|delta| delta.blob).chain([one.tree])).collect()
     }
 
@@ -379,6 +387,8 @@ impl Node {
             left_out: self.left_out(manifest),
             measured: self.summary(rollout, now),
             gates: self.gates(rollout, now),
+            watch: self.watch_status(rollout, now),
+            is_recalled: rollout.is_recalled(),
         }
     }
 
@@ -421,6 +431,7 @@ impl Node {
             numbers: vote.map_or(HealthNumbers::default(), |v| v.numbers),
             note: vote.map(|v| v.note.clone()).unwrap_or_default(),
             readings: vote.and_then(|v| v.readings.as_deref().cloned()),
+            trial: vote.and_then(|v| v.trial),
         }
     }
 

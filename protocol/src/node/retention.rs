@@ -20,6 +20,7 @@ use crate::mutations::swappable;
 use crate::time::Time;
 use crate::trust::manifest::Manifest;
 use crate::trust::names::ComponentName;
+use crate::trust::policy::RoleName;
 use crate::version::AgentVersion;
 
 impl Node {
@@ -28,14 +29,14 @@ impl Node {
     /// Only rollouts that agent version `needs` understands count, so that all such agents agree and their syncs
     /// converge.
     pub(super) fn is_obsolete(&self, manifest: &Manifest, id: RolloutId, needs: AgentVersion) -> bool {
-        let is_replaced = self.is_dispensable(manifest, needs);
+        let is_replaced = self.is_dispensable(manifest, needs) && !self.is_reserve(manifest, needs);
         mark!(TombstoneKeepsOut if self.tombstones.contains(id) && !is_replaced);
         mark!(OlderThanDone if is_replaced && self.rollouts.get(id).is_none());
         self.tombstones.contains(id) || is_replaced || self.is_beyond_bounds(manifest, id, needs)
     }
 
     fn is_beyond_bounds(&self, manifest: &Manifest, id: RolloutId, needs: AgentVersion) -> bool {
-        let known = self.rollouts.of_component(&manifest.component).filter(|r| r.needs <= needs);
+        let known = self.rollouts.with_reserves_of(&manifest.component).filter(|r| r.needs <= needs);
         let later = known.clone().filter(|r| (r.manifest.order, r.id) > (manifest.order, id));
         let later = later.filter(|r| self.may_crowd_out(&r.manifest, manifest));
         let count = later.clone().count();
@@ -60,7 +61,7 @@ impl Node {
 
     /// Later releases for its whole audience.
     fn successor_count(&self, manifest: &Manifest, needs: AgentVersion) -> usize {
-        let all = self.rollouts.of_component(&manifest.component).filter(|r| r.needs <= needs);
+        let all = self.rollouts.with_reserves_of(&manifest.component).filter(|r| r.needs <= needs);
         all.filter(|r| r.manifest.order > manifest.order && r.manifest.select.covers(&manifest.select))
             .count()
     }
@@ -86,12 +87,13 @@ impl Node {
     pub(super) fn collect_garbage(&mut self, now: Time, out: &mut impl Outbox) {
         let over: Vec<RolloutId> = self
             .rollouts
-            .iter()
+            .with_reserves()
             .filter(|r| !r.install.is_in_progress())
             .filter(|r| {
                 self.is_obsolete(&r.manifest, r.id, r.needs)
                     || self.is_displaced(r, now)
                     || r.settled_at.is_some() && self.ruling(r) == Some(Ruling::Void)
+                    || r.is_reserve && self.is_withdrawn(&r.fact, Some(r.id), RoleName::Release)
             })
             .map(|r| r.id)
             .collect();
@@ -106,6 +108,7 @@ impl Node {
         if !over.is_empty() || self.trust.census_count() > CENSUSES_MAX + awaited {
             self.collect_censuses(out);
         }
+        self.review_reserves(out);
         self.review_audiences(now, out);
     }
 
@@ -116,6 +119,9 @@ impl Node {
             return;
         }
         for position in self.rollouts.positions() {
+            if self.rollouts.at(position).is_reserve {
+                continue;
+            }
             let has_lost_members = self.has_lost_its_members(self.rollouts.at(position));
             let rollout = self.rollouts.at_mut(position);
             if std::mem::replace(&mut rollout.has_lost_members, has_lost_members) != has_lost_members {
@@ -216,7 +222,7 @@ impl Node {
 
     fn collect_censuses(&mut self, out: &mut impl Outbox) {
         for (version, id) in self.older_censuses() {
-            if self.rollouts.iter().all(|r| r.manifest.census != id) {
+            if self.rollouts.with_reserves().all(|r| r.manifest.census != id) {
                 self.trust.remove_census(version, id);
                 let key = Key::Census(version, id);
                 self.registers.remove(&key);

@@ -1,4 +1,5 @@
-//! What stands between a rollout and its next ring: soak, check, approval, and the other parts of its bundle.
+//! What stands between a rollout and its next ring, or the machines after its canary: soak, check, approval, and the other
+//! parts of its bundle.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,8 @@ pub(super) struct RingProgress {
     /// How many of the plan's rings are complete, and how many have also soaked and passed their check.
     pub(super) complete: usize,
     pub(super) cleared: usize,
+    /// The plan has a gate after the canary, and the rollout has come to it.
+    pub(super) is_canary_through: bool,
     /// The ring that soaks, and since when.
     soaking: Option<(usize, Span)>,
     /// The rank that is asked to run the check, and since when.
@@ -40,9 +43,13 @@ impl Rollout {
         self.rings.cleared = current;
         self.rings.awaited = None;
         let until = |hold, is_stall| Some(Ceiling { open, hold, is_stall });
-        if !self.tally.has_ring_taken_it() || self.tally.bad + self.tally.doubt >= self.tally.hold_at {
+        if !self.tally.has_ring_taken_it() || self.tally.has_too_many_failures() {
             self.rings.soaking = None;
         }
+        if let Some((hold, is_stall)) = self.canary_gate(is_complete) {
+            return until(hold, is_stall);
+        }
+        let roster = &self.roster;
         if open > 0 && !is_complete {
             self.rings.checker = None;
             return None;
@@ -69,6 +76,29 @@ impl Rollout {
         }
     }
 
+    /// Whether the first wave of the last ring is good, and no operator has promoted the release beyond it.
+    fn is_canary_through(&self, is_ring_complete: bool) -> bool {
+        let last = self.roster.ring_count() - 1;
+        let Some(wave_ends) = self.roster.waves_of(last).next() else { return false };
+        let canaries = wave_ends - self.roster.ring_ranks(last).start;
+        let good = self.tally.good - self.tally.earlier_good;
+        self.roster.current_ring(self.derived.open) == last
+            && self.ballots.promoted() <= wave_ends
+            && (good >= canaries || is_ring_complete && good > 0)
+    }
+
+    /// The hold, and whether it counts as a stall.
+    fn canary_gate(&mut self, is_ring_complete: bool) -> Option<(Hold, bool)> {
+        swappable!(canary_gate());
+        let plan = &self.manifest.plan;
+        self.rings.is_canary_through = !plan.canary.is_empty() && self.is_canary_through(is_ring_complete);
+        if !self.rings.is_canary_through {
+            return None;
+        }
+        let lacks_approval = plan.canary.approve && !self.is_approved(plan.canary_approval());
+        self.awaits_check(self.roster.ring_count() - 1).or(lacks_approval.then_some((Hold::Approval, false)))
+    }
+
     fn lacks_approval(&self, ring: usize) -> bool {
         swappable!(lacks_approval());
         self.manifest.plan.rings.get(ring).is_some_and(|ring| ring.approve) && !self.is_approved(ring)
@@ -85,7 +115,13 @@ impl Rollout {
         if self.rings.soaking.is_none_or(|(soaking, _)| soaking != ring) {
             self.rings.soaking = Some((ring, clock));
         }
-        let timeout_s = self.manifest.plan.rings.get(ring)?.check.as_ref().map(|check| check.timeout_s);
+        self.awaits_check(ring).or_else(|| self.soak_left(ring).map(|_| (Hold::Soak, false)))
+    }
+
+    /// The hold, and whether it counts as a stall.
+    fn awaits_check(&mut self, ring: usize) -> Option<(Hold, bool)> {
+        let clock = self.view.clock();
+        let timeout_s = self.manifest.plan.check_of(ring).map(|check| check.timeout_s);
         let checker = self.view.first_good(self.roster.ring_ranks(ring));
         let before = self.rings.checker.take();
         if timeout_s.is_some() && checker.is_none() && self.tally.unstarted > 0 {
@@ -104,7 +140,7 @@ impl Rollout {
                 }
             }
         }
-        self.soak_left(ring).map(|_| (Hold::Soak, false))
+        None
     }
 
     /// The rank that ran it, and whether it passed. A machine that nobody would have asked cannot answer for its ring.

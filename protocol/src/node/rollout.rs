@@ -13,13 +13,16 @@ use super::openings::Openings;
 use super::outbox::Outbox;
 use super::publishers::Publishers;
 use super::reader::Reader;
+use super::recall::Recall;
 use super::record::Ending;
 use super::rings::RingProgress;
 use super::schedule::Schedule;
 use super::signers::SignedBy;
 use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, LIVE_LINGER};
 use crate::facts::health::HealthNumbers;
-use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, StopReason, Vote, VoteState};
+use crate::facts::{
+    Fact, Failure, Key, Registers, RolloutId, SkipReason, Statement, StopReason, Vote, VoteState,
+};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::measure::panel::Panel;
@@ -51,6 +54,9 @@ pub(super) struct Rollout {
     pub(super) member_labels: OnceCell<Box<[[u16; 3]]>>,
     /// Later releases, each for a part of its audience, are done for all its members.
     pub(super) has_lost_members: bool,
+    /// It is replaced, and kept only in case its successor is recalled. Until then it counts as retired.
+    pub(super) is_reserve: bool,
+    pub(super) recall: Recall,
     pub(super) my_rank: Option<u32>,
     pub(super) is_juror: bool,
     pub(super) is_on_device: bool,
@@ -148,6 +154,8 @@ impl Rollout {
             roster,
             member_labels: OnceCell::new(),
             has_lost_members: false,
+            is_reserve: false,
+            recall: Recall::default(),
             ballots: BallotBox::default(),
             derived: Derived::default(),
             stale: true,
@@ -236,6 +244,15 @@ impl Rollout {
         let stop = self.derived.stop?;
         let held_by = match self.timers.hold {
             _ if stop != Stop::Jury(StopReason::Expired) => None,
+            Hold::Unrefuted => {
+                Some("it failed where it had clients, and no other machine had as many".to_owned())
+            }
+            Hold::CheckFailed if self.rings.is_canary_through => {
+                Some("the check of its canary failed".to_owned())
+            }
+            Hold::Check if self.rings.is_canary_through => {
+                Some("the check of its canary gave no result".to_owned())
+            }
             Hold::CheckFailed => Some("the check of a ring failed".to_owned()),
             Hold::Check => Some("the check of a ring gave no result".to_owned()),
             Hold::NoGoodMachine => Some("no machine of a ring ran it".to_owned()),
@@ -257,7 +274,7 @@ impl Rollout {
     }
 
     pub(super) fn ending(&self) -> Option<Ending> {
-        self.ending_by_facts().or(self.has_lost_members.then_some(Ending::Superseded))
+        self.ending_by_facts().or((self.has_lost_members || self.is_reserve).then_some(Ending::Superseded))
     }
 
     /// Stopped or done.
@@ -301,6 +318,7 @@ impl Rollout {
                 if let Some(rank) = self.roster.rank(&vote.node).filter(|rank| !self.roster.is_device(*rank))
                 {
                     self.count_vote(rank, vote);
+                    self.recall.record(rank, vote);
                     if let Some(check) = &vote.check {
                         self.rings.results.insert(rank, check.passed);
                     }
@@ -327,6 +345,9 @@ impl Rollout {
         } else {
             self.unstarted.remove(&rank);
         }
+        if let Some(report) = vote.trial {
+            self.view.record_trial(rank, report);
+        }
         self.view.record_vote(rank, vote.attempt, state, vote.is_baked());
     }
 
@@ -347,6 +368,12 @@ impl Rollout {
             Statement::Vote(vote) => {
                 let large = self.roster.count() > COUNT_AT_ONCE_MAX;
                 self.review_at = self.review_at.min(if large { now + self.count_every() } else { now });
+                if self.is_done()
+                    && vote.trial.is_some()
+                    && vote.state == VoteState::Failed(Failure::Recovered)
+                {
+                    schedule.mark_changed();
+                }
                 self.install.holders_grew |= vote.state != VoteState::Skip(SkipReason::NoComponent);
             }
             Statement::Ballot(ballot) if self.derived.may_rise(ballot.say) => {
@@ -444,6 +471,7 @@ impl Rollout {
             out.report(Event::StopTakenBack { rollout: id });
         }
         if after.done(&self.roster) && !before.done(&self.roster) {
+            self.recall.done_at.get_or_insert(now);
             out.report(Event::Done { rollout: id });
         }
     }

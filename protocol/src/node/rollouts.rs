@@ -1,4 +1,5 @@
-//! The rollouts that a node tracks, and queries across them.
+//! The rollouts that a node tracks, and queries across them. Those in [reserve](super::recall) are found by their id or
+//! position, and are left out of all lists that do not say otherwise.
 
 use super::event::Stage;
 use super::rollout::Rollout;
@@ -79,14 +80,26 @@ impl Rollouts {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Rollout> {
+        self.with_reserves().filter(|rollout| !rollout.is_reserve)
+    }
+
+    pub(super) fn with_reserves(&self) -> impl Iterator<Item = &Rollout> {
         self.all.iter().map(|(_, rollout)| &**rollout)
     }
 
+    /// With the reserves.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Rollout> {
         self.all.iter_mut().map(|(_, rollout)| &mut **rollout)
     }
 
     pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Rollout> + Clone {
+        self.with_reserves_of(name).filter(|rollout| !rollout.is_reserve)
+    }
+
+    pub(super) fn with_reserves_of<'a>(
+        &'a self,
+        name: &ComponentName,
+    ) -> impl Iterator<Item = &'a Rollout> + Clone {
         let hash = name_hash(name);
         let from = &self.by_component[self.by_component.partition_point(|(other, _)| *other < hash)..];
         let alike = from.iter().take_while(move |(other, _)| *other == hash);
@@ -117,7 +130,7 @@ impl Rollouts {
 
     /// The rollout that is waiting for the driver to switch this component.
     pub(super) fn switching(&self, name: &ComponentName) -> Option<Position> {
-        self.iter()
+        self.with_reserves()
             .position(|r| {
                 r.manifest.component == *name
                     && matches!(r.install.stage, Stage::Activating | Stage::Reverting)

@@ -83,14 +83,15 @@ impl Node {
 
     /// Bounded because the set of authors is.
     fn registers_max(&self) -> usize {
-        let of_rollouts = self.rollouts.iter().map(|rollout| {
+        let of_rollouts = self.rollouts.with_reserves().map(|rollout| {
             let jury = rollout.roster.jury.len().min(JURY_MAX);
             // Term, open, stop and proposal of each juror; a vote of each member; four commands; the manifest.
             4 * jury + rollout.roster.members.len() + 5
         });
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
         // Each member has a beacon that states no version, and one for each version that a rollout needs.
-        let later = self.rollouts.iter().map(|rollout| rollout.needs).filter(|needs| !needs.is_first());
+        let later =
+            self.rollouts.with_reserves().map(|rollout| rollout.needs).filter(|needs| !needs.is_first());
         let beacons = members * (1 + BTreeSet::from_iter(later).len());
         of_rollouts.sum::<usize>()
             + beacons

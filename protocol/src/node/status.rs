@@ -12,7 +12,7 @@ use super::record::{Ending, Installed};
 use super::signers::SignedBy;
 use super::versions::NewerDocument;
 use crate::facts::health::{HealthNumbers, HealthReport};
-use crate::facts::{BeaconInstalled, BehindReason, RolloutId, StopReason, VoteState};
+use crate::facts::{BeaconInstalled, BehindReason, RolloutId, StopReason, TrialReport, VoteState};
 use crate::identity::NodeId;
 use crate::identity::PublicKey;
 use crate::measure::Readings;
@@ -270,6 +270,20 @@ pub struct RolloutStatus {
     /// Whether a migration precedes the first switch in each ring.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub migrates: bool,
+    /// While it is done, its plan has a watch, and no later release has come. The votes say who still watches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<WatchStatus>,
+    /// It was done, and was then stopped by its watch or by that of its bundle.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recalled: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchStatus {
+    /// The longest that any machine still watches. An alarm lasts beyond that, until its cause has gone.
+    pub left_ms: u64,
+    /// Otherwise it only raises an alarm.
+    pub rolls_back: bool,
 }
 
 impl RolloutStatus {
@@ -320,6 +334,8 @@ pub struct VoteStatus {
     pub note: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readings: Option<Readings>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<TrialReport>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

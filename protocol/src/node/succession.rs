@@ -19,17 +19,19 @@ impl Node {
         &'a self,
         component: &'a ComponentName,
     ) -> impl Iterator<Item = (ReleaseOrder, &'a Select)> + Clone {
-        self.done_releases_for(component, None)
+        self.done_releases_for(component, None, |_| true)
     }
 
-    /// With an agent version, it ignores releases that left out such agents.
+    /// With an agent version, it ignores releases that left out such agents. Of the tracked ones it has those that `count`.
     fn done_releases_for<'a>(
         &'a self,
         component: &'a ComponentName,
         agent: Option<AgentVersion>,
+        counts: impl Fn(&Rollout) -> bool + Clone + 'a,
     ) -> impl Iterator<Item = (ReleaseOrder, &'a Select)> + Clone {
-        let kept = self.rollouts.of_component(component);
-        let kept = kept.filter(move |one| one.is_done() && agent.is_none_or(|agent| one.is_for(agent)));
+        let kept = self.rollouts.with_reserves_of(component);
+        let kept = kept
+            .filter(move |one| one.is_done() && agent.is_none_or(|agent| one.is_for(agent)) && counts(one));
         // A tombstone does not say whom it left out, and the newest done release for each agent version is tracked.
         let retired = self
             .tombstones
@@ -68,7 +70,17 @@ impl Node {
         manifest: &'a Manifest,
         needs: AgentVersion,
     ) -> impl Iterator<Item = &'a Select> + Clone {
-        let done = self.done_releases_for(&manifest.component, self.has_later_rollouts().then_some(needs));
+        self.counted_after(manifest, needs, |_| true)
+    }
+
+    fn counted_after<'a>(
+        &'a self,
+        manifest: &'a Manifest,
+        needs: AgentVersion,
+        counts: impl Fn(&Rollout) -> bool + Clone + 'a,
+    ) -> impl Iterator<Item = &'a Select> + Clone {
+        let done =
+            self.done_releases_for(&manifest.component, self.has_later_rollouts().then_some(needs), counts);
         done.filter(|(order, _)| order.supersedes(manifest.order)).map(|(_, audience)| audience)
     }
 
@@ -92,22 +104,22 @@ impl Node {
 
     fn is_ended_by_confinement(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
         swappable!(is_ended_by_confinement());
-        self.confinements_after(manifest, needs).any(|rings| !manifest.select.stays_within(rings))
+        self.confinements_after(manifest, needs)
+            .any(|other| !manifest.select.stays_within(&other.manifest.confines_to))
     }
 
-    /// The rings to which each higher done release confines the component.
+    /// The higher done releases that confine the component to some rings.
     fn confinements_after<'a>(
         &'a self,
         manifest: &'a Manifest,
         needs: AgentVersion,
-    ) -> impl Iterator<Item = &'a [String]> {
-        let confining = self.rollouts.of_component(&manifest.component).filter(move |other| {
+    ) -> impl Iterator<Item = &'a Rollout> {
+        self.rollouts.with_reserves_of(&manifest.component).filter(move |other| {
             other.manifest.confines()
                 && other.manifest.order.supersedes(manifest.order)
                 && other.is_done()
                 && other.is_for(needs)
-        });
-        confining.map(|other| other.manifest.confines_to.as_slice())
+        })
     }
 
     /// Whether it is replaced, and has no other job. A release that confines its component outlasts its successors:
@@ -119,6 +131,21 @@ impl Node {
         !manifest.confines()
             || self.confinements_after(manifest, needs).next().is_some()
             || self.done_after(manifest, needs).any(Select::is_everybody)
+    }
+
+    /// Whether it is dispensable only because of releases that may yet be recalled.
+    pub(super) fn is_reserve(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
+        swappable!(is_reserve());
+        let mut all = self.rollouts.with_reserves_of(&manifest.component);
+        let may_return =
+            all.any(|other| other.manifest.order > manifest.order && other.manifest.may_be_recalled());
+        if !may_return || !self.is_dispensable(manifest, needs) {
+            return false;
+        }
+        let is_final = |other: &Rollout| !self.is_provisional(other);
+        let mut confining = self.confinements_after(manifest, needs).filter(|other| is_final(other));
+        !manifest.select.is_covered_by(self.counted_after(manifest, needs, is_final))
+            && confining.all(|other| manifest.select.stays_within(&other.manifest.confines_to))
     }
 
     /// Whether higher done releases are for all members of an unfinished rollout, though not for its whole audience.
@@ -227,7 +254,7 @@ impl Node {
         id: RolloutId,
         manifest: &'a Manifest,
     ) -> impl Iterator<Item = (RolloutId, &'a Select, bool)> {
-        let kept = self.rollouts.of_component(&manifest.component).filter(move |other| {
+        let kept = self.rollouts.with_reserves_of(&manifest.component).filter(move |other| {
             other.id != id
                 && other.manifest.order == manifest.order
                 && self.ruling(other) != Some(Ruling::Void)

@@ -47,6 +47,7 @@
 //! | **Passive: never wake the node** | | |
 //! | freeze check | `BEACON_IDLE` | The node warns if it has heard from too few electors. |
 //! | retire | `RETIRE_AFTER` | A rollout that later ones have displaced is dropped. |
+//! | watch | the plan's `watch` | A machine stops judging a done release, and jurors no longer recall it. |
 //! | linger | `LIVE_LINGER` | A finished rollout stops keeping beacons and syncs fast. |
 //! | sync timeout | `SYNC_TIMEOUT` | An unfinished sync is dropped when the next one begins. |
 
@@ -110,6 +111,7 @@ impl Node {
         self.lease_if_due(now, out);
         self.call_roll_if_due(now, out);
         self.heartbeat_if_due(now, out);
+        self.vote_to_recall(now, out);
         self.vote_to_stop_parts(out);
         self.beacon_if_due(now, out);
         self.say_present_if_due(now, out);

@@ -73,6 +73,8 @@ pub enum Hold {
     DevicesMissing,
     /// Failures of devices have reached the hold band.
     DevicesFailed,
+    /// A machine has failed with its clients, and the others have too few requests to speak against that.
+    Unrefuted,
 }
 
 impl Hold {
@@ -177,7 +179,8 @@ pub fn room(roster: &Roster, derived: &Derived, tally: &Tally) -> u32 {
 /// Whether nothing more will happen in the current ring. A live member that has not begun may still find the release bad.
 fn ring_is_settled(roster: &Roster, derived: &Derived, tally: &Tally) -> bool {
     let end = roster.ring_ranks(roster.current_ring(derived.open)).end;
-    derived.open >= end && tally.good.saturating_add(tally.lost) >= end && tally.overdue + tally.deferred == 0
+    let awaited = tally.overdue + tally.deferred + tally.erring;
+    derived.open >= end && tally.good.saturating_add(tally.lost) >= end && awaited == 0
 }
 
 /// Whether the current ring is settled, and gives evidence for the release.
@@ -208,7 +211,11 @@ impl Tally {
 
     fn failures_hold(&self) -> bool {
         swappable!(failures_hold());
-        !self.accepts_failures && self.bad + self.doubt >= self.hold_at
+        !self.accepts_failures && self.has_too_many_failures()
+    }
+
+    pub(crate) fn has_too_many_failures(&self) -> bool {
+        self.bad + self.doubt >= self.hold_at || self.is_unrefuted
     }
 
     pub(crate) fn failures_stop(&self) -> bool {

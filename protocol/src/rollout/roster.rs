@@ -49,6 +49,8 @@ pub struct Roster {
     device_starts: Vec<u32>,
     /// The ranks of the jurors that are members, rising.
     pub(crate) juror_ranks: Vec<u32>,
+    /// The ranks of the members that are known to have had clients.
+    pub(crate) ranks_with_clients: Vec<u32>,
     /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
     ranks: NodeIndex,
@@ -99,12 +101,18 @@ impl Roster {
             let is_listed = || census.index_of(&member.node).is_some_and(|at| manifest.devices.contains(at));
             !manifest.devices.is_empty() && !member.elector && is_listed()
         };
+        let has_clients = |member: &Member| {
+            let is_listed =
+                || census.index_of(&member.node).is_some_and(|at| manifest.with_clients.contains(at));
+            !manifest.with_clients.is_empty() && is_listed()
+        };
         ranked.sort_by_cached_key(|member| {
             let judges_last = !everybody_judges && seats.find(&jury, &member.node).is_some();
             let added = manifest.placement.as_ref().map(|placement| &placement.added);
             let is_added =
                 added.is_some_and(|all| census.index_of(&member.node).is_some_and(|at| all.contains(at)));
-            (ring(member), is_device(member), !is_added, judges_last, order(seed, b"wave", member.node))
+            let drawn = order(seed, b"wave", member.node);
+            (ring(member), is_device(member), !is_added, !has_clients(member), judges_last, drawn)
         });
         let members: Vec<NodeId> = ranked.iter().map(|member| member.node).collect();
         let end =
@@ -126,6 +134,11 @@ impl Roster {
         let compared = || ranked.iter().filter(|member| !is_device(member)).map(|member| member.zone);
         Self {
             has_zones_to_compare: compared().count() >= 3 * compared().collect::<BTreeSet<_>>().len(),
+            ranks_with_clients: (0..)
+                .zip(&ranked)
+                .filter(|(_, one)| has_clients(one))
+                .map(|(rank, _)| rank)
+                .collect(),
             has_zones_without_own_time: !zones.iter().all(has_own_time),
             quorum: Quorum::of(u32::try_from(jury.len()).unwrap_or(u32::MAX)),
             zones: ranked.iter().map(|member| member.zone).collect(),
@@ -166,6 +179,7 @@ impl Roster {
             ring_ends: vec![count],
             device_starts: vec![count],
             juror_ranks: Vec::new(),
+            ranks_with_clients: Vec::new(),
             zones: Vec::new(),
         }
     }
@@ -203,13 +217,19 @@ impl Roster {
         self.ring_at(open.min(self.count()).saturating_sub(1))
     }
 
-    pub(super) fn ring_count(&self) -> usize {
+    pub(crate) fn ring_count(&self) -> usize {
         self.ring_ends.len()
     }
 
     pub fn ring_ranks(&self, ring: usize) -> Range<u32> {
         let end = |ring: usize| self.ring_ends.get(ring).copied().unwrap_or_else(|| self.count());
         ring.checked_sub(1).map_or(0, end)..end(ring)
+    }
+
+    /// The ranks at which the ring's waves end.
+    pub fn waves_of(&self, ring: usize) -> impl Iterator<Item = u32> {
+        let ranks = self.ring_ranks(ring);
+        self.targets.iter().copied().filter(move |target| ranks.start < *target && *target <= ranks.end)
     }
 
     pub fn has_devices(&self) -> bool {

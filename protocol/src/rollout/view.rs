@@ -4,6 +4,7 @@ mod absent;
 mod capacity;
 mod counts;
 mod deferred;
+mod evidence;
 mod missed;
 mod rules;
 #[cfg(test)]
@@ -22,7 +23,7 @@ use super::freshness::LastHeard;
 use super::outage::{Clocks, LastContact, Outages};
 use super::roster::Roster;
 use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, SILENCE, TRIAL_EXTRA, UNHEARD_MAX, UPGRADE_INSTALL_MAX};
-use crate::facts::{Failure, SkipReason, VoteState};
+use crate::facts::{Failure, SkipReason, TrialReport, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::measure::reading::Standing;
@@ -162,6 +163,8 @@ pub struct View {
     baked: Vec<bool>,
     /// The members whose rules are not all clear, by rank.
     standings: BTreeMap<u32, Standing>,
+    /// By rank, what the members' latest trials have shown.
+    trials: BTreeMap<u32, TrialReport>,
     /// By rank, when the members' beacons last rose.
     heard: LastHeard,
     /// The ranks whose newest beacon says that they end in order.
@@ -343,6 +346,7 @@ impl View {
         tally.zone_out = doubted;
         tally.bad = bad + (silent - doubted);
         tally.doubt = doubt + doubted;
+        self.weigh_evidence(context, &mut tally);
         tally.next = [self.next_by_clock(), doubt_ends].into_iter().flatten().min();
         tally
     }
@@ -551,7 +555,8 @@ impl View {
             }
             Some(VoteState::Healthy) => {
                 freshness_matters = true;
-                let bake_ends = Span(since.0.saturating_add(seconds(context.plan.bake_s).0));
+                let bake = context.plan.bake_time_of(self.is_brief(rank));
+                let bake_ends = Span(since.0.saturating_add(bake.0));
                 wait_until(bake_ends);
                 let baked = has_baked(clock, bake_ends);
                 let is_clear = standing == Standing::Clear;

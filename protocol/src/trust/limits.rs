@@ -19,7 +19,7 @@ pub struct ReleaseLimits {
     /// them. A release may not go to more machines at once than a plan with these waves would. After the last wave, all
     /// remaining machines may follow. At most 32 entries.
     pub ladder: Vec<Rung>,
-    /// The shortest trial that a plan may have, in seconds. This also limits `after` in a plan's `enough`.
+    /// The shortest trial that a plan may have, in seconds. This also limits a plan's `enough` and `later`.
     pub trial_s: u32,
     /// The shortest bake that a plan may have, in seconds.
     pub bake_s: u32,
@@ -118,8 +118,9 @@ impl ReleaseLimits {
         let emergency = self.emergency.as_ref().filter(|_| plan.lane == Lane::Critical);
         let (trial_s, bake_s) =
             emergency.map_or((self.trial_s, self.bake_s), |own| (own.trial_s, own.bake_s));
+        let briefest = plan.briefest();
         for (field, seconds, least) in
-            [("trial_s", plan.shortest_trial_s(), trial_s), ("bake_s", plan.bake_s, bake_s)]
+            [("trial_s", briefest.trial_s, trial_s), ("bake_s", briefest.bake_s, bake_s)]
         {
             if seconds < least {
                 return Err(OutsideLimits::Time { field, seconds, least });

@@ -10,6 +10,7 @@ use super::audience::{Labelled, names_in};
 use super::builds::Builds;
 use super::bundle::Bundle;
 use super::census::{Census, Member};
+use super::lane::Lane;
 use super::left_out::{LeftOut, MemberSet};
 use super::names::{ComponentName, is_label, is_note};
 use super::placement::Placement;
@@ -17,7 +18,7 @@ use super::plan::{BadPlan, Plan};
 use crate::bounds::{DIRECT_FLEET_MAX, MANIFEST_LIST_MAX};
 use crate::digest::Digest;
 use crate::mutations::swappable;
-use crate::time::UnixSeconds;
+use crate::time::{Span, UnixSeconds};
 use crate::version::AgentVersion;
 
 /// The digest of the manifest's body.
@@ -189,6 +190,11 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Changes::is_nothing")]
     pub changes: Changes,
+    /// Those of its members that had clients when it was built, as indexes in its census. They go first in their ring.
+    /// Empty if all had, or that was not known.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "MemberSet::is_empty")]
+    pub with_clients: MemberSet,
 }
 
 /// What a release may leave behind when a machine goes back from it.
@@ -249,6 +255,28 @@ impl Manifest {
         self.rolls_back && !self.reboots() && self.plan.bake_s == 0
     }
 
+    /// Whether its votes say what evidence they rest on, and jurors weigh that (S28). Nothing may hold a rollback for it.
+    pub fn weighs_evidence(&self) -> bool {
+        (self.plan.watch.is_some() || self.plan.later.is_some()) && !self.rolls_back
+    }
+
+    /// The longest that a machine watches it after its trial.
+    pub fn watch_time(&self) -> Span {
+        let watch = self.plan.watch.filter(|_| !self.rolls_back && !self.removes && !self.reboots());
+        Span::seconds(watch.map_or(0, |watch| watch.for_s.into()))
+    }
+
+    /// Whether its watch may take machines back (S29). The version before may not suit what a migration or a hook has
+    /// done, and an urgent release may have closed a hole in it.
+    pub fn may_be_recalled(&self) -> bool {
+        let is_urgent = self.kind == ComponentKind::SecurityPatch || self.plan.lane == Lane::Critical;
+        self.plan.watch.is_some_and(|watch| watch.rolls_back)
+            && self.watch_time() > Span(0)
+            && !is_urgent
+            && !self.migrates
+            && self.changes != Changes::ByHooks
+    }
+
     /// A rollback also removes the processes that were added since, and may bring settings or a certificate.
     pub fn fits_in_rollback(&self) -> bool {
         self.rolls_back || self.removes || self.kind == ComponentKind::Config
@@ -296,6 +324,7 @@ impl Manifest {
             || !self.uses.iter().all(ComponentName::is_valid)
             || !self.left_out.is_valid()
             || !self.devices.is_valid()
+            || !self.with_clients.is_valid()
         {
             return Err(BadManifest::List);
         }

@@ -9,13 +9,14 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::lane::Lane;
 use super::probe::{Probe, ProbeFault, check_probes};
-use super::rings::{self, Ring};
+use super::rings::{self, CanaryGate, Check, Ring};
 use super::schedule::Schedule;
 use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares};
 use super::unavailable::Unavailable;
 use crate::bounds::{
     BLACKOUTS_MAX, BUSY_CRITICAL, BUSY_DEFAULT, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX,
-    REPORT_EVERY, REQUESTS_ENOUGH, RINGS_MAX, RULES_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX,
+    REPORT_EVERY, REQUESTS_ENOUGH, RINGS_MAX, RULES_MAX, TIME_ZONES_MAX, WATCH_MAX_S, WINDOWS_MAX,
+    ZONE_TIMES_MAX,
 };
 use crate::measure::rule::usual_rules;
 use crate::measure::{Metric, Objective, Rule};
@@ -112,6 +113,39 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_refusals: bool,
+    /// Without it, every machine has the canary's trial and bake.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub later: Option<Later>,
+    /// Needs `judge = 3`.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watch: Option<Watch>,
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "CanaryGate::is_empty")]
+    pub canary: CanaryGate,
+}
+
+/// The times of the machines that follow a ring's canary, whose evidence counts for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize)]
+pub struct Later {
+    pub trial_s: u32,
+    pub bake_s: u32,
+}
+
+/// How a release is judged once it is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize)]
+pub struct Watch {
+    /// The longest that a machine waits for enough requests. With 0 there is no watch.
+    pub for_s: u32,
+    /// Otherwise it only raises an alarm. See also [`Manifest::may_be_recalled`](super::manifest::Manifest::may_be_recalled).
+    pub rolls_back: bool,
+}
+
+impl Default for Watch {
+    fn default() -> Self {
+        Self { for_s: WATCH_MAX_S, rolls_back: true }
+    }
 }
 
 /// When a trial ends before its time.
@@ -167,6 +201,9 @@ impl Default for Plan {
             whole_waves: false,
             busy_s: None,
             allow_refusals: false,
+            later: None,
+            watch: None,
+            canary: CanaryGate::default(),
         }
     }
 }
@@ -215,6 +252,12 @@ pub enum BadPlan {
     Unavailable,
     #[error("`enough` needs at least {REQUESTS_ENOUGH} requests, and a time from 1 second to 30 days")]
     Enough,
+    #[error("`later` needs a trial of at least 1 second, and no longer times than the plan's own")]
+    Later,
+    #[error("`watch` lasts at most a day, and needs judge = 3")]
+    Watch,
+    #[error("the canary's check needs a command, and takes at most 30 days")]
+    Canary,
 }
 
 pub(super) fn check_ladder(ladder: &[Rung]) -> bool {
@@ -261,6 +304,12 @@ impl Plan {
         let is_sound =
             |one: Enough| u64::from(one.requests) >= REQUESTS_ENOUGH && some_time.contains(&one.after_s);
         self.enough.is_none_or(is_sound).then_some(()).ok_or(BadPlan::Enough)?;
+        let is_brief =
+            |later: Later| (1..=self.trial_s).contains(&later.trial_s) && later.bake_s <= self.bake_s;
+        self.later.is_none_or(is_brief).then_some(()).ok_or(BadPlan::Later)?;
+        let is_watchable = |watch: Watch| watch.for_s <= WATCH_MAX_S && self.is_judged_by_old();
+        self.watch.is_none_or(is_watchable).then_some(()).ok_or(BadPlan::Watch)?;
+        self.canary.is_valid().then_some(()).ok_or(BadPlan::Canary)?;
         self.check_traffic()
     }
 
@@ -381,12 +430,31 @@ impl Plan {
         targets
     }
 
+    /// Of a canary.
     pub fn shortest_trial_s(&self) -> u32 {
         self.enough.map_or(self.trial_s, |enough| enough.after_s.min(self.trial_s))
     }
 
+    /// The shortest trial and bake of any machine.
+    pub fn briefest(&self) -> Later {
+        let trial_s = self.shortest_trial_s();
+        let later = self.later.unwrap_or(Later { trial_s, bake_s: self.bake_s });
+        Later { trial_s: later.trial_s.min(trial_s), ..later }
+    }
+
     /// Makes no trial shorter than this.
     pub fn lengthen_trial(&mut self, least_s: u32) {
+        self.lengthen_canary_trial(least_s);
+        self.later.iter_mut().for_each(|later| later.trial_s = later.trial_s.max(least_s));
+    }
+
+    /// Makes no bake shorter than this.
+    pub fn lengthen_bake(&mut self, least_s: u32) {
+        self.bake_s = self.bake_s.max(least_s);
+        self.later.iter_mut().for_each(|later| later.bake_s = later.bake_s.max(least_s));
+    }
+
+    pub fn lengthen_canary_trial(&mut self, least_s: u32) {
         self.trial_s = self.trial_s.max(least_s);
         self.enough.iter_mut().for_each(|enough| enough.after_s = enough.after_s.max(least_s));
     }
@@ -402,6 +470,23 @@ impl Plan {
 
     pub(crate) fn bake_time(&self) -> Span {
         Span::seconds(u64::from(self.bake_s))
+    }
+
+    pub(crate) fn bake_time_of(&self, is_brief: bool) -> Span {
+        Span::seconds(if is_brief { self.briefest().bake_s } else { self.bake_s }.into())
+    }
+
+    /// The check that follows a ring, or the canary of the last one.
+    pub fn check_of(&self, ring: usize) -> Option<&Check> {
+        if ring + 1 >= self.rings.len() {
+            return self.canary.check.as_ref();
+        }
+        self.rings.get(ring)?.check.as_ref()
+    }
+
+    /// The number by which an operator approves the machines after the canary. It follows those of the rings.
+    pub fn canary_approval(&self) -> usize {
+        self.rings.len().max(1)
     }
 
     pub fn hold_time(&self) -> Span {

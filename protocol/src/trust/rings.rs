@@ -22,6 +22,25 @@ pub struct Ring {
     pub any_time: bool,
 }
 
+/// What must happen between the first wave of the last ring and the rest of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+pub struct CanaryGate {
+    /// Must succeed on one of its machines.
+    pub check: Option<Check>,
+    /// An operator must approve the rest, once the check has passed.
+    pub approve: bool,
+}
+
+impl CanaryGate {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.check.as_ref().is_none_or(Check::is_valid)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Check {
     /// Runs like an exec probe.

@@ -21,6 +21,7 @@ struct Episode {
     trouble: Tally,
     /// Since then.
     calm: Tally,
+    began_at: Time,
     renewed_at: Time,
     proven_at: Option<Time>,
 }
@@ -42,8 +43,13 @@ impl Course {
         if self.episode.is_none() && !round.exceeds() {
             return self.well.add(round);
         }
-        let begun =
-            Episode { trouble: Tally::default(), calm: Tally::default(), renewed_at: now, proven_at: None };
+        let begun = Episode {
+            trouble: Tally::default(),
+            calm: Tally::default(),
+            began_at: now,
+            renewed_at: now,
+            proven_at: None,
+        };
         let episode = self.episode.get_or_insert(begun);
         episode.calm.add(round);
         if episode.calm.exceeds() {
@@ -63,6 +69,10 @@ impl Course {
         }
     }
 
+    pub(super) fn has_episode(&self) -> bool {
+        self.episode.is_some()
+    }
+
     pub(super) fn fault(&self, symptom: Symptom, now: Time) -> Option<Fault> {
         let episode = self.episode.as_ref()?;
         let has_lapsed = episode.proven_at.is_none() && now >= episode.renewed_at + SUSPICION_LASTS;
@@ -75,6 +85,7 @@ impl Course {
         Some(Fault {
             symptom,
             tally: episode.trouble,
+            lasted: until.since(episode.began_at),
             proven_for: episode.proven_at.map(|at| until.since(at)),
             has_served_well: self.well.is_better_than(&episode.trouble, APART_BITS),
             is_of_errors: symptom == Symptom::Errors,

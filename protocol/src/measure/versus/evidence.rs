@@ -166,6 +166,32 @@ impl Evidence {
         self.total.successes.into()
     }
 
+    pub fn requests(&self) -> u64 {
+        self.total.requests()
+    }
+
+    /// Whether its latest requests were worse than allowed, by however little.
+    pub fn has_trouble(&self) -> bool {
+        self.courses.iter().any(Course::has_episode)
+    }
+
+    /// From now on errors count, whatever the plan has said.
+    pub fn watch_errors(&mut self) {
+        self.watched.errors = true;
+    }
+
+    /// A fault of requests that this version has never served well. While one that it did serve well fails too, the cause
+    /// is more likely an outage.
+    pub fn fault_of_first_requests(&self, past: &History, now: Time) -> Option<Fault> {
+        let faults = self.faults(past, now);
+        let is_outage =
+            faults.iter().any(|fault| fault.has_served_well && matches!(fault.symptom, Symptom::Lost(_)));
+        let is_own = |fault: &Fault| !fault.is_of_errors || !self.repeats_of_visitors.explains(&fault.tally);
+        faults
+            .into_iter()
+            .find(|fault| !is_outage && !fault.has_served_well && fault.is_due() && is_own(fault))
+    }
+
     fn faults(&self, past: &History, now: Time) -> Vec<Fault> {
         let has_no_success = self.total.successes == 0;
         let of_all =
@@ -186,10 +212,8 @@ impl Evidence {
         let judge = |fault: Fault| {
             if fault.is_of_errors && self.repeats_of_visitors.explains(&fault.tally) {
                 Verdict::Shared(fault)
-            } else if fault.proven_for >= Some(fault.patience()) {
-                Verdict::Worse(fault)
             } else {
-                Verdict::Suspect(fault)
+                Verdict::of(fault)
             }
         };
         // Of equally grave ones the first, since a fault of all requests says more than one of a route.
@@ -246,6 +270,11 @@ impl Evidence {
 }
 
 impl Verdict {
+    /// For a fault that the old version does not share.
+    pub fn of(fault: Fault) -> Self {
+        if fault.is_due() { Self::Worse(fault) } else { Self::Suspect(fault) }
+    }
+
     pub fn fault(&self) -> Option<Fault> {
         match *self {
             Self::Suspect(fault) | Self::Shared(fault) | Self::Worse(fault) => Some(fault),
@@ -253,7 +282,7 @@ impl Verdict {
         }
     }
 
-    fn gravity(&self) -> u8 {
+    pub fn gravity(&self) -> u8 {
         match self {
             Self::Sound | Self::Recovering | Self::NoSuccess(_) => 0,
             Self::Suspect(_) => 1,

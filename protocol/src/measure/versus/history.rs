@@ -170,6 +170,11 @@ impl History {
         2 * u64::from(past.successes) > past.requests()
     }
 
+    /// How many requests it would have served in this time.
+    pub fn usual_successes_in(&self, time: Span) -> u64 {
+        u64::from(self.total.successes).saturating_mul(time.0).checked_div(self.time.0).unwrap_or(0)
+    }
+
     /// How many successes the route would have had in this time, in millionths.
     pub(super) fn successes_in(&self, route: RouteId, time: Span) -> Value {
         let successes = self.of_route(route).successes;
@@ -187,6 +192,7 @@ impl History {
             Symptom::Unanswered => (of.times.unanswered(), of.times.count()),
             Symptom::Slow if past.times.count() < TIMED_MIN => (0, 0),
             Symptom::Slow => (of.times.count_from(slow_from), of.times.count()),
+            Symptom::Down => (0, 0),
             Symptom::Lost(_) => (of.requests() - u64::from(of.successes), of.requests()),
         };
         let (bad, all) = count(outcomes);
@@ -194,7 +200,7 @@ impl History {
         let by_route = allowed_share(count(&past)).max(least);
         let overall = match symptom {
             Symptom::Errors | Symptom::Unanswered => allowed_share(count(&self.total)).max(least),
-            Symptom::Slow | Symptom::Lost(_) => by_route,
+            Symptom::Slow | Symptom::Lost(_) | Symptom::Down => by_route,
         };
         Tally::new(bad, all, by_route, overall)
     }

@@ -79,6 +79,7 @@ impl RouteCourse {
         Some(Fault {
             symptom: Symptom::Lost(route),
             tally: decline.tally,
+            lasted: decline.failed_at.since(decline.began_at),
             proven_for: proven_at.map(|at| decline.failed_at.since(at)),
             has_served_well: self.well.is_better_than(&decline.tally, APART_BITS),
             is_of_errors,

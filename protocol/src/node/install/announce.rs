@@ -83,7 +83,8 @@ impl<O: Outbox> Installer<'_, O> {
         let rollout = self.rollout();
         let every = rollout.panel.as_ref()?.measure_every();
         let waits = !rollout.ended() && !rollout.manifest.rolls_back && self.active_slot().is_some();
-        waits.then(|| rollout.timers.since + every.times(3))
+        let has_numbers = rollout.manifest.weighs_evidence() && self.is_old_version_measured();
+        (waits && !has_numbers).then(|| rollout.timers.since + every.times(3))
     }
 
     pub(super) fn runs_later_release(&self) -> bool {

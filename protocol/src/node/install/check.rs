@@ -53,10 +53,8 @@ impl<O: Outbox> Installer<'_, O> {
                 self.state_mut().handle_checked(&CheckResult { passed: false, note });
             }
         } else if run.asked_by.len() >= rollout.roster.quorum.stoppers() as usize {
-            let ring = rollout
-                .my_rank
-                .and_then(|rank| rollout.manifest.plan.rings.get(rollout.roster.ring_at(rank)));
-            let Some(check) = ring.and_then(|ring| ring.check.as_ref()) else { return };
+            let ring = rollout.my_rank.map(|rank| rollout.roster.ring_at(rank));
+            let Some(check) = ring.and_then(|ring| rollout.manifest.plan.check_of(ring)) else { return };
             self.out.run_check(rollout.id, &rollout.manifest.component, rollout.manifest.tree, check);
             let answer_by = self.now + Span::seconds(check.timeout_s.into()) + CHECK_EXTRA;
             self.state_mut().check.iter_mut().for_each(|run| run.answer_by = Some(answer_by));

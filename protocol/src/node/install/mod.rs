@@ -11,6 +11,8 @@
 //! |---|---|
 //! | `resume` | restores the stage after a restart |
 //! | `readings`, `judging` | applies rules and reports numbers; has the old version judge the new one |
+//! | `callers` | has the components that use the release judge it too |
+//! | `brief`, `watch` | shortens a trial after the canary's; goes on judging once the release is done |
 //! | `check`, `migration` | runs a ring's check; waits for a release's migration |
 //! | `sharing`, `pairing` | decides which trials may run at once; ties a service to its settings |
 //! | `busy`, `retry` | puts a switch off; times further trials |
@@ -20,7 +22,9 @@
 //! | `device` | what differs on one |
 
 mod announce;
+mod brief;
 mod busy;
+mod callers;
 mod canvass;
 mod check;
 mod device;
@@ -39,6 +43,7 @@ mod sources;
 mod staging;
 mod supervising;
 mod trial;
+mod watch;
 
 use self::canvass::Canvass;
 use self::check::CheckRun;
@@ -47,6 +52,7 @@ use self::judging::Judging;
 use self::readings::Reported;
 use self::retry::Retrying;
 use self::sources::SourceSearch;
+use self::watch::Reminder;
 use super::Node;
 use super::event::{Event, Stage};
 use super::measured::Measured;
@@ -59,7 +65,7 @@ use super::status::LocalError;
 use super::writes::AfterWrite;
 use crate::digest::Digest;
 use crate::facts::health::{HealthNumbers, HealthReport};
-use crate::facts::{Failure, RolloutId, Statement, Vote, VoteState};
+use crate::facts::{Failure, RolloutId, Statement, TrialReport, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
@@ -148,6 +154,12 @@ pub(super) struct Install {
     /// Extended deadline for probes that had no verdict when the trial ended.
     verdict_by: Option<Time>,
     healthy_since: Option<Time>,
+    /// When its latest trial began, unless the agent has started since.
+    switched_at: Option<Time>,
+    /// The same for the end of the first trial that it passed.
+    passed_at: Option<Time>,
+    report: TrialReport,
+    reminder: Reminder,
     revert_to: Option<SlotRecord>,
     reported: Option<Box<Reported>>,
     pub(super) judging: Option<Box<Judging>>,
@@ -195,6 +207,10 @@ impl Default for Install {
             trial_ends: None,
             verdict_by: None,
             healthy_since: None,
+            switched_at: None,
+            passed_at: None,
+            report: TrialReport::default(),
+            reminder: Reminder::default(),
             revert_to: None,
             reported: None,
             judging: None,
@@ -316,6 +332,9 @@ pub(crate) struct Installer<'a, O> {
 impl<O: Outbox> Installer<'_, O> {
     /// Steps through the stages until one has to wait.
     pub(super) fn advance(&mut self) {
+        if self.rollout().is_reserve {
+            return;
+        }
         // No path through the stages is longer than their number.
         for _ in 0..16 {
             let stage = self.state().stage;
@@ -466,6 +485,7 @@ impl<O: Outbox> Installer<'_, O> {
                 note,
                 readings,
                 check: self.check_result().filter(|_| state == VoteState::Healthy),
+                trial: self.trial_report(state).filter(|_| !is_retracted),
             };
             self.node.sign_if_new(Statement::Vote(vote), self.out);
         }

@@ -50,31 +50,57 @@ impl<O: Outbox> Installer<'_, O> {
             self.fail_for(&fault);
             return true;
         }
-        let Some(measured) = self.measured().filter(|_| !self.rollout().roster.goes_back_at_once) else {
+        if self.rollout().roster.goes_back_at_once {
             return false;
-        };
+        }
         let mut stops = self.limits().filter(|(_, rule)| rule.then == Action::Stop);
         let fired = stops.find_map(|(index, rule)| {
-            let condition = measured.rule_state(self.rollout().id, index, rule, self.now);
-            let value = condition.value.filter(|_| condition.state == RuleState::Firing)?;
-            let was_as_bad =
-                measured.before(&rule.metric).is_some_and(|before| is_no_worse_than(rule, value, before));
-            (!was_as_bad).then(|| (index, value, breach(rule, value)))
+            let value = self.breach_of(index, rule)?;
+            Some((index, value, breach(rule, value)))
         });
         drop(stops);
         let Some((index, value, note)) = fired.or_else(|| self.surge()) else { return false };
-        self.keep_numbers_of_failure(Some((index, value)));
-        self.reported_mut().failed = Some((index, value));
+        self.note_failed_rule(index, value);
         self.fail(None, &note);
         true
     }
 
+    /// The value of a rule that fires, unless the version before was as bad.
+    pub(super) fn breach_of(&self, index: usize, rule: &Rule) -> Option<Value> {
+        let measured = self.measured()?;
+        let condition = measured.rule_state(self.rollout().id, index, rule, self.now);
+        let value = condition.value.filter(|_| condition.state == RuleState::Firing)?;
+        let was_as_bad =
+            measured.before(&rule.metric).is_some_and(|before| is_no_worse_than(rule, value, before));
+        (!was_as_bad).then_some(value)
+    }
+
+    pub(super) fn note_failed_rule(&mut self, index: usize, value: Value) {
+        self.keep_numbers_of_failure(Some((index, value)));
+        self.reported_mut().failed = Some((index, value));
+    }
+
+    /// Whether the version that runs has been asked for all that the rules compare. Commands run only after the switch.
+    pub(super) fn is_old_version_measured(&self) -> bool {
+        let Some(measured) = self.measured() else { return false };
+        let mut compared = self
+            .rules()
+            .iter()
+            .filter(|rule| rule.needs_before() && !matches!(rule.metric, Metric::Command { .. }));
+        compared.all(|rule| measured.series(&rule.metric).is_some_and(|series| series.len() > 1))
+    }
+
     /// The rules that are judged by their limit, with their index.
-    fn limits(&self) -> impl Iterator<Item = (usize, &Rule)> {
+    pub(super) fn limits(&self) -> impl Iterator<Item = (usize, &Rule)> {
         self.rules().iter().enumerate().filter(|(index, rule)| !self.is_compared(*index, rule))
     }
 
     fn fail_for(&mut self, fault: &Fault) {
+        if let Some(caller) = self.complainant() {
+            let note = format!("{caller} uses it, and {fault}; if that is meant, use --allow-refusals");
+            self.keep_numbers_of_failure(None);
+            return self.fail(None, &note);
+        }
         let index = match fault.symptom {
             Symptom::Errors => self.rules().iter().position(|rule| rule.metric == Metric::ErrorRatio),
             _ => None,
@@ -147,10 +173,9 @@ impl<O: Outbox> Installer<'_, O> {
         else {
             return false;
         };
-        let is_clear = |readings: Box<Readings>| readings.standing(self.rules()) == Standing::Clear;
         self.now + Span::seconds((plan.trial_s - plan.shortest_trial_s()).into()) >= ends
             && self.successes().unwrap_or(measured.requests) >= enough.requests.into()
-            && self.readings(VoteState::Trying).is_some_and(is_clear)
+            && self.are_rules_clear()
     }
 
     pub(super) fn has_failed_by_rule(&self) -> bool {

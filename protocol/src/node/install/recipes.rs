@@ -109,6 +109,7 @@ mod tests {
             rolls_back: false,
             migrates: false,
             changes: Default::default(),
+            with_clients: Default::default(),
             removes: false,
             devices: crate::trust::left_out::MemberSet::default(),
             large_fleet: false,

@@ -71,8 +71,9 @@ impl Node {
 impl<O: Outbox> Installer<'_, O> {
     /// A release that failed here before the restart is not tried as if it were new.
     fn restore_failure(&mut self) {
-        let Some(&Vote { attempt, state, .. }) = self.my_vote() else { return };
+        let Some(&Vote { attempt, state, trial, .. }) = self.my_vote() else { return };
         self.state_mut().attempt = attempt;
+        self.state_mut().report = trial.unwrap_or_default();
         let (VoteState::Failed(failure), true) = (state, self.voted_failed()) else { return };
         mark!(FailureRecalled);
         self.state_mut().note = self.my_vote().map(|vote| vote.note.clone()).unwrap_or_default();
@@ -107,7 +108,10 @@ impl<O: Outbox> Installer<'_, O> {
             self.out.activate(name, tree);
         } else if self.voted_failed() {
             self.revert(true, "it had failed before the agent ended");
-        } else if self.node.was_stopped(self.rollout().id) && !self.node.has_later_part(self.rollout()) {
+        } else if self.node.was_stopped(self.rollout().id)
+            && !self.node.has_later_part(self.rollout())
+            && !self.stays_in_spite_of_recall()
+        {
             // It is down anyway, so it need not wait for other machines. With nothing older, running it beats an outage.
             self.revert_after_stop();
             if self.state().stage == Stage::Stuck {

@@ -28,7 +28,7 @@ pub(super) struct Retrying {
     pub(super) has_not_run: bool,
     /// The machine has found the data as it was before the switch.
     wrote_nothing: bool,
-    is_restored: bool,
+    pub(super) is_restored: bool,
     is_asked_for: bool,
     /// Since when the old version is as well as it was before.
     recovered_at: Option<Time>,
@@ -42,7 +42,8 @@ impl Rollout {
         }
         match self.manifest.changes {
             Changes::Nothing => false,
-            _ if has_not_run => false,
+            // It is the fleet's version, and its plan has allowed going back to compare.
+            _ if has_not_run || self.install.went_back() => false,
             // An operator who restores data has found something wrong with it.
             Changes::ByItself => !wrote_nothing || is_restored,
             // Hooks reach data that the machine cannot look at.
@@ -54,7 +55,10 @@ impl Rollout {
     fn awaits_operator(&self) -> bool {
         let Install { stage, failure, attempt, .. } = self.install;
         let has_retry = self.is_done() || failure == Failure::Doubt && attempt < ATTEMPTS_MAX;
-        stage == Stage::Failed && has_retry && !self.is_stopped() && self.may_have_changed_data()
+        stage == Stage::Failed
+            && has_retry
+            && !self.is_stopped()
+            && (self.may_have_changed_data() || self.install.stays_back())
     }
 }
 
@@ -75,7 +79,7 @@ impl<O: Outbox> Installer<'_, O> {
         let rollout = self.rollout();
         let Install { attempt, failure, .. } = self.state();
         let is_supervised = self.is_supervised();
-        if rollout.may_have_changed_data() && !is_supervised {
+        if (rollout.may_have_changed_data() || self.state().stays_back()) && !is_supervised {
             return None;
         }
         let is_soon_done =
@@ -110,20 +114,28 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn say_if_retry_is_left_to_operator(&mut self) {
-        const NOTE: &str = "it may have changed data, so only `swell component start` tries it again";
+        let stays_back = self.state().stays_back();
+        let remedy = match stays_back {
+            true => "the version before does better, so only `swell component start` tries it again",
+            false => "it may have changed data, so only `swell component start` tries it again",
+        };
         let has_retry =
             self.rollout().is_done() || self.state().failure == Failure::Doubt && self.has_trials_left();
         // A note that is recalled after a restart says so already.
-        if has_retry && !self.may_retry_unasked() && self.state().is_in_progress() {
+        if has_retry && (stays_back || !self.may_retry_unasked()) && !self.state().note.ends_with(remedy) {
             let note = &self.state().note;
-            let room = NOTE_MAX - NOTE.len() - 2;
-            self.state_mut().note = format!("{}; {NOTE}", &note[..note.floor_char_boundary(room)]);
+            let room = NOTE_MAX - remedy.len() - 2;
+            self.state_mut().note = format!("{}; {remedy}", &note[..note.floor_char_boundary(room)]);
         }
     }
 
     fn is_retry_due(&mut self) -> bool {
         let now = self.now;
         let state = self.state();
+        if state.went_back() && !state.retrying.is_asked_for && self.is_second_trial_due() {
+            self.keep_past();
+            return true;
+        }
         let follows_old = self.is_judged_by_old()
             && state.failure == Failure::Doubt
             && self.has_trials_left()
@@ -146,7 +158,7 @@ impl<O: Outbox> Installer<'_, O> {
         // There are few trials, and the last one must not be spent on an outage.
         let is_last = self.state().attempt + 1 == ATTEMPTS_MAX;
         let is_futile = self.is_outage_going_on() || is_last && !is_healthy;
-        if is_futile && !self.rollout().is_done() {
+        if is_futile && (!self.rollout().is_done() || self.state().went_back()) {
             self.state_mut().deadline = Some(now + JUDGE_AGAIN);
             return false;
         }
@@ -159,6 +171,10 @@ impl<O: Outbox> Installer<'_, O> {
         if self.is_active() && (self.rollout().manifest.rolls_back || self.is_supervised()) {
             return self.watch_kept();
         }
+        self.remind_jurors();
+        if !self.state().retrying.is_asked_for && self.awaits_word_of_old() {
+            return;
+        }
         let now = self.now;
         let is_done = self.rollout().is_done();
         if is_done && self.state().deadline.is_none() {
@@ -168,7 +184,10 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         // The trial would delay the later release, which may be the fix. If that is stopped, this one goes on.
-        if !is_done && self.node.is_superseded_here(self.rollout()) && !self.successor_is_done() {
+        if (!is_done || self.state().went_back())
+            && self.node.is_superseded_here(self.rollout())
+            && !self.successor_is_done()
+        {
             self.state_mut().deadline = Some(now + DOUBT_BACKOFF);
             return;
         }

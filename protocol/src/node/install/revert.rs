@@ -17,6 +17,7 @@ use crate::time::Span;
 use crate::trust::manifest::Changes;
 use crate::trust::names::ComponentName;
 
+pub(super) const RELEASE_IS_BAD: &str = "the old version is well: the release is bad";
 const OLD_FAILS_TOO: &str = "the old version fails too: perhaps not the release's fault";
 const OLD_FAILS_AFTER_HOOKS: &str =
     "the old version fails too: perhaps because of the release's migration or hook";
@@ -32,6 +33,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let note = report.map(|report| report.note).filter(|note| !note.is_empty());
         let note = note.unwrap_or_else(|| reason.to_owned());
+        self.report_failure();
         if self.must_keep() {
             return self.keep_in_spite_of(note);
         }
@@ -49,6 +51,9 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn revert_in_turn(&mut self) {
         let now = self.now;
         let rollout = self.rollout();
+        if self.stays_in_spite_of_recall() {
+            return;
+        }
         let spread = Span::seconds(u64::from(rollout.manifest.plan.revert_spread_s));
         let rank = rollout.my_rank.unwrap_or(0);
         let count = rollout.roster.count().max(1);
@@ -62,6 +67,10 @@ impl<O: Outbox> Installer<'_, O> {
         } else {
             self.revert_after_stop();
         }
+    }
+
+    pub(super) fn stays_in_spite_of_recall(&self) -> bool {
+        self.rollout().is_recalled() && self.node.is_kept_by_pin(self.rollout(), self.now)
     }
 
     pub(super) fn revert(&mut self, failed_here: bool, note: &str) {
@@ -205,7 +214,10 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn watch_reprobe(&mut self) {
         let by_silence = self.is_blamed_for_silence();
         let report = self.component().and_then(|component| component.report.as_ref());
-        match report.map_or(Health::Unknown, |report| report.health) {
+        if self.state().went_back() && self.node.has_next_release(self.rollout()) {
+            return self.doubt("the next release has come");
+        }
+        match self.health_of_old(report) {
             // Whatever kept the old version from starting at first may have hit the release too.
             Health::Healthy if !self.state().old_version_failed => {
                 let blame = match self.is_blamed_by_numbers().zip(by_silence) {
@@ -215,7 +227,7 @@ impl<O: Outbox> Installer<'_, O> {
                 };
                 match blame {
                     Some(Blame::Release) => {
-                        self.conclude(Failure::Recovered, "the old version is well: the release is bad");
+                        self.conclude(Failure::Recovered, RELEASE_IS_BAD);
                     }
                     Some(Blame::Unclear) => self.doubt("the trouble may have been a passing one"),
                     Some(Blame::Elsewhere) if self.rollout().manifest.changes == Changes::ByHooks => {
@@ -248,7 +260,7 @@ impl<O: Outbox> Installer<'_, O> {
 
 impl Node {
     /// The first of the active, previous and anchor slots that is not this release, stopped, or another environment's.
-    pub(super) fn way_back_from(&self, rollout: &Rollout) -> Option<&SlotRecord> {
+    pub(in crate::node) fn way_back_from(&self, rollout: &Rollout) -> Option<&SlotRecord> {
         let component = self.components.get(&rollout.manifest.component)?;
         let mut others = component.slots().filter(|slot| slot.rollout != rollout.id);
         others.find(|slot| !self.was_stopped(slot.rollout) && !self.is_foreign(slot))

@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Transitive, through the known releases of other components.
-    fn depends_on(&self, one: &Manifest, other: &Manifest) -> bool {
+    pub(super) fn depends_on(&self, one: &Manifest, other: &Manifest) -> bool {
         let mut required: Vec<_> = needed(one).collect();
         let mut index = 0;
         while let Some(&component) = required.get(index) {

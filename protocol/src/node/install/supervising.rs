@@ -44,7 +44,7 @@ impl Node {
     }
 
     /// A removal runs nothing, so it is no such version.
-    fn has_version_to_go_back_to(&self, rollout: &Rollout) -> bool {
+    pub(super) fn has_version_to_go_back_to(&self, rollout: &Rollout) -> bool {
         let Some(slot) = self.way_back_from(rollout) else { return false };
         self.manifest_in(slot).is_none_or(|manifest| !manifest.removes)
     }

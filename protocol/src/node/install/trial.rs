@@ -19,6 +19,7 @@ impl<O: Outbox> Installer<'_, O> {
     /// Persists the trial before activating, so that boots are counted even if the release crashes the machine.
     pub(super) fn switch(&mut self) {
         swappable!(switch(self));
+        self.remember_callers();
         if self.save_slots_then(AfterWrite::Switch(self.rollout().id), |slots| slots.trial_boots = 1) {
             return self.await_switch("enough jurors know");
         }
@@ -57,7 +58,9 @@ impl<O: Outbox> Installer<'_, O> {
         state.verdict_by = None;
         state.acknowledged.clear();
         self.begin_judging();
-        self.enter(Stage::Trial, Some(ends), "");
+        self.begin_report();
+        let brief_ends = self.brief_trial_time().map(|time| self.now + time);
+        self.enter(Stage::Trial, Some(brief_ends.unwrap_or(ends)), "");
     }
 
     /// The latest health report, if it is about this release.
@@ -91,15 +94,22 @@ impl<O: Outbox> Installer<'_, O> {
             return self.revert(false, "makes way for a critical release");
         }
         self.vote_that_it_runs();
+        if self.state().is_due(self.now) && !self.trial_is_over() {
+            // A brief trial that cannot pass yet has the time of a full one.
+            self.state_mut().deadline = self.state().trial_ends;
+        }
         if !is_failing && self.holds_trial_open() {
             return;
         }
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
-            Some(report) if report.health == Health::Healthy && self.has_served_enough() => self.pass(report),
-            Some(report) if report.health == Health::Healthy && self.trial_is_over() => self.pass(report),
+            Some(report) if report.health == Health::Healthy && self.has_shown_enough() => self.pass(report),
             report => self.wait_for_verdict(report),
         }
+    }
+
+    fn has_shown_enough(&self) -> bool {
+        self.has_served_enough() || self.trial_is_over() || self.has_passed_brief_trial()
     }
 
     /// No data is never a pass, so the trial is extended once, and then fails.
@@ -133,6 +143,7 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         self.make_trial_active();
+        self.begin_watch();
         let state = self.state_mut();
         state.numbers = report.numbers;
         state.note = report.note;
@@ -159,6 +170,7 @@ impl<O: Outbox> Installer<'_, O> {
         if !self.is_active() {
             // A later release replaced it here, so there is nothing to revert or confirm.
             mark!(TakenOver if !done && !stopped);
+            self.state_mut().judging.take_if(|_| done || stopped);
             let stage = if stopped { Stage::Reverted } else { Stage::Confirmed };
             if stopped || (done && self.ensure_vote(VoteState::Healthy)) {
                 self.enter(stage, None, "a later release runs here");
@@ -172,8 +184,11 @@ impl<O: Outbox> Installer<'_, O> {
         if stopped {
             return self.revert_in_turn();
         }
-        if !self.ensure_vote(VoteState::Healthy) || self.state().stage == Stage::Confirmed {
+        if !self.ensure_vote(VoteState::Healthy) {
             return;
+        }
+        if self.state().stage == Stage::Confirmed {
+            return self.keep_watch();
         }
         if done && !self.bakes_on_device() {
             return self.confirm();
@@ -189,6 +204,8 @@ impl<O: Outbox> Installer<'_, O> {
         if !self.fail_by_rule() {
             self.vote_when_baked();
             self.check_if_asked();
+            self.complete_brief_trial();
+            self.vote_on_changed_report();
         }
     }
 
@@ -203,7 +220,7 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         let now = self.now;
-        let bake = self.rollout().manifest.plan.bake_time();
+        let bake = self.bake_time();
         let baked_at = *self.state_mut().healthy_since.get_or_insert(now) + bake;
         if now >= baked_at {
             self.ensure_vote_with(VoteState::Healthy, Vote::baked_beat(self.rollout().panel.is_some()));
@@ -220,7 +237,9 @@ impl<O: Outbox> Installer<'_, O> {
             self.out.confirm(name, tree, &keep);
         }
         self.save_slots(|slots| slots.anchor = slots.active.clone());
-        self.state_mut().judging = None;
+        if !self.state().report.watch.is_watching() {
+            self.state_mut().judging = None;
+        }
         self.enter(Stage::Confirmed, None, "done fleet-wide");
         if self.rollout().is_imported {
             self.node.pass_on_imported(self.now, self.out);
@@ -321,6 +340,7 @@ impl Node {
 
     pub(in crate::node) fn handle_probed(
         &mut self,
+        now: Time,
         name: &ComponentName,
         tree: Digest,
         report: &HealthReport,
@@ -333,9 +353,15 @@ impl Node {
         let note = crate::trust::names::to_note(&report.note);
         let changed = component.report.as_ref().is_none_or(|before| before.health != report.health);
         let report = HealthReport { note, ..report.clone() };
-        component.report = Some(report.clone());
-        if changed {
+        let before = component.report.replace(report.clone());
+        let has_crashed = before.is_some_and(|before| report.numbers.restarts > before.numbers.restarts);
+        if changed || has_crashed {
+            self.rollouts
+                .iter_mut()
+                .for_each(|rollout| rollout.hear_probe(name, tree, report.health, has_crashed, now));
             self.schedule.mark_changed();
+        }
+        if changed {
             out.report(Event::Health { component: name.clone(), report });
         }
     }

@@ -8,14 +8,14 @@ use crate::lease::budget::book::Absent;
 use crate::node::event::Stage;
 use crate::node::rollout::Rollout;
 use crate::node::status::gates::{
-    FullBudget, Gates, PartStatus, PinStatus, RingState, RingStatus, Wait, WindowStatus,
+    CanaryStatus, FullBudget, Gates, PartStatus, PinStatus, RingState, RingStatus, Wait, WindowStatus,
 };
 use crate::node::{Node, SignedBy};
 use crate::time::{Time, UnixSeconds};
 use crate::trust::command::CommandKind;
 use crate::trust::pin::{Machines, Pin};
 use crate::trust::plan::Rung;
-use crate::trust::rings::Ring;
+use crate::trust::rings::{CheckResult, Ring};
 use crate::trust::unavailable::machines;
 
 const NAMED_MAX: usize = 16;
@@ -64,6 +64,7 @@ impl Node {
                 .enumerate()
                 .map(|(index, ring)| self.ring_status(rollout, index, ring))
                 .collect(),
+            canary: (!plan.canary.is_empty()).then(|| self.canary_status(rollout)),
             unavailable: plan.unavailable,
             full: self.full_budgets(rollout, now),
             bundle: self.part_statuses(rollout),
@@ -108,10 +109,9 @@ impl Node {
             () if rollout.rings.complete > index => RingState::Complete,
             () => RingState::Open,
         };
-        let asked = rollout.rings.checker.map(|(rank, _)| rank).filter(|rank| ranks.contains(rank));
-        let rank = rollout.check_result(index).map(|(rank, _)| rank).or(asked);
-        let checked_by = rank.and_then(|rank| rollout.roster.members.get(rank as usize)).copied();
-        let vote = checked_by.and_then(|node| rollout.vote_of(&self.registers, node));
+        // The check of the last ring is that of its canary.
+        let (checked_by, check) =
+            if ring.check.is_some() { self.check_status(rollout, index) } else { (None, None) };
         RingStatus {
             plan: ring.clone(),
             first: ranks.start,
@@ -123,8 +123,31 @@ impl Node {
                 .filter(|_| state == RingState::Complete)
                 .map(|left| left.0),
             checked_by,
-            check: vote.and_then(|vote| vote.check.as_deref().cloned()),
+            check,
         }
+    }
+
+    fn canary_status(&self, rollout: &Rollout) -> CanaryStatus {
+        let plan = &rollout.manifest.plan;
+        let (checked_by, check) = self.check_status(rollout, rollout.roster.ring_count() - 1);
+        CanaryStatus {
+            plan: plan.canary.clone(),
+            is_reached: rollout.rings.is_canary_through,
+            approval: u32::try_from(plan.canary_approval()).unwrap_or(u32::MAX),
+            approved: plan.canary.approve && rollout.is_approved(plan.canary_approval()),
+            checked_by,
+            check,
+        }
+    }
+
+    /// The machine that runs the ring's check, and its result.
+    fn check_status(&self, rollout: &Rollout, ring: usize) -> (Option<NodeId>, Option<CheckResult>) {
+        let ranks = rollout.roster.ring_ranks(ring);
+        let asked = rollout.rings.checker.map(|(rank, _)| rank).filter(|rank| ranks.contains(rank));
+        let rank = rollout.check_result(ring).map(|(rank, _)| rank).or(asked);
+        let checked_by = rank.and_then(|rank| rollout.roster.members.get(rank as usize)).copied();
+        let vote = checked_by.and_then(|node| rollout.vote_of(&self.registers, node));
+        (checked_by, vote.and_then(|vote| vote.check.as_deref().cloned()))
     }
 
     fn full_budgets(&self, rollout: &Rollout, now: Time) -> Vec<FullBudget> {

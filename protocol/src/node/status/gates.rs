@@ -12,7 +12,7 @@ use crate::trust::lane::Lane;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
 use crate::trust::pin::Pin;
-use crate::trust::rings::{CheckResult, Ring};
+use crate::trust::rings::{CanaryGate, CheckResult, Ring};
 use crate::trust::unavailable::Unavailable;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,9 @@ pub struct Gates {
     /// All of the plan's, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rings: Vec<RingStatus>,
+    /// If the plan has a check or an approval after the canary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<CanaryStatus>,
     #[serde(skip_serializing_if = "Unavailable::is_empty")]
     pub unavailable: Unavailable,
     /// The plan's budgets that are used up, as far as this node sees. Known only where it grants leases.
@@ -82,6 +85,19 @@ pub struct RingStatus {
     pub approved: bool,
     /// While it soaks, on this juror's clock.
     pub soak_left_ms: Option<u64>,
+    /// The machine that was asked to run the check, or has run it.
+    pub checked_by: Option<NodeId>,
+    pub check: Option<CheckResult>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CanaryStatus {
+    pub plan: CanaryGate,
+    /// The canary is good, so a hold for a check or an approval is this gate's. Known only where votes are counted.
+    pub is_reached: bool,
+    /// The number to approve it by.
+    pub approval: u32,
+    pub approved: bool,
     /// The machine that was asked to run the check, or has run it.
     pub checked_by: Option<NodeId>,
     pub check: Option<CheckResult>,

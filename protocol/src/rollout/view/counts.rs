@@ -60,6 +60,15 @@ pub struct Tally {
     /// Of the jurors that are members: how many are good, and how many are good or lost.
     #[serde(skip)]
     pub jurors: (u32, u32),
+    /// The requests that the members of the current ring have served with it, up to the plan's `enough`.
+    #[serde(default)]
+    pub requests: u32,
+    /// Members of the current ring whose trial is finding errors, or that have yet to say who is to blame.
+    #[serde(default)]
+    pub erring: u32,
+    /// A member has failed with more requests than all others have passed with, and no machine is left to bring more.
+    #[serde(default)]
+    pub is_unrefuted: bool,
     /// Bad and doubtful nodes at which nothing more opens.
     pub hold_at: u32,
     /// Bad nodes at which it ends.
@@ -99,6 +108,11 @@ pub(crate) enum MemberClass {
 }
 
 impl MemberClass {
+    /// Whether it has failed, or is about to.
+    pub(super) fn is_failure(self) -> bool {
+        matches!(self, Self::Bad | Self::Doubt | Self::Suspect)
+    }
+
     /// While it cannot try again, its failure stands. Replaced like one that never began, it would let a bad release reach
     /// one machine after another.
     pub(super) fn before_retry(self) -> Self {
