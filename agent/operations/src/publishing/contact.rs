@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::request;
-use groundswell_api::silence::{is_alone, lacks_beacons};
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::rollout::quorum::Quorum;
@@ -25,12 +25,15 @@ const NAMES_SHOWN: usize = 5;
 
 pub(super) fn check(audience: &Select, checker: &mut Checker<'_>) -> Result<(), Problem> {
     let status = checker.agent.node;
-    // In a large fleet, few members are linked to each other.
-    if status.check_in.is_some() || (lacks_beacons(status) && !is_alone(status)) {
+    // A device takes no release for the fleet, and says so itself.
+    if status.check_in.is_some() {
         return Ok(());
     }
 
-    for voters in deciding_voters(status, audience) {
+    for mut voters in deciding_voters(status, audience) {
+        // Juries are drawn from so many, and keys are random. So these are as fair a sample as any jury.
+        voters.sort_unstable();
+        voters.truncate(JURY_MAX);
         let mut silent = without_link(status, &voters);
         if !checker.context.accepts(Risk::LostReleases) {
             silent = still_silent(silent, &voters, checker);
@@ -59,7 +62,7 @@ fn without_link(status: &Status, voters: &[NodeId]) -> Vec<NodeId> {
     voters.iter().copied().filter(|voter| *voter != status.node && !linked.contains(voter)).collect()
 }
 
-/// Calls the voters that have no link, since others may pass a call on.
+/// Calls the voters that have no link, since others may pass a call on. In a large fleet that is most of them.
 fn still_silent(mut silent: Vec<NodeId>, voters: &[NodeId], checker: &Checker<'_>) -> Vec<NodeId> {
     if !could_decide(&silent, voters) {
         return silent;
@@ -67,8 +70,9 @@ fn still_silent(mut silent: Vec<NodeId>, voters: &[NodeId], checker: &Checker<'_
     let _spinner = checker.context.observer.spinner("calling the voters");
     let began = Instant::now();
     loop {
-        let answers = checker.agent.daemon.answers(&silent, &request::Platform);
-        silent.retain(|voter| !answers.contains_key(voter));
+        let needed = silent.len() + 1 - quorum_of(voters);
+        let answered = checker.agent.daemon.first_to_answer(&silent, &request::Platform, needed);
+        silent.retain(|voter| !answered.contains(voter));
         if !could_decide(&silent, voters) || began.elapsed() >= LINKING_TIME {
             return silent;
         }
@@ -78,7 +82,11 @@ fn still_silent(mut silent: Vec<NodeId>, voters: &[NodeId], checker: &Checker<'_
 
 /// Whether `silent` are a quorum. Otherwise one of the others has voted on each release that is done.
 fn could_decide(silent: &[NodeId], voters: &[NodeId]) -> bool {
-    silent.len() >= Quorum::among(voters.len()).quorum as usize
+    silent.len() >= quorum_of(voters)
+}
+
+fn quorum_of(voters: &[NodeId]) -> usize {
+    Quorum::among(voters.len()).quorum as usize
 }
 
 fn refusal(silent: &[NodeId], checker: &Checker<'_>) -> Problem {
