@@ -354,7 +354,7 @@ impl Node {
                 self.handle_activated(now, &component, tree, outcome, out);
             }
             Input::Probed { component, tree, report } => {
-                self.handle_probed(now, &component, tree, &report, out)
+                self.handle_probed(now, &component, tree, &report, out);
             }
             Input::Measured { component, tree, measurement } => {
                 self.handle_measured(now, &component, tree, measurement, out);

@@ -11,6 +11,7 @@ use super::rollout::Rollout;
 use super::status::WatchStatus;
 use super::withdrawn::Ruling;
 use crate::facts::{Ballot, BallotValue, Failure, Statement, StopReason, Vote, VoteState, WatchState};
+use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::rollout::derived::Stop;
 use crate::time::{Span, Time, UnixSeconds};
@@ -184,8 +185,8 @@ impl Node {
     fn is_blamed_by_enough(&self, rollout: &Rollout) -> bool {
         swappable!(is_blamed_by_enough());
         let roster = &rollout.roster;
-        let runs_it = |(rank, node): &(u32, _)| {
-            self.is_member(*node) && !roster.is_device(*rank) && !rollout.unstarted.contains(rank)
+        let runs_it = |(rank, node): &(u32, &NodeId)| {
+            self.is_member(node) && !roster.is_device(*rank) && !rollout.unstarted.contains(rank)
         };
         let ranks: Vec<u32> = (0..).zip(&roster.members).filter(runs_it).map(|(rank, _)| rank).collect();
         let blamed = ranks.iter().filter(|rank| rollout.recall.blamed_by.contains(rank)).count();
