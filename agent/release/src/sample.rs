@@ -45,6 +45,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         numbers: HealthNumbers::default(),
         note: String::new(),
         readings: None,
+        trial: None,
     };
     let ballot = |number: u8| BallotStatus { juror: node(number), term: 0, open: 0, stop: None, fresh: true };
     RolloutStatus {
@@ -73,6 +74,8 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         signed_by: Vec::new(),
         outside_limits: None,
         migrates: false,
+        watch: None,
+        is_recalled: false,
         trial_wait: None,
         local_error: None,
         requires: Vec::new(),

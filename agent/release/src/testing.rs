@@ -129,6 +129,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         devices: Default::default(),
         large_fleet: false,
         confines_to: Vec::new(),
+        with_clients: Default::default(),
         labelled: None,
         placement: None,
         builds: None,

@@ -262,6 +262,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         devices: Default::default(),
         large_fleet: false,
         confines_to: Vec::new(),
+        with_clients: Default::default(),
     };
     let manifest = manifest.for_fleet(census);
     devices::check(&manifest, census)?;
