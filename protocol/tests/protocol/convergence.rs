@@ -47,6 +47,7 @@ fn votes_are_excluded_from_sync_when_the_jury_is_drawn() {
         readings: None,
         note: String::new(),
         check: None,
+        trial: None,
     };
     let vote = fixtures.sign_as_node(3, Statement::Vote(vote));
     assert_eq!(sides[0].receive(relay, &vote), InputVerdict::Accepted);
@@ -268,6 +269,7 @@ fn a_multi_page_sync_transfers_facts_in_both_directions() {
                 readings: None,
                 note: String::new(),
                 check: None,
+                trial: None,
             };
             let fact = fixtures.sign_as_node(node, Statement::Vote(vote));
             // Spread the votes so that each side is ahead on some nodes and lacks others entirely.

@@ -64,6 +64,7 @@ fn vote(rollout: RolloutId, node: PublicKey) -> Statement {
         readings: None,
         note: String::new(),
         check: None,
+        trial: None,
     })
 }
 

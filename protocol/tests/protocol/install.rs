@@ -463,6 +463,7 @@ fn failures_still_hold_a_member_that_hears_of_them_together_with_an_opening() {
                 readings: None,
                 note: String::new(),
                 check: None,
+                trial: None,
             };
             tell(fleet, member, *canary, Statement::Vote(vote));
         }

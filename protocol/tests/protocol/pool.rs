@@ -78,6 +78,7 @@ pub(crate) fn pool() -> FactPool {
                 readings: None,
                 note: String::new(),
                 check: None,
+                trial: None,
             };
             facts.push(fixtures.sign_as_node(node, Statement::Vote(vote)));
         }

@@ -361,6 +361,7 @@ fn vote(
         note,
         readings,
         check: None,
+        trial: None,
     };
     fleet.fixtures.sign_as_node(node, Statement::Vote(vote))
 }

@@ -82,6 +82,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         readings: None,
         note: "GET /health answered 500".into(),
         check: None,
+        trial: None,
     };
     let beacon = Beacon {
         rests: false,

@@ -177,6 +177,7 @@ impl Fixtures {
             builds: None,
             uses: Vec::new(),
             bundle: None,
+            with_clients: Default::default(),
         }
     }
 
