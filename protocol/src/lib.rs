@@ -23,6 +23,8 @@
 //!    the gate; with enough of them the jury stops the rollout and members revert.
 //! 8. **Confirm.** After the last wave a quorum declares the rollout done. Each member
 //!    [confirms](node::Outbox::confirm) the release as its anchor, the last fallback for later releases.
+//! 9. **Watch.** Each member goes on judging until it has seen enough requests. If enough of them find the release worse, the
+//!    jury recalls it, which is a stop that comes late.
 //!
 //! # Modules
 //! | module | contents |
@@ -84,9 +86,11 @@
 //! | propose, open, elect, stop | `node/juror.rs` |
 //! | rules with a limit, and the numbers in a vote | `node/measured.rs`, `measure/alarm.rs`, `node/install/readings.rs` |
 //! | comparing the new version with the old, and which is blamed | `measure/versus/`, `node/install/judging.rs` |
+//! | brief trials; passes against failures; callers | `node/install/brief.rs`, `rollout/view/evidence.rs`, `node/install/callers.rs` |
+//! | the watch over a done release; its recall, and the reserve | `node/install/watch.rs`, `node/recall.rs` |
 //! | comparing canaries with controls | `measure/panel.rs`, `measure/compare.rs` |
 //! | windows and pins, and the clock that they use | `node/deferring.rs`, `rollout/view/deferred.rs`, `node/clocks.rs` |
-//! | soak, check, approval; bundles | `node/rings.rs`, `node/install/check.rs`, `node/bundles.rs` |
+//! | soak, check, approval, also after the canary; bundles | `node/rings.rs`, `node/install/check.rs`, `node/bundles.rs` |
 //! | who grants, collects or witnesses | `committee.rs` |
 //! | a migration, or any job for one machine | `lease/duty/`, `node/install/migration.rs` |
 //! | a scheduled task | `lease/scheduled/` |
