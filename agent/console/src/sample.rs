@@ -124,6 +124,7 @@ impl SampleFleet {
             numbers: HealthNumbers::default(),
             note: String::new(),
             readings: None,
+            trial: None,
         };
         let votes: Vec<_> = (0..members).map(vote).collect();
         let my_rank = votes.iter().find(|vote| vote.node == self.status.node).map(|vote| vote.rank);
@@ -156,6 +157,8 @@ impl SampleFleet {
             signed_by: Vec::new(),
             outside_limits: None,
             migrates: false,
+            watch: None,
+            is_recalled: false,
             trial_wait: None,
             local_error: None,
             requires: Vec::new(),

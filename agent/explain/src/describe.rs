@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
-use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
+use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState, WatchState};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::measure::condition::{Condition, RuleCondition};
@@ -98,6 +98,7 @@ fn hold_text(hold: Hold) -> HoldText {
         Hold::DevicesFailed => held!("it has failed on devices"),
         Hold::TooFewJurors => held!("too few voters can be heard"),
         Hold::Failures => held!("too many open nodes failed"),
+        Hold::Unrefuted => held!("it failed where it had clients, and the others have too few"),
         Hold::Paused => HoldText::plain("paused by an operator"),
         Hold::Superseded => held!("a later release is here"),
         Hold::Bound => held!("this machine opened another release of the same sequence"),
@@ -267,6 +268,7 @@ pub fn describe_stop_reason(reason: StopReason) -> &'static str {
         StopReason::Bundle => "another part of its bundle was stopped",
         StopReason::Evidence => "enough nodes failed",
         StopReason::Comparison => "machines with it measure worse than those without",
+        StopReason::Recall => "it was done, and then did worse than the version before",
     }
 }
 
@@ -376,6 +378,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Stage { rollout, .. }
         | Event::Compared { rollout, .. }
         | Event::Checked { rollout, .. }
+        | Event::Watched { rollout, .. }
         | Event::Trouble { rollout, .. } => Some(*rollout),
         Event::Recovered { .. }
         | Event::Refused { .. }
@@ -473,6 +476,7 @@ pub fn describe_event(event: &Event) -> String {
                 note_suffix(note)
             )
         }
+        Event::Watched { node, state, note, .. } => watch_sentence(&node.short(), *state, note),
         Event::Maintenance { job, what, .. } => format!("maintenance {job}: {what}."),
         Event::Compared { what, .. } => format!("Compared: {what}."),
         Event::StopTakenBack { .. } => {
@@ -527,6 +531,16 @@ fn vote_sentence(node: &str, state: VoteState, attempt: u8, numbers: &HealthNumb
     let numbers = describe_health_numbers(numbers);
     let numbers = if numbers.is_empty() { String::new() } else { format!(" ({numbers})") };
     format!("Node {node} votes: {}{again}{numbers}{}.", describe_vote(state), note_suffix(note))
+}
+
+fn watch_sentence(node: &str, state: WatchState, note: &str) -> String {
+    let note = note_suffix(note);
+    match state {
+        WatchState::Alarm => format!("Node {node} finds the finished release worse, and keeps it{note}."),
+        WatchState::WentBack => format!("Node {node} finds the finished release worse, and rolls back{note}."),
+        WatchState::On => format!("Node {node} finds no more fault with the release."),
+        WatchState::Off | WatchState::Over => format!("Node {node} no longer watches the release."),
+    }
 }
 
 fn note_suffix(note: &str) -> String {

@@ -58,7 +58,7 @@ impl Gates<'_> {
             Hold::BudgetUsedUp => {
                 "wait, promote it without a vote, or, if it fixes the errors, release it again with `wait = false` in [objective]".to_owned()
             }
-            Hold::Failures => format!(
+            Hold::Failures | Hold::Unrefuted => format!(
                 "abort it and release a fix; or, if the failures are not its fault, promote it {to_the_end}"
             ),
             Hold::Paused => format!("resume it with `{}`, or abort it", self.command("resume")),

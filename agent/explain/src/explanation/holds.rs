@@ -1,6 +1,7 @@
 //! Says what keeps this juror from opening more machines. [`crate::gates`] has the waits that a plan or a pin asks for.
 
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
@@ -46,6 +47,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             tally.stop_at,
             describe_zone_outage(rollout)
         ),
+        Hold::Unrefuted => describe_unrefuted(rollout, wording),
         Hold::Paused => {
             "An operator paused it: running trials continue, nothing more is opened, and the timer that stops a rollout without progress is paused.".to_owned()
         }
@@ -93,6 +95,17 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             format!("At the last review: {}.", describe::describe_hold(rollout.hold))
         }
     }
+}
+
+fn describe_unrefuted(rollout: &RolloutStatus, wording: &Wording) -> String {
+    let failed = rollout.votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
+    let failed: Vec<_> = failed.map(|vote| vote.node).collect();
+    let machines = if failed.is_empty() { "a machine".to_owned() } else { wording.machines(&failed) };
+    format!(
+        "It is held because it failed on {machines} with real requests. The machines on which it passed have served {}, \
+         too few to speak against that.",
+        count(rollout.tally.requests, "request")
+    )
 }
 
 /// Returns how many good nodes this juror requires before it opens more.

@@ -82,7 +82,10 @@ impl EventMetrics {
             (&self.health, &["unknown", "healthy", "unhealthy"]),
             (&self.ring_checks, &["passed", "failed"]),
             (&self.refused, &["peer", "signer", "nobody", "disk"]),
-            (&self.alarms, &["conflict", "cloned", "freeze_suspected", "needs_agent", "clock", "pin_lost"]),
+            (
+                &self.alarms,
+                &["conflict", "cloned", "freeze_suspected", "needs_agent", "clock", "pin_lost", "release_worse"],
+            ),
         ];
         for (family, cases) in cases {
             for case in cases {
@@ -189,6 +192,7 @@ impl EventMetrics {
             Event::Checked { passed, .. } => {
                 count_case(&self.ring_checks, if *passed { "passed" } else { "failed" });
             }
+            Event::Watched { state, .. } if state.is_trouble() => count_case(&self.alarms, "release_worse"),
             // These are visible in the node's status.
             Event::Recovered { .. }
             | Event::Inventory { .. }
@@ -196,6 +200,7 @@ impl EventMetrics {
             | Event::Stage { .. }
             | Event::Alert { .. }
             | Event::Compared { .. }
+            | Event::Watched { .. }
             | Event::Clock { ahead_s: 0 }
             | Event::Maintenance { .. }
             | Event::StopTakenBack { .. } => {}
