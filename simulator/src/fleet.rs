@@ -353,6 +353,7 @@ impl Fleet {
             rolls_back: spec.rolls_back,
             migrates: spec.migration.is_some(),
             changes: Default::default(),
+            with_clients: MemberSet::default(),
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,

@@ -94,6 +94,7 @@ impl Fixture {
             readings: None,
             note: String::new(),
             check: None,
+            trial: None,
         };
         self.sign(machine, Statement::Vote(vote))
     }

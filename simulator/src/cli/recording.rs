@@ -152,6 +152,9 @@ fn describe_event(event: &Event) -> Option<String> {
         Event::Conflict { what } => format!("conflict: {what}"),
         Event::Directed { directive } => format!("directive {} is in force", directive.register),
         Event::Imported { rollout } => format!("{}: came from a file", rollout.0.short()),
+        Event::Watched { rollout, node, state, note } => {
+            format!("{}: the watch of {} is {state:?} {note}", rollout.0.short(), node.short())
+        }
         Event::Cloned => "its key is in use elsewhere: it signs nothing more".to_owned(),
         Event::Rollout { rollout, component, version, members, .. } => {
             format!("{}: {component} {version} for {members} machines", rollout.0.short())

@@ -9,7 +9,7 @@ use groundswell_protocol::node::Event;
 use groundswell_protocol::node::event::Hold;
 
 use super::Wave;
-use super::trace::describe_hold;
+use super::trace::{describe_hold, describe_stop};
 use crate::fleet::{Fleet, Release};
 use crate::scenario::calendar::moment_text;
 use crate::time::Moment;
@@ -94,12 +94,7 @@ impl Narrator {
                 if count > LOGGED_STOPS_MAX {
                     return;
                 }
-                let why = match reason {
-                    StopReason::Evidence => "enough nodes failed",
-                    StopReason::Comparison => "machines with it measure worse than those without",
-                    StopReason::Expired => "it stalled for too long",
-                    StopReason::Bundle => "another part of its bundle was stopped",
-                };
+                let why = describe_stop(*reason);
                 self.log(
                     now,
                     &format!("{}: juror {node} says stop ({count}): {why}", version(self, rollout)),

@@ -3,14 +3,13 @@
 use groundswell_chart::canvas::{Bounds, Canvas};
 use groundswell_chart::path::Path;
 use groundswell_chart::ratio;
-use groundswell_protocol::facts::StopReason;
 use groundswell_protocol::node::event::Hold;
 use maud::Html;
 
 use super::numbers::{count, pluralise};
 use super::scale::{LEFT, Period, RIGHT, WIDTH, clusters, label_width, rows_for};
 use crate::report::trace::{
-    FAILED, FaultSpan, HEALTHY, HOLDS, OPERATOR, RolloutHistory, Trace, describe_hold,
+    FAILED, FaultSpan, HEALTHY, HOLDS, OPERATOR, RolloutHistory, Trace, describe_hold, describe_stop,
 };
 use crate::time::Moment;
 
@@ -301,12 +300,7 @@ fn stops(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
         let label_at = shown.last().map_or(first.at, |last| last.at);
         let mut items = Vec::new();
         for ballot in &shown {
-            let why = match ballot.reason {
-                StopReason::Evidence => "enough nodes failed",
-                StopReason::Comparison => "machines with it measure worse than those without",
-                StopReason::Expired => "it stalled for too long",
-                StopReason::Bundle => "another part of its bundle was stopped",
-            };
+            let why = describe_stop(ballot.reason);
             let title = format!("{} s: juror {} says stop: {why}", ballot.at, ballot.node);
             let text = if ballot.at == label_at { text.clone() } else { String::new() };
             items.extend(tick(lanes, ballot.at, "bad", text, title));

@@ -30,6 +30,7 @@ use crate::time::Moment;
 pub use causes::{Action, CausalLink, Causation, Chain, LINKS_MAX};
 pub use faults::{FaultSpan, Faults, SPANS_MAX};
 pub use histogram::Histogram;
+pub use names::describe_stop;
 pub use recorder::{OPERATOR, PARTITION, TraceRecorder};
 pub use rollouts::{
     FAILED, Gate, HEALTHY, HOLDS, Proposal, RolloutEnd, RolloutHistory, StopBallot, Term, describe_hold,

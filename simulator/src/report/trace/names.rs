@@ -118,6 +118,13 @@ impl Names {
                 format!("{}: takes its stop back", self.version(*rollout))
             }
             Event::Imported { rollout } => format!("{}: came from a file", self.version(*rollout)),
+            Event::Watched { rollout, node, state, note } => {
+                format!(
+                    "{}: the watch of {} is {state:?}: {note}",
+                    self.version(*rollout),
+                    self.machine(*node)
+                )
+            }
             Event::Done { rollout } => format!("{}: knows it is done", self.version(*rollout)),
             Event::Commanded { rollout, instruction, .. } => {
                 format!("{}: an operator says {}", self.version(*rollout), describe_instruction(*instruction))
@@ -175,12 +182,13 @@ fn describe_failure(failure: Failure) -> &'static str {
     }
 }
 
-fn describe_stop(reason: StopReason) -> &'static str {
+pub fn describe_stop(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Evidence => "enough nodes failed",
         StopReason::Comparison => "machines with it measure worse than those without",
         StopReason::Expired => "it stalled for too long",
         StopReason::Bundle => "another part of its bundle was stopped",
+        StopReason::Recall => "it was done, and machines blame it under watch",
     }
 }
 

@@ -101,7 +101,7 @@ pub struct RolloutHistory {
 }
 
 /// All hold reasons. In a tie, the earlier one is shown.
-pub const HOLDS: [Hold; 28] = [
+pub const HOLDS: [Hold; 29] = [
     Hold::None,
     Hold::WaitingForHealth,
     Hold::WaitingForLeader,
@@ -130,6 +130,7 @@ pub const HOLDS: [Hold; 28] = [
     Hold::CheckFailed,
     Hold::NoGoodMachine,
     Hold::Bundle,
+    Hold::Unrefuted,
 ];
 
 pub fn describe_hold(hold: Hold) -> &'static str {
@@ -148,6 +149,7 @@ pub fn describe_hold(hold: Hold) -> &'static str {
         Hold::Devices => "devices take it as they come",
         Hold::DevicesMissing => "held: devices have not come back",
         Hold::DevicesFailed => "held: it fails on devices",
+        Hold::Unrefuted => "held: it failed with more requests than it passed with",
         Hold::TooFewJurors => "too few jurors fresh",
         Hold::Failures => "too many failures",
         Hold::Paused => "paused",

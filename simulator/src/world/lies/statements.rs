@@ -45,6 +45,7 @@ fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &st
         readings: None,
         note: note.to_owned(),
         check: None,
+        trial: None,
     })
 }
 
