@@ -2,10 +2,13 @@
 
 import os
 import subprocess
+import time
+from pathlib import Path
 
 from harness.agents import Machine
+from harness.checks import Json, expect
 from harness.fleet import Fleet
-from harness.waiting import within
+from harness.waiting import eventually, poll, within
 
 PORT_BASE = 7000
 WEB_BASE = 8000
@@ -40,6 +43,21 @@ ports.http = "127.0.0.1:{WEB_BASE + number}"
         with open(f"deploy-{version}", "w") as log:
             return subprocess.call(["timeout", str(DEPLOY_PATIENCE_S), *command], stdout=log, stderr=log)
 
+    def web_ports(self) -> list[int]:
+        return [WEB_BASE + number for number in self.numbers]
+
+    def versions(self) -> list[str | None]:
+        """What each machine has confirmed, or None while it tries a version."""
+        found = []
+        for machine in self.machines:
+            components = node_status(machine)["components"]
+            installed = next(one["installed"] for one in components if one["component"] == "web")
+            found.append(installed["active"]["version"] if installed["active"] and not installed["trial"] else None)
+        return found
+
+    def all_run(self, version: str) -> bool:
+        return set(self.versions()) == {version}
+
     def active_slots(self) -> list[str]:
         return [os.readlink(machine.data / "components/web/active") for machine in self.machines]
 
@@ -54,5 +72,30 @@ ports.http = "127.0.0.1:{WEB_BASE + number}"
                 found.append(max(times) - min(times))
         return found
 
+    def release(self, version: str) -> Json:
+        """Its rollout, as the first machine sees it. That of the newest version is kept however it ends."""
+        return next((one for one in node_status(self.machines[0])["rollouts"] if one["version"] == version), None)
+
     def ending(self, version: str) -> str | None:
-        return next((one["ending"] for one in self.rollouts() if one["version"] == version), None)
+        release = self.release(version)
+        return release["ending"] if release else None
+
+    def deploy_to_end(self, version: str) -> str:
+        """Returns how its rollout has ended, or "held"."""
+        deadline = time.monotonic() + DEPLOY_PATIENCE_S
+        code = self.try_deploy(version)
+        expect(self.release(version), f"deploy exits with {code}:\n{Path(f'deploy-{version}').read_text()}")
+        # With this code the rollout goes on without the command.
+        if code == 8:
+            poll(deadline - time.monotonic(), lambda: self.ending(version), pause_s=2)
+        return self.ending(version) or "held"
+
+
+def node_status(machine: Machine) -> Json:
+    return eventually(f"the status of {machine.name}", machine.status)["node"]
+
+
+def remove_copies_of_program(folder: str) -> None:
+    """Each agent keeps one, and those of a whole run would take tens of gigabytes."""
+    for copy in Path(folder).glob("m*/data/swell-for-units"):
+        copy.unlink()

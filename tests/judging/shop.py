@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import sys
+import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -49,6 +50,7 @@ class Shop(BaseHTTPRequestHandler):
             return 500
         fails = {
             "500 for all": True,
+            "500 for all after 30 s": time.monotonic() - STARTED > 30,
             "500 for a third": number % 3 == 0 and self.command == "GET",
             "500 for a tenth": number % 10 == 0,
             "500 for 3 %": number % 33 == 0,
@@ -65,6 +67,10 @@ class Shop(BaseHTTPRequestHandler):
 
 if MODE == "crashes":
     sys.exit("this version cannot start")
+if MODE == "crashes every 45 s":
+    crash = threading.Timer(45, os._exit, [1])
+    crash.daemon = True
+    crash.start()
 ThreadingHTTPServer.request_queue_size = 128
 # As the first process of a container it would otherwise ignore this signal.
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())

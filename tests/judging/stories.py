@@ -12,6 +12,8 @@ class Story:
     old: str = "sound"
     start_s: int = 0
     outage_s: int = 0
+    # Its fault may begin only after a trial has ended.
+    is_late: bool = False
     # A further kind of request, which comes once for `others_gap` of the visitors'.
     others: str = ""
     others_gap: float = 1
@@ -27,17 +29,27 @@ class Site:
     # With a volume, so that its versions cannot overlap.
     is_container: bool = False
 
+    @property
+    def is_quiet(self) -> bool:
+        return self.gap_s >= 1
+
 
 @dataclass
 class Result:
+    # Besides those of a rollout: held, recalled, recalled in part, went back, undecided.
     ending: str
     # Those that have run the new version.
     machines: int
+    # Those that end on the old version.
+    on_old: int
+    # Until the rollout has ended.
     seconds: int
     # The longest that a machine took to go back.
     live_s: int
     after_outage_s: int | None
     failed_requests: int
+    # The visitors came this many times as often once the rollout was done.
+    haste: float
 
 
 BAD_MODES = [
@@ -55,6 +67,8 @@ BAD_MODES = [
 ]
 STORIES = {mode: Story(is_good=False, new=mode) for mode in BAD_MODES} | {
     "500 for a third, 20 s to start": Story(is_good=False, new="500 for a third", start_s=20),
+    "crashes every 45 s": Story(is_good=False, new="crashes every 45 s", is_late=True),
+    "500 for all after 30 s": Story(is_good=False, new="500 for all after 30 s", is_late=True),
     "outage of 10 s": Story(is_good=True, outage_s=10),
     "outage of 80 s": Story(is_good=True, outage_s=80),
     "outage of 600 s": Story(is_good=True, outage_s=600),
