@@ -15,6 +15,7 @@ use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::rollout::derived::Stop;
 use crate::time::{Span, Time, UnixSeconds};
+use crate::trust::names::ComponentName;
 use crate::trust::pin::{Keeps, Pin};
 
 /// What the votes on a release say for its recall.
@@ -56,6 +57,12 @@ impl Rollout {
 }
 
 impl Node {
+    /// Whether the component is going back from a release that the fleet had completed. That restores no data (S29).
+    pub fn is_undoing_done_release(&self, component: &ComponentName) -> bool {
+        let rollout = self.rollouts.switching(component).map(|position| self.rollouts.at(position));
+        rollout.is_some_and(|rollout| rollout.install.went_back() || rollout.is_recalled())
+    }
+
     /// Whether a recall could still bring back what this done release has replaced. It depends on signed facts alone and
     /// never turns true again, so that all nodes keep the same releases.
     pub(super) fn is_provisional(&self, rollout: &Rollout) -> bool {

@@ -12,6 +12,7 @@ use crate::node::event::Stage;
 use crate::node::measured::Measured;
 use crate::node::outbox::Outbox;
 use crate::time::{Span, Time};
+use crate::trust::manifest::ComponentKind;
 
 /// What this node has reported about one rollout, as a canary or as a control.
 #[derive(Debug, Default)]
@@ -83,6 +84,11 @@ impl<O: Outbox> Installer<'_, O> {
     /// Whether the version that runs has been asked for all that the rules compare. Commands run only after the switch.
     pub(super) fn is_old_version_measured(&self) -> bool {
         let Some(measured) = self.measured() else { return false };
+        let manifest = &self.rollout().manifest;
+        if manifest.kind == ComponentKind::Config && manifest.plan.rules.is_empty() {
+            // Between trials, only their readers' requests are counted for settings.
+            return measured.newest_at.is_some();
+        }
         let mut compared = self
             .rules()
             .iter()

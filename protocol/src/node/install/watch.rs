@@ -38,7 +38,7 @@ pub(super) struct Reminder {
 
 impl Install {
     /// Whether the machine has gone back under watch, and has not passed another trial since.
-    pub(super) fn went_back(&self) -> bool {
+    pub(in crate::node) fn went_back(&self) -> bool {
         self.report.watch == WatchState::WentBack
     }
 
