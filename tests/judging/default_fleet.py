@@ -61,13 +61,15 @@ ports.http = "127.0.0.1:{WEB_BASE + number}"
     def active_slots(self) -> list[str]:
         return [os.readlink(machine.data / "components/web/active") for machine in self.machines]
 
+    def step_times(self, machine: Machine, since: float, *steps: str) -> list[float]:
+        entries = self.json("component", "history", "web", via=machine)["entries"]
+        return [one["unix_ms"] / 1000 for one in entries if one["unix_ms"] > since * 1000 and one["step"] in steps]
+
     def live_times(self, since: float) -> list[float]:
         """For each machine that has tried a version, the seconds from its first switch until it last went back."""
         found = []
         for machine in self.machines:
-            history = self.json("component", "history", "web", via=machine)
-            entries = [one for one in history["entries"] if one["unix_ms"] > since * 1000]
-            times = [one["unix_ms"] / 1000 for one in entries if one["step"] in ("switch", "rollback", "failure")]
+            times = self.step_times(machine, since, "switch", "rollback", "failure")
             if times:
                 found.append(max(times) - min(times))
         return found

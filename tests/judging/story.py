@@ -42,15 +42,19 @@ ports.http = {{ address = 8080, opened_by = "proxy", from = "everyone" }}
 """)
 
 
+async def be_down(seconds: float) -> None:
+    OUTAGE.touch()
+    await asyncio.sleep(seconds)
+    OUTAGE.unlink()
+
+
 async def cause_outage(fleet: DefaultFleet, seconds: int) -> float:
     """It begins 3 s after the first machine has switched. Returns when it has ended."""
     before = fleet.active_slots()
     while fleet.active_slots() == before:
         await asyncio.sleep(0.1)
     await asyncio.sleep(3)
-    OUTAGE.touch()
-    await asyncio.sleep(seconds)
-    OUTAGE.unlink()
+    await be_down(seconds)
     return time.time()
 
 
@@ -96,17 +100,21 @@ async def play(fleet: DefaultFleet, story: Story, site: Site, haste: float) -> R
     )
 
 
-def main() -> None:
-    swell, folder, story, site, haste = sys.argv[1:]
+def found_fleet(swell: str, folder: str, site: Site) -> DefaultFleet:
     enter_namespaces()
     os.makedirs(folder)
     os.chdir(folder)
     OUTAGE.parent.mkdir()
     allowances = ""
-    if SITES[site].is_container:
+    if site.is_container:
         containers.set_up_podman()
         allowances = containers.allowances()
-    fleet = DefaultFleet(swell, SITES[site].machines, allowances)
+    return DefaultFleet(swell, site.machines, allowances)
+
+
+def main() -> None:
+    swell, folder, story, site, haste = sys.argv[1:]
+    fleet = found_fleet(swell, folder, SITES[site])
     print(json.dumps(asdict(asyncio.run(play(fleet, STORIES[story], SITES[site], float(haste))))))
 
 

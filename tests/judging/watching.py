@@ -57,9 +57,12 @@ class Watch:
         return "went back" if self.old in self.fleet.versions() else "done"
 
     def follow_good(self) -> str:
-        """Returns the ending. A machine that goes back has time to return."""
         if self.is_kept():
             poll(GOOD_WATCH_S, self.is_recalled, PAUSE_S)
+        return self.settle()
+
+    def settle(self) -> str:
+        """Returns the ending of a good release. A machine that has gone back has time to return."""
         poll(DEPLOY_PATIENCE_S, lambda: self.is_recalled() or self.fleet.all_run(self.new), PAUSE_S)
         if self.is_recalled():
             return self.finish_recall()
