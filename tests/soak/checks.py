@@ -14,6 +14,7 @@ from harness.checks import Json, say
 from harness.machines import NetworkMachine, Use
 from operations import MODES_SEEN_IN_REQUESTS, PYTHON, WITH_STATE
 from soak_fleet import FAULTS, LOSSES, SoakFleet, ask_front, ask_port
+from watches import Watches
 
 UNNOTICED_MAX_S = 45
 SLOW_S = 45
@@ -70,6 +71,7 @@ class Checks:
         self.fleet = fleet
         self.patience_s = patience_s
         self.database = DatabaseChecks(fleet)
+        self.watches = Watches(fleet)
         self.read_to: Counter[Path] = Counter()
         self.first_use: dict[NetworkMachine, Use] = {}
         self.ended_rollouts: set[str] = set()
@@ -124,7 +126,8 @@ class Checks:
             self.retry_if_asked(item)
             self.repeat_failed_rollback(item)
         # A run that a fault has hit needs attention until a later one succeeds. `minutes` checks those.
-        return [f"{item['title']}: {item['why']}" for item in attention if item["kind"] != "task"]
+        unexplained = [item for item in attention if item["kind"] != "task" and not self.watches.explains(item)]
+        return [f"{item['title']}: {item['why']}" for item in unexplained]
 
     def retry_if_asked(self, item: Json) -> None:
         """A trial that may have changed data is repeated only by an operator, so this does what the status advises."""
@@ -156,6 +159,7 @@ class Checks:
             newest[machine.name] = {one["component"]: one for one in rollouts if one["ending"] == "done"}
             self.ended_rollouts.update(rollout["rollout"] for rollout in rollouts if rollout["ending"])
             self.twins |= twins_among(rollouts)
+            self.watches.follow(machine, status["node"])
             for live in (one for one in rollouts if not one["ending"]):
                 found["rollout stays active"] = f"{machine.name}: {live['component']} {live['version']} {live['hold']}"
                 # A fault may have kept the step that paused it from resuming it.
@@ -257,7 +261,8 @@ class Checks:
         histories = [machine.api("/v1/rollouts") for machine in self.fleet.all()]
         records = [record for history in histories if history for record in history["rollouts"]]
         for claim in self.fleet.round.claims:
-            if claim.rollout in self.twins:
+            # These were done and then stopped, so either exit code may have been true.
+            if claim.rollout in self.twins | self.watches.recalled:
                 continue
             endings = {one["ending"] for one in records if one["rollout"] == claim.rollout}
             # A machine that was off may hear of the next release first.
