@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::distribution::Distribution;
 use crate::figures::Figures;
@@ -30,6 +30,8 @@ const MESSAGE_MAX: u64 = 64 << 10;
 const MESSAGE_USUAL_BYTES: usize = 2 << 10;
 const FAILING_NAMED_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a proxy that has just been started is tried, until it listens.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(20);
 /// The buckets of latency reach from 1 ms to 10 minutes.
 const LATENCY_BUCKETS: i32 = 62;
 const LATENCY_FACTOR: f64 = 1.25;
@@ -60,6 +62,8 @@ pub struct Route {
     pub answers_quickly: bool,
     /// A stream with more tokens is counted at once, since it may never end.
     pub overlong_tokens: Option<u64>,
+    /// This is no route, but asks for the [`last_report`].
+    pub awaits_crash: bool,
 }
 
 /// A proxy's state, and what it has counted since its last report.
@@ -262,6 +266,22 @@ pub async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
     join_all(pids.into_iter().map(|pid| exchange::<Report>(pid, route))).await.into_iter().flatten().collect()
 }
 
+/// Waits for the end of the proxy with this pid. If its program has crashed, it reports what nobody has asked it for yet.
+/// A proxy before 0.6.0 sends a usual report at once.
+pub async fn last_report(pid: u32) -> Option<Report> {
+    let connecting = async {
+        loop {
+            match connect(pid).await {
+                Ok(stream) => return stream,
+                Err(_) => sleep(CONNECT_INTERVAL).await,
+            }
+        }
+    };
+    let mut stream = timeout(TIMEOUT, connecting).await.ok()?;
+    write(&mut stream, &Route { awaits_crash: true, ..Route::default() }).await.ok()?;
+    read(&mut stream).await.ok()
+}
+
 /// Connects to the socket with this name, if it is that of the process.
 fn connect_by_name(name: &str, pid: u32) -> io::Result<UnixStream> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
@@ -312,20 +332,25 @@ pub(crate) fn listen() -> io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
-/// Reads the agent's message, and replies with what `make_report` returns. The agent must be root, or the proxy's own
-/// user.
+/// Reads the agent's message, and replies with what `make_report` returns.
 pub(crate) async fn answer<M: DeserializeOwned, R: Serialize>(
     mut stream: UnixStream,
     make_report: impl FnOnce(M) -> R,
 ) -> io::Result<()> {
+    let report = make_report(receive(&mut stream).await?);
+    reply(stream, &report).await
+}
+
+/// Reads the agent's message. The agent must be root, or the proxy's own user.
+pub(crate) async fn receive<M: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<M> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    let answered = async {
-        let report = make_report(read(&mut stream).await?);
-        write(&mut stream, &report).await
-    };
-    timeout(TIMEOUT, answered).await?
+    timeout(TIMEOUT, read(stream)).await?
+}
+
+pub(crate) async fn reply(mut stream: UnixStream, report: &impl Serialize) -> io::Result<()> {
+    timeout(TIMEOUT, write(&mut stream, report)).await?
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! The state that all connections of a proxy share: the agent's latest [`Route`], the counts for the next [`Report`],
 //! and the signal to shut down.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use groundswell_release::definition::{Answers, Network};
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -56,6 +57,8 @@ pub(crate) struct State {
     turn: usize,
     /// When it began to accept clients.
     opened_at: Option<Instant>,
+    /// The agent waits on this for the last report.
+    awaits_crash: Option<UnixStream>,
 }
 
 impl State {
@@ -164,19 +167,36 @@ impl Proxy {
     /// Takes each route that the agent sends, and replies with a report. Never returns.
     pub(crate) async fn answer_agent(self: Arc<Self>, listener: UnixListener) {
         loop {
-            let make_report = |route| {
-                let mut state = self.state();
-                state.set_route(route);
-                if self.answers.is_some() {
-                    state.report.for_model.get_or_insert_default();
-                }
-                Report { checks_users: true, ..state.take_report() }
-            };
             match listener.accept().await {
                 // The agent asks again.
-                Ok((stream, _)) => drop(control::answer(stream, make_report).await),
+                Ok((stream, _)) => drop(self.answer_once(stream).await),
                 Err(_) => sleep(Duration::from_millis(50)).await,
             }
         }
+    }
+
+    async fn answer_once(&self, mut stream: UnixStream) -> io::Result<()> {
+        let route: Route = control::receive(&mut stream).await?;
+        if route.awaits_crash {
+            self.state().awaits_crash = Some(stream);
+            return Ok(());
+        }
+        self.state().set_route(route);
+        control::reply(stream, &self.take_report()).await
+    }
+
+    fn take_report(&self) -> Report {
+        let mut state = self.state();
+        if self.answers.is_some() {
+            state.report.for_model.get_or_insert_default();
+        }
+        Report { checks_users: true, ..state.take_report() }
+    }
+
+    /// Call when the program has ended by itself, and its open requests have failed.
+    pub(crate) async fn report_crash(&self) {
+        let Some(stream) = self.state().awaits_crash.take() else { return };
+        // The agent may have ended.
+        let _ = control::reply(stream, &self.take_report()).await;
     }
 }

@@ -63,14 +63,18 @@ pub(super) async fn serve(
         tokio::select! { failed = opening => failed, _ = news.next_line() => io::Result::Ok(()) }
     };
     let outcome = tokio::select! {
-        ended = until_ended => ended,
+        ended = until_ended => {
+            proxy.finish(LAST_ANSWERS_TIME).await;
+            proxy.report_crash().await;
+            ended
+        }
         _ = terminate.recv() => {
             proxy.finish(settings.finish_within).await;
+            proxy.finish(LAST_ANSWERS_TIME).await;
             Ok(())
         }
     };
 
-    proxy.finish(LAST_ANSWERS_TIME).await;
     // It may have ended already.
     let _ = writer.shutdown().await;
     outcome.and(child.wait().await)

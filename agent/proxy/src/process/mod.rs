@@ -184,6 +184,7 @@ async fn serve(
                     print_error(&format_args!("the server has exited: {status}"));
                 }
                 proxy.finish(LAST_ANSWERS_TIME).await;
+                proxy.report_crash().await;
                 return status;
             }
         }

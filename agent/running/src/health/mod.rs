@@ -2,7 +2,8 @@
 //!
 //! [`Monitor::start`] runs a component's probes with Kubernetes semantics (initial delay, period, timeout, success and
 //! failure thresholds). It sends a [`HealthReport`](groundswell_protocol::facts::health::HealthReport) whenever the
-//! health changes or a probe begins to fail, and with fresh numbers every second, or every ten while it rests.
+//! health changes, a probe begins to fail or the process is restarted, and with fresh numbers every second, or every ten
+//! while it rests.
 //!
 //! - One failing probe means `Unhealthy`; `Healthy` needs all to pass; `Unknown` means a threshold is not reached yet.
 //! - Probes connect only to the service's address on this machine. Redirects are followed only there, and the final

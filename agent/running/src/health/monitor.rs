@@ -103,7 +103,7 @@ impl Monitor {
     }
 
     /// While it rests, a report that only has newer numbers is sent seldom. The probes go on as before, and a change of
-    /// health or a first failure is still reported at once.
+    /// health, a first failure or a restart is still reported at once.
     pub fn set_resting(&self, is_resting: bool) {
         self.is_resting.send_if_modified(|current| std::mem::replace(current, is_resting) != is_resting);
     }
@@ -244,12 +244,16 @@ impl Aggregator {
         // A component with nothing to probe is reported healthy immediately.
         let mut refresh_at =
             if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
+        let mut service = self.service.clone();
         loop {
+            let restarts = self.restarts_before.saturating_add(self.numbers.restarts);
             let due = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.reports.closed() => break,
                 Some(attempt) = attempts.recv() => self.count(attempt),
+                // The core times crashes, also those that fall between two attempts.
+                () = until_restarted(service.as_mut(), restarts) => true,
                 Ok(()) = is_resting.changed() => {
                     refresh_at = refresh_at.min(next_refresh(*is_resting.borrow()));
                     false
@@ -304,6 +308,16 @@ impl Aggregator {
             () = stop.cancelled() => false,
         }
     }
+}
+
+/// Returns once the service has had more than so many restarts, which is never if there is none.
+async fn until_restarted(service: Option<&mut watch::Receiver<ServiceStatus>>, restarts: u32) {
+    if let Some(service) = service
+        && service.wait_for(|status| status.restarts > restarts).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }
 
 fn next_refresh(is_resting: bool) -> Instant {

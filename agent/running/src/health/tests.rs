@@ -277,6 +277,22 @@ async fn a_service_without_probes_is_judged_by_its_process() {
     assert_eq!(watched.until(Health::Unhealthy).await.note, "the process is stopped");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_restart_between_two_attempts_is_reported_at_once() {
+    let running = ServiceStatus { state: ServiceState::Running, pid: Some(1), ..ServiceStatus::default() };
+    let (status, service) = watch::channel(running);
+    let slot = slot();
+    let seldom = Probe { period_ms: 60_000, success_threshold: 1, ..Probe::new(ProbeAction::Process) };
+    let mut watched =
+        TestMonitor::start(vec![seldom], ProbeTarget { service: Some(service), ..bare_target(slot.path()) });
+    watched.until(Health::Healthy).await;
+
+    let crashed_at = tokio::time::Instant::now();
+    status.send_modify(|status| status.restarts = 1);
+    assert_eq!(watched.until(Health::Healthy).await.numbers.restarts, 1);
+    assert_eq!(crashed_at.elapsed(), Duration::ZERO);
+}
+
 #[tokio::test]
 async fn component_without_process_or_probes_is_healthy() {
     let slot = slot();
