@@ -621,6 +621,18 @@ impl Installation {
         decryption::prune(&self.folder(), self.slots.slots()).await
     }
 
+    /// Makes `tree` the anchor in place of the version that was just left, which then has to prove itself anew.
+    pub(crate) async fn take_back_confirmation(&mut self, tree: Digest) -> Result<(), WorkError> {
+        let left = self.record.switch.and_then(|switch| switch.from);
+        let Some(undone) = self.slots.anchor().filter(|anchor| Some(anchor.tree) == left) else {
+            return Ok(());
+        };
+        if let Some(version) = self.record.version_mut(undone.tree) {
+            version.confirmed = false;
+        }
+        self.on_slots(move |slots| slots.set_anchor(&tree)).await
+    }
+
     /// Adds to the component's history, and to the agent's events.
     pub(crate) async fn note(&mut self, step: ServiceStep, what: String) {
         self.record.add_to_history(unix_ms(), step, what.clone());

@@ -40,6 +40,8 @@ pub struct Release {
     pub is_trial: bool,
     /// It is done in the fleet, and this machine has no version to go back to. So a start that fails is repeated.
     pub is_supervised: bool,
+    /// It returns in place of a release that the fleet had completed. What that one has written stays.
+    pub undoes_done_release: bool,
     /// It depends on the signature of a limited key.
     pub is_limited: bool,
     /// If these are settings on trial, the components that get them only with their next version.

@@ -42,7 +42,7 @@
 //! If a step of the switch fails, `Switch::switch_or_go_back` calls `Switch::go_back` at once. Otherwise the trial has
 //! begun: `Job::Probe` starts the probes, and `Probes::report` in `probes.rs` sends each verdict to the core. The
 //! core ends with `Job::Confirm` once the fleet has completed the rollout, or with `Job::Revert`, which leads to
-//! `Switch::go_back` too.
+//! `Switch::go_back` too. The core's watch can send that even after `Job::Confirm`.
 //!
 //! # Terms
 //!
@@ -109,6 +109,7 @@
 //! - **Switching, healing and snapshots reach a kind only through `Driver`.** Whatever follows from the kind alone, on any
 //!   machine, is a method in `definition/kinds.rs` of `agent/release`.
 //! - **A switch is recorded before its hooks run**, so that no crash can replace the snapshot from before the switch.
+//! - **Undoing a done release restores no data**, whatever its definition says.
 //! - **No migration begins without a snapshot** of its component's state. That one is pinned to the old version.
 //! - **No service, hook or task touches state before `state_gate` has admitted it**, and no restore replaces data that
 //!   is in no snapshot.

@@ -96,9 +96,17 @@ impl Shares {
     /// Begins the first share that is at least `least`, and returns it. Returns `None` if the shares are over.
     pub(crate) fn advance(&mut self, least: u8, now: Instant) -> Option<u8> {
         let percent = *self.percents.iter().find(|percent| **percent >= least)?;
-        let more = if percent == 100 { self.keep_old + TRIAL_MARGIN } else { Duration::ZERO };
-        self.next_at = now + self.step + more;
+        self.next_at = now + if percent == 100 { self.last_step() } else { self.step };
         Some(percent)
+    }
+
+    /// Returns how long the old version stays at least, once it has no traffic.
+    fn last_step(&self) -> Duration {
+        if self.awaits_verdict && self.keep_old.is_zero() {
+            // It leaves with the verdict, which may come long before the plan's time is up.
+            return TRIAL_MARGIN;
+        }
+        self.step + self.keep_old + TRIAL_MARGIN
     }
 
     /// Makes the next share due at once.
@@ -120,5 +128,13 @@ mod tests {
         assert_eq!(shares.advance(11, now), Some(100));
         assert!(shares.next_at() - now > Duration::from_secs(10));
         assert_eq!(shares.advance(101, now), None);
+    }
+
+    #[test]
+    fn an_old_version_that_awaits_the_verdict_does_not_outstay_a_brief_trial() {
+        let plan = Plan { trial_s: 60, ..Plan::default() };
+        let mut shares = Shares { awaits_verdict: true, ..Shares::after_steps(&plan, 0) };
+        let now = Instant::now();
+        assert_eq!((shares.advance(0, now), shares.next_at() - now), (Some(100), TRIAL_MARGIN));
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct Switch<'a> {
     probes: &'a mut Probes,
     /// On the way into a trial, the token that is cancelled when the fleet stops its rollout.
     trial: Option<CancellationToken>,
+    /// No snapshot is restored, whatever the definition asks for.
+    keeps_data: bool,
 }
 
 impl<'a> Switch<'a> {
@@ -42,7 +44,7 @@ impl<'a> Switch<'a> {
         processes: &'a mut Processes,
         probes: &'a mut Probes,
     ) -> Self {
-        Self { installed, drivers, processes, probes, trial: None }
+        Self { installed, drivers, processes, probes, trial: None, keeps_data: false }
     }
 
     /// Begins the trial of a release that is checked and prepared.
@@ -182,6 +184,15 @@ impl<'a> Switch<'a> {
         self.start_current().await
     }
 
+    /// Goes back to `tree` from a release that the fleet had completed. That may have taken a day's writes, so it leaves the
+    /// data as it is.
+    pub(crate) async fn undo_done_release(&mut self, tree: Digest) -> Result<(), WorkError> {
+        self.keeps_data = true;
+        self.go_back(Some(tree)).await?;
+        let unconfirmed = self.installed.take_back_confirmation(tree).await;
+        self.installed.tolerate(Purpose::Revert, unconfirmed).await
+    }
+
     async fn begin_revert(&mut self, tree: Digest) -> Result<(), WorkError> {
         let version = self.installed.load(tree).await?;
         let still_runs =
@@ -263,8 +274,11 @@ impl<'a> Switch<'a> {
         let from = self.installed.current();
         self.catch_up_on_revert().await?;
 
-        let restore = self.state().snapshot_to_restore(version, direction, purpose).await;
-        let mut restore = self.tolerate_without_snapshot(purpose, restore).await?;
+        let mut restore = None;
+        if !self.keeps_data {
+            let found = self.state().snapshot_to_restore(version, direction, purpose).await;
+            restore = self.tolerate_without_snapshot(purpose, found).await?;
+        }
         let mut before_migration = None;
         if !is_revert && restore.is_none() {
             before_migration = self.state().snapshot_before_migration_to(version).await?;

@@ -238,6 +238,8 @@ impl Task {
                     None => return,
                 },
                 Ok(()) = self.limits.changed() => self.apply_configuration().await,
+                // The pace of probes and of the drivers' looks follows from it.
+                Ok(()) = self.demand.changed() => {}
                 Ok(()) = service.changed() => {
                     self.component.follow_lease().await;
                     self.component.stop_if_forbidden_and_ended().await;
@@ -434,7 +436,10 @@ impl Task {
     /// Goes back to a release, keeps the last output of the version that leaves, and tells the core.
     async fn revert(&mut self, to: Option<&Release>) {
         let tree = to.map(|release| release.tree);
-        self.stop_tasks_before_going_back(tree).await;
+        let undoes_done_release = to.is_some_and(|release| release.undoes_done_release);
+        if !undoes_done_release {
+            self.stop_tasks_before_going_back(tree).await;
+        }
         let outcome = if self.component.installed().current() == tree {
             self.component.revert(to).await
         } else {
@@ -447,6 +452,7 @@ impl Task {
         };
 
         if outcome.is_ok()
+            && !undoes_done_release
             && let Some(reverted) = self.component.state().version_that_wrote_nothing().await
         {
             self.outbox.report(Report::WroteNothing { tree: reverted }).await;

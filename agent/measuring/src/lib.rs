@@ -113,7 +113,7 @@ pub struct StandIn {
     pub restarts_before: u32,
     /// The requests of these other processes count too.
     pub further: BTreeMap<ComponentName, ProxyLog>,
-    /// Only requests are reported, for the next version to be compared with. The service raises its own alerts.
+    /// Only requests are reported, for the core's watch and the next version's trial. The service raises its own alerts.
     pub is_baseline: bool,
     /// The settings have changed nothing, so the requests from before them count too.
     pub looks_back: bool,

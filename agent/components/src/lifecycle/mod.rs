@@ -209,7 +209,11 @@ impl Lifecycle {
         let tree = to.map(|release| release.tree);
         self.installed.end_healing(|healed| Some(healed.instead) == tree);
         let tree = tree.map(|tree| self.installed.record().replacement_for(tree));
-        self.switch().go_back(tree).await
+        let undoes_done_release = to.is_some_and(|release| release.undoes_done_release);
+        match tree {
+            Some(tree) if undoes_done_release => self.switch().undo_done_release(tree).await,
+            _ => self.switch().go_back(tree).await,
+        }
     }
 
     /// Stops it and leaves no version active. Its files and its state stay, and nothing of it holds a later replica

@@ -162,6 +162,7 @@ impl Bench {
                 manifest: None,
                 is_trial: true,
                 is_supervised: false,
+                undoes_done_release: false,
                 is_limited: false,
                 keepers,
                 needs_reader: false,
@@ -226,6 +227,29 @@ async fn a_switch_takes_its_steps_in_order_and_a_revert_only_those_that_cannot_r
         component.installed().record().warning.as_ref().map(Warning::text),
         Some("it was rolled back, although install v1")
     );
+}
+
+#[tokio::test]
+async fn undoing_a_done_release_restores_no_data_and_takes_its_confirmation_back() {
+    let bench = Bench::new();
+    let mut component = bench.with_first_version().await;
+    let [old, new] = [0, 1].map(|index| bench.releases[index].tree);
+    bench.try_release(&mut component, 1).await.unwrap();
+    component.confirm(new, vec![old], std::time::Instant::now()).await.unwrap();
+    component.installed_mut().save().await.unwrap();
+    drop(component);
+    let mut record = ComponentRecord::read(&bench.data, "web").unwrap();
+    record.version_mut(new).unwrap().definition = Some("state.restore_on_rollback = true".to_owned());
+    record.write(&bench.data, "web").unwrap();
+
+    let mut component = bench.open("").await;
+    assert!(component.installed().definition_of(new).restores_state());
+    let back = Release { is_trial: false, undoes_done_release: true, ..bench.releases[0].clone() };
+    component.revert(Some(&back)).await.unwrap();
+    assert_eq!(bench.active(), Some(0));
+    assert_eq!(component.installed().record().warning, None, "a restore would have missed its snapshot");
+    assert!(!component.installed().record().version(new).unwrap().confirmed);
+    assert_eq!(component.installed().slots().anchor().map(|slot| slot.tree), Some(old));
 }
 
 #[tokio::test]

@@ -20,6 +20,8 @@ const SAMPLES_MIN: usize = 3;
 const SAMPLES_KEPT: usize = 64;
 /// How long one bad sample keeps a trial from passing.
 const DOUBT_TIME: Duration = Duration::from_secs(10);
+/// How long a trial waits for its first sample, however brief it is meant to be.
+const FIRST_SAMPLE_WAIT_MAX: Duration = Duration::from_secs(10);
 const LATELY: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Default)]
@@ -50,6 +52,7 @@ impl Samples {
 struct Trial {
     is_compared: bool,
     samples: Samples,
+    first_sample_wait: Duration,
     /// It has answered a client, or its validation.
     has_answered: bool,
     has_waiting_clients: bool,
@@ -60,6 +63,12 @@ struct Trial {
 }
 
 impl Trial {
+    /// Whether its first sample may yet come.
+    fn awaits_first_sample(&self, now: Instant) -> bool {
+        let is_time_left = self.samples.opened_at.is_none_or(|at| now < at + self.first_sample_wait);
+        self.samples.full.is_empty() && is_time_left
+    }
+
     fn follow_stall(&mut self, round: &Report, now: Instant) {
         // Clients that give up and try again leave gaps.
         let have_clients_left = self.stall.as_ref().is_some_and(|stall| now > stall.end + DOUBT_TIME);
@@ -88,8 +97,10 @@ fn is_lately(at: Option<Instant>, now: Instant) -> bool {
 }
 
 impl Clients {
-    pub(super) fn begin_trial(&mut self, is_compared: bool, is_validated: bool) {
-        self.trial = Trial { is_compared, has_answered: is_validated, ..Trial::default() };
+    /// `trial_time` is that of a full trial, which fails if it has no verdict for long.
+    pub(super) fn begin_trial(&mut self, is_compared: bool, is_validated: bool, trial_time: Duration) {
+        let first_sample_wait = FIRST_SAMPLE_WAIT_MAX.min(trial_time / 2);
+        self.trial = Trial { is_compared, first_sample_wait, has_answered: is_validated, ..Trial::default() };
         if !is_compared {
             // It is meant to differ, and its successor will be like it.
             self.usual = Samples::default();
@@ -165,6 +176,11 @@ impl Clients {
         if self.trial.doubted_until.is_some_and(|until| now < until) {
             return Some("its latest answers are unlike the old version's");
         }
+        let has_usual = self.usual.full.len() >= SAMPLES_MIN && self.were_seen_lately(now);
+        if has_usual && self.trial.awaits_first_sample(now) {
+            // The canary cannot show that it generates as well on this machine's hardware.
+            return Some("its answers are yet to be compared with the old version's");
+        }
         if self.trial.is_compared
             && self.were_seen_lately(now)
             && let Some(stall) = &self.trial.stall
@@ -185,6 +201,8 @@ mod tests {
 
     use super::*;
 
+    const TRIAL_TIME: Duration = Duration::from_secs(30);
+
     fn round(gap_ms: u64) -> Report {
         let mut report = Report::default();
         report.served.generated.first_token = Mean { sum: 0, count: SAMPLE_ANSWERS };
@@ -200,13 +218,32 @@ mod tests {
             now += SAMPLE_TIME;
             clients.add_usual(&round(20), now);
         }
-        clients.begin_trial(true, true);
+        clients.begin_trial(true, true, TRIAL_TIME);
         for gap_ms in [20, 20, 500, 500, 20, 500, 500] {
             now += SAMPLE_TIME;
             assert_eq!(clients.add_tried(&round(gap_ms), now), None);
             assert_eq!(clients.doubt(now).is_some(), gap_ms > 20);
         }
         assert!(clients.add_tried(&round(500), now + SAMPLE_TIME).is_some());
+    }
+
+    #[test]
+    fn a_brief_trial_waits_for_one_sample_but_not_for_clients_that_have_left() {
+        let mut answered = round(20);
+        answered.served.requests = SAMPLE_ANSWERS;
+        for (later, wait) in [(&answered, SAMPLE_TIME), (&Report::default(), FIRST_SAMPLE_WAIT_MAX)] {
+            let mut clients = Clients::default();
+            let mut now = Instant::now();
+            for _ in 0..5 {
+                now += SAMPLE_TIME;
+                clients.add_usual(&answered, now);
+            }
+            clients.begin_trial(true, true, TRIAL_TIME);
+            clients.add_tried(later, now);
+            assert!(clients.doubt(now + wait / 2).is_some());
+            clients.add_tried(later, now + wait);
+            assert_eq!(clients.doubt(now + wait), None);
+        }
     }
 
     #[test]
@@ -222,7 +259,7 @@ mod tests {
         for (relief, second) in [(&answered, 13), (&Report::default(), 30)] {
             let mut clients = Clients::default();
             clients.add_usual(&answered, began);
-            clients.begin_trial(true, true);
+            clients.begin_trial(true, true, TRIAL_TIME);
             for second in 0..12 {
                 clients.add_tried(&waiting, at(second));
                 assert_eq!(clients.doubt(at(second)).is_some(), second > 8);

@@ -37,7 +37,7 @@ use self::clients::Clients;
 use self::steps::{Progress, Steps};
 use self::unjudged::Unjudged;
 use self::validation::Before;
-use super::proxy::FailedRoutes;
+use super::proxy::{FailedRoutes, LastReports};
 use super::{Driver, Flow, Observer, Request, Site, TrialSteps};
 use crate::error::WorkError;
 use crate::jobs::Release;
@@ -57,6 +57,7 @@ pub(super) struct ModelServer {
     unjudged: Unjudged,
     clients: Clients,
     failed_routes: FailedRoutes,
+    last_reports: LastReports,
     baseline: Baseline,
     /// The version that was validated last, and its scores in words.
     scores: Option<(Digest, String)>,
@@ -124,6 +125,7 @@ impl ModelServer {
             unjudged: Unjudged::default(),
             clients: Clients::default(),
             failed_routes: FailedRoutes::default(),
+            last_reports: LastReports::default(),
             baseline: Baseline::default(),
             scores: None,
         }
@@ -153,11 +155,10 @@ impl ModelServer {
         is_healthy: bool,
     ) -> Option<Progress> {
         let steps = self.steps.as_mut()?;
-        if !has_old_proxy(supervisor) {
+        if !can_take_steps(supervisor) {
             return None;
         }
-        let may_go_on = is_healthy && can_take_steps(supervisor);
-        let copies = may_go_on.then_some(round.old.copies);
+        let copies = is_healthy.then_some(round.old.copies);
         steps.follow(round.new.for_model(), round.old.for_model(), copies, Instant::now())
     }
 
@@ -200,7 +201,8 @@ impl Driver for ModelServer {
             && !manifest.rolls_back
         {
             self.steps = Some(Steps::new(model, &manifest.plan));
-            self.clients.begin_trial(model.is_compared(), model.validation.is_some());
+            let trial_time = Duration::from_millis(manifest.plan.trial_time().0);
+            self.clients.begin_trial(model.is_compared(), model.validation.is_some(), trial_time);
         }
         self.failed_routes = FailedRoutes::default();
         self.unjudged = Unjudged::default();
@@ -254,6 +256,7 @@ impl Observer for ModelServer {
     /// Collects what the proxies have counted, and acts on it.
     async fn look(&mut self, site: &mut Site<'_>, is_healthy: bool) -> Vec<Request> {
         let Some((version, model)) = behind_proxy(site) else { return Vec::new() };
+        self.last_reports.follow(site.supervisor(), version.tree);
         let elapsed = self.asked_at.map_or(POLL_INTERVAL, |at| at.elapsed());
         if elapsed < POLL_INTERVAL {
             return Vec::new();
@@ -264,7 +267,10 @@ impl Observer for ModelServer {
         let supervisor = site.supervisor();
         let is_on_trial = site.installed().outbox().status().is_on_trial();
         let route = self.clients.route(is_on_trial, now);
-        let round = collect(supervisor, &route, self.old_proxies_route(supervisor, is_healthy)).await;
+        let mut round = collect(supervisor, &route, self.old_proxies_route(supervisor, is_healthy)).await;
+        for report in self.last_reports.take(version.tree) {
+            round.new.merge(&report);
+        }
         self.unjudged.add(&round.new);
         note_cut_answers(site).await;
 
@@ -300,8 +306,11 @@ impl Observer for ModelServer {
     }
 
     fn next_look_at(&self, site: &Site<'_>) -> Option<Instant> {
-        let due_at = self.asked_at.map_or_else(Instant::now, |at| at + POLL_INTERVAL);
-        behind_proxy(site).is_some().then_some(due_at)
+        behind_proxy(site)?;
+        if self.last_reports.is_behind(site.supervisor()) {
+            return Some(Instant::now());
+        }
+        Some(self.asked_at.map_or_else(Instant::now, |at| at + POLL_INTERVAL))
     }
 
     fn steps(&self, site: &Site<'_>) -> Option<TrialSteps> {

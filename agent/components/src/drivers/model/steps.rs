@@ -1,7 +1,8 @@
 //! The steps of a model's trial that come before its shares of connections, as a state machine without IO.
 //!
 //! In the *shadow*, the new version gets copies of requests, and no client sees its answers. In *A/B*, it answers a
-//! fixed share of the clients.
+//! fixed share of the clients. Each step has a test of its own, since the next exposes more clients. What follows them
+//! is judged by the core alone.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -114,10 +115,9 @@ impl Steps {
         self.served_by_new.merge(new);
         self.served_by_old.merge(old);
 
-        let is_shadow = matches!(self.left.front(), Some(Step::Shadow(_)));
-        let progress = match judge_errors(&self.served_by_new, &self.served_by_old) {
-            // No client sees the answers in the shadow.
-            Some(why) if !is_shadow => Progress::Failed(why),
+        let is_ab = matches!(self.left.front(), Some(Step::Ab(_)));
+        let progress = match judge_ab(&self.served_by_new, &self.served_by_old) {
+            Some(why) if is_ab => Progress::Failed(why),
             _ => self.advance(copies?, now)?,
         };
         if let Progress::Failed(why) = &progress {
@@ -184,9 +184,8 @@ fn describe(copies: Copies) -> String {
     format!("{sent} copied, {failed} with an error or NaN{agreeing}")
 }
 
-/// Returns a failure if the new version's error rate is above twice the old one's plus 1 %. A plan's rules take minutes,
-/// and the next step would give the version more clients meanwhile.
-fn judge_errors(new: &Served, old: &Served) -> Option<String> {
+/// Returns a failure if the new version's error rate is above twice that of the old one beside it, plus 1 %.
+fn judge_ab(new: &Served, old: &Served) -> Option<String> {
     let new_rate = share_of(new.errors, new.requests);
     let old_rate = share_of(old.errors, old.requests);
     if new.errors < FAILED_AT_ONCE || new_rate <= 2 * old_rate + ONE / 100 {
@@ -269,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_that_clients_see_end_the_trial_at_once() {
+    fn errors_end_the_ab_step_at_once_and_are_left_to_the_core_otherwise() {
         let mut steps = shadow_then_ab();
         let mut bad = Served::default();
         let good = Served::default();
@@ -279,5 +278,6 @@ mod tests {
         steps.left.pop_front();
         assert!(matches!(steps.follow(&bad, &good, None, Instant::now()), Some(Progress::Failed(_))));
         assert!(steps.failure().is_some() && steps.route(true).ab.is_none());
+        assert!(Steps::default().follow(&bad, &good, Some(Copies::default()), Instant::now()).is_none());
     }
 }

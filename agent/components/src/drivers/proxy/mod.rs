@@ -5,6 +5,7 @@
 
 mod failed_routes;
 mod hashed_files;
+mod last_reports;
 mod lull;
 mod retry;
 
@@ -30,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::failed_routes::FailedRoutes;
 use self::hashed_files::HashedFiles;
+pub(super) use self::last_reports::LastReports;
 use self::lull::Lull;
 use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
@@ -51,6 +53,7 @@ pub(super) struct Proxy {
     log: ProxyLog,
     asked_at: Option<Instant>,
     lull: Lull,
+    last_reports: LastReports,
     /// The version on trial may give failed requests to the old one.
     retries_on_old: bool,
     failed_routes: FailedRoutes,
@@ -248,6 +251,7 @@ impl Proxy {
             log: ProxyLog::default(),
             asked_at: None,
             lull: Lull::default(),
+            last_reports: LastReports::default(),
             retries_on_old: false,
             failed_routes: FailedRoutes::default(),
             hashed_files: HashedFiles::default(),
@@ -368,6 +372,7 @@ impl Observer for Proxy {
             }
             return Vec::new();
         }
+        self.last_reports.follow(site.supervisor(), version.tree);
         let [proxies, _] = site.supervisor().pids();
         let is_settled = is_proven(site)
             && self.next_look_at(site).is_none()
@@ -384,12 +389,13 @@ impl Observer for Proxy {
         site.installed().outbox().show(|status| &mut status.traits.has_old_proxy, is_old);
         site.installed().outbox().show(|status| &mut status.front_page, front_page(version, &reports));
 
+        for address in addresses(&reports) {
+            self.hashed_files.keep(site, version, address);
+        }
+
         let mut served = Served::default();
-        for report in reports {
+        for report in reports.into_iter().chain(self.last_reports.take(version.tree)) {
             served.merge(&report.served);
-            if let Some(address) = report.address {
-                self.hashed_files.keep(site, version, address);
-            }
             if !is_proven(site) {
                 self.failed_routes.add(&report);
             }
@@ -405,6 +411,9 @@ impl Observer for Proxy {
     fn next_look_at(&self, site: &Site<'_>) -> Option<Instant> {
         if !runs_plain_proxy(site) {
             return None;
+        }
+        if self.last_reports.is_behind(site.supervisor()) {
+            return Some(Instant::now());
         }
         let samples_fast =
             self.demand.borrow().wanted.as_ref().is_some_and(|wanted| wanted.every.0 < FAST_SAMPLING_MS);

@@ -3,9 +3,10 @@
 //! The settings' probes and measurements are aimed at one reader. Until a version is confirmed, and briefly after going
 //! back, all readers are also *watched*: if one of them crashes or fails its probes, the settings are unhealthy.
 //!
-//! An application's variables are compared with those before them, as code is. So they count the requests of all its
-//! processes, and go on counting between trials. A machine that runs none of them says so, and another takes its place in
-//! the wave.
+//! Settings are compared with those before them, as code is. So they count the requests of all readers, and go on
+//! counting between trials: for the core's watch, and as the next version's baseline.
+//!
+//! A machine that runs no reader of an application's variables says so, and another takes its place in the wave.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -191,32 +192,30 @@ impl ReaderWatch {
         if self.went_back_within(installed, RECOVERY_TIME) {
             return None;
         }
-        let reader = self.reader_to_measure(installed, version);
-        let subject = if super::delivered(installed).is_some_and(|offer| offer.variables.is_some()) {
-            self.subject_of_application(installed, reader.as_ref(), &own)
-        } else {
-            reader.and_then(|reader| self.subject_of(&reader, &own))
-        };
-        Some(subject.unwrap_or(own))
+        Some(self.subject_of_readers(installed, version, &own).unwrap_or(own))
     }
 
-    /// Returns a subject with the requests of all processes. Without a reader that is `judged`, it only keeps a baseline.
-    fn subject_of_application(
+    /// Returns a subject with the requests of all readers. All else is measured of one, and only while that is needed.
+    fn subject_of_readers(
         &self,
         installed: &Installation,
-        judged: Option<&Reader>,
+        version: &Version,
         own: &Subject,
     ) -> Option<Subject> {
-        let is_baseline = judged.is_none();
+        let demand = self.demand.borrow().clone();
         let is_beginning = readers::is_empty_beginning(installed);
-        if is_beginning && self.demand.borrow().is_on_trial {
-            return None;
-        }
+        let requires_values = !demand.required.is_empty();
+        let is_judged = demand.is_on_trial || !is_beginning && (self.watched.is_some() || requires_values);
+
         let processes = readers::meant_to_run(installed);
-        let mut subject = self.subject_of(judged.or(processes.first())?, own)?;
+        let mut subject = if is_judged {
+            self.subject_of(&reader_to_measure(installed, version, requires_values)?, own)?
+        } else {
+            self.subject_of(processes.first()?, own)?
+        };
 
         let stand_in = subject.reader.as_mut()?;
-        stand_in.is_baseline = is_baseline;
+        stand_in.is_baseline = !is_judged;
         stand_in.looks_back = is_beginning;
         for Reader { name, status } in processes {
             if name != stand_in.name
@@ -226,23 +225,6 @@ impl ReaderWatch {
             }
         }
         Some(subject)
-    }
-
-    /// Returns the reader that is measured in the settings' place, while they are on trial or a plan has rules of its own.
-    fn reader_to_measure(&self, installed: &Installation, version: &Version) -> Option<Reader> {
-        let demand = self.demand.borrow().clone();
-        let requires_values = !demand.required.is_empty();
-        let is_wanted = demand.is_on_trial || self.watched.is_some() || requires_values;
-        if !is_wanted {
-            return None;
-        }
-
-        let reader = main_reader(installed, version);
-        if reader.is_none() && requires_values {
-            // A rule that must have a value would hold the bundle for ever.
-            return readers::keepers(installed).into_iter().next();
-        }
-        reader
     }
 
     /// Returns the reader's subject, changed so that its samples count for the settings.
@@ -269,6 +251,16 @@ impl ReaderWatch {
         let generation = own.generation | ((subject.generation + 1) << 32);
         Some(Subject { generation, tree: own.tree, version: own.version.clone(), ..subject })
     }
+}
+
+/// Returns the reader to which the plan's rules apply.
+fn reader_to_measure(installed: &Installation, version: &Version, requires_values: bool) -> Option<Reader> {
+    let reader = main_reader(installed, version);
+    if reader.is_none() && requires_values {
+        // A rule that must have a value would hold the bundle for ever.
+        return readers::keepers(installed).into_iter().next();
+    }
+    reader
 }
 
 /// Returns a reader's own probes, changed to give a verdict quickly.
