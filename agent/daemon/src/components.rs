@@ -311,7 +311,9 @@ impl Components {
     }
 
     pub(crate) fn revert(&self, node: &Node, component: &ComponentName, tree: Option<Digest>) {
-        self.enqueue(component, Job::Revert(tree.map(|tree| installed_release(node, component, tree))));
+        let undoes_done_release = node.is_undoing_done_release(component);
+        let to = tree.map(|tree| Release { undoes_done_release, ..installed_release(node, component, tree) });
+        self.enqueue(component, Job::Revert(to));
     }
 
     pub(crate) fn end_replica(&self, component: &ComponentName) {
@@ -359,6 +361,7 @@ impl Components {
             manifest: Some(Box::new(manifest.clone())),
             is_trial: true,
             is_supervised: false,
+            undoes_done_release: false,
             is_limited: key_limits::is_limited(node, rollout),
             keepers: Vec::new(),
             needs_reader: false,
@@ -548,6 +551,7 @@ fn release_in_slot(
         manifest: manifest.cloned().map(Box::new),
         is_trial: false,
         is_supervised: slot.is_some_and(|slot| node.is_supervised(slot.rollout)),
+        undoes_done_release: false,
         is_limited: slot.is_some_and(|slot| key_limits::is_limited(node, slot.rollout)),
         keepers: Vec::new(),
         needs_reader: false,

@@ -90,6 +90,8 @@ impl Agent {
             Effect::Migrate { rollout, component, .. } => self.shared.migrations.begin(rollout, component),
             Effect::Activate { component, tree } => {
                 self.components.activate(&self.node, &component, tree, self.node.now());
+                // Its callers judge it, so none of their requests from before the switch may be left uncounted.
+                self.components.update_demands(&self.node);
             }
             Effect::Probe { component, tree, probes } => {
                 self.components.probe(&self.node, &component, tree, probes);

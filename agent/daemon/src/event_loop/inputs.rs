@@ -190,8 +190,9 @@ impl Agent {
                 if let Some(traffic) = traffic {
                     self.feed(Input::Counted { component: component.clone(), tree, traffic });
                 }
+                self.feed(Input::Measured { component: component.clone(), tree, measurement });
+                // Under watch, the core wants rounds more often once one has raised a suspicion.
                 self.components.update_demand(&self.node, &component);
-                self.feed(Input::Measured { component, tree, measurement });
             }
             Report::Checked { rollout, result } => self.feed(Input::Checked { rollout, result }),
             Report::Event { step, what } => self.report(Event::Service { component, step, what }),

@@ -76,7 +76,12 @@ impl Firewall {
 
     pub(crate) fn observe(&self, event: &Event) {
         match event {
-            Event::Rollout { .. } | Event::Policy { .. } | Event::Census { .. } | Event::Inventory { .. } => {
+            Event::Rollout { .. }
+            | Event::Policy { .. }
+            | Event::Census { .. }
+            | Event::Inventory { .. }
+            // After a recall, the release before is in force again.
+            | Event::Stopped { .. } => {
                 self.audiences_changed.notify_one();
                 self.releases_changed.notify_one();
             }

@@ -120,10 +120,16 @@ impl Fronts {
     }
 
     pub(crate) fn observe(&mut self, node: &Node, event: &Event) {
-        if let Event::Rollout { component, .. } = event
-            && sites::has_host(node, component)
-        {
-            self.named.insert(component.clone());
+        let components = match event {
+            Event::Rollout { component, .. } => vec![component],
+            // A recall brings back the release before, which may have a host that the recalled one had dropped.
+            Event::Stopped { .. } => node.done_manifests().map(|(_, manifest)| &manifest.component).collect(),
+            _ => return,
+        };
+        for component in components {
+            if !self.named.contains(component) && sites::has_host(node, component) {
+                self.named.insert(component.clone());
+            }
         }
     }
 

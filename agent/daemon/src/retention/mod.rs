@@ -110,6 +110,7 @@ impl Retention {
         responder: Option<Responder<CleanReport>>,
     ) {
         let mut plan = self.releases.retention_plan(&node.current_status());
+        self.releases.forget_untracked(|rollout| node.standing(rollout).is_some());
         let mut referenced = node.named_blobs();
         let mut scarce = node.scarce_trees();
         referenced.extend(in_use.packs);

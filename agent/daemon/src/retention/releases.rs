@@ -106,8 +106,13 @@ impl Releases {
         self.0.get(&rollout).map_or(&[], |release| &release.trees)
     }
 
-    /// Works out what to keep, and forgets the releases that the core no longer tracks.
-    pub(super) fn retention_plan(&mut self, status: &Status) -> RetentionPlan {
+    /// Forgets the releases that the core no longer tracks. One that it keeps in reserve may return to the status.
+    pub(super) fn forget_untracked(&mut self, is_tracked: impl Fn(RolloutId) -> bool) {
+        self.0.retain(|rollout, _| is_tracked(*rollout));
+    }
+
+    /// Works out what to keep.
+    pub(super) fn retention_plan(&self, status: &Status) -> RetentionPlan {
         let newest = if status.rollouts.iter().any(awaits_manifest) {
             None
         } else {
@@ -117,9 +122,6 @@ impl Releases {
         keep_installed(&mut plan, status);
         self.keep_rollouts(&mut plan, status);
         self.find_obsolete(&mut plan, status);
-
-        let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
-        self.0.retain(|rollout, _| tracked.contains(rollout));
         plan
     }
 
@@ -234,8 +236,8 @@ mod tests {
             deltas: vec![(small, 1), (large, LARGE_DELTA_BYTES)],
             learnt: Instant::now(),
         };
-        let mut releases = Releases(BTreeMap::from([(web.rollout, blobs)]));
-        let mut obsolete = |state, ending| {
+        let releases = Releases(BTreeMap::from([(web.rollout, blobs)]));
+        let obsolete = |state, ending| {
             let vote = VoteStatus {
                 rank: 0,
                 node: web.leader,
@@ -244,6 +246,7 @@ mod tests {
                 numbers: Default::default(),
                 note: String::new(),
                 readings: None,
+                trial: None,
             };
             let mut status =
                 sample::status(vec![RolloutStatus { ending, members: 1, votes: vec![vote], ..web.clone() }]);
@@ -266,8 +269,8 @@ mod tests {
             deltas: Vec::new(),
             learnt,
         };
-        let mut releases = Releases(BTreeMap::from([(first.rollout, blobs)]));
-        let mut newest = |rollout, ending| {
+        let releases = Releases(BTreeMap::from([(first.rollout, blobs)]));
+        let newest = |rollout, ending| {
             let mut known = RolloutStatus { ending, ..first.clone() };
             let component = second.component.clone();
             known.gates.bundle.push(PartStatus { component, order: second.order, rollout, awaited: false });
