@@ -6,6 +6,7 @@ mod credentials;
 mod databases;
 mod deploying;
 mod environments;
+mod evidence;
 mod front_ends;
 mod fronts;
 mod gpus;

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::browser::Browser;
 use super::visit::Web;
 use super::{begin, publish, release};
-use crate::support::{SLEEPS, SWELL, block_on, until, write};
+use crate::support::{NO_WATCH, SLEEPS, SWELL, block_on, until, write};
 
 const HOSTILE: &str = "<img/src=x/onerror=alert(1)>";
 
@@ -123,7 +123,8 @@ fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_shows(
 #[test]
 #[ignore = "long, and needs Chromium"]
 fn trouble_is_read_and_mended_by_keyboard_and_an_operators_token_gains_nothing() {
-    let fleet = begin(3, "log_readers = ['operator']", "");
+    let mut fleet = begin(3, "log_readers = ['operator']", "");
+    fleet.plan = NO_WATCH.to_owned();
     let server = format!("echo '{HOSTILE}'; {SLEEPS}");
     release(&fleet, "1", &server, "first", Ending::Done);
     let broken = fleet.path("broken");

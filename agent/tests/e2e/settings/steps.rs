@@ -78,7 +78,7 @@ impl Fleet {
     }
 
     /// Enrols and starts another machine, whose `agent.toml` ends with `config`. Returns its place.
-    pub(super) fn enrol_late(&mut self, options: &str, config: &str) -> usize {
+    pub(crate) fn enrol_late(&mut self, options: &str, config: &str) -> usize {
         let late = self.add("late");
         self.change_census(&format!("enrol {}{options}", self.machine(late).node()));
         self.configure(late, config);

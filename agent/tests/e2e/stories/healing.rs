@@ -5,12 +5,22 @@ use rustix::process::Signal;
 
 use super::{begin, http_service};
 use crate::service::fixture::served_version;
-use crate::support::{SLEEPS, block_on, signal, until_gone, write};
+use crate::support::{Fleet, NO_WATCH, SLEEPS, block_on, signal, until_gone, write};
 
 /// Fails while its cache has a file that is named after its version.
 const FRAIL: &str = "test -e $CACHE_DIRECTORY/$SWELL_VERSION && exit 7; exec sleep 600";
 
 const GIVES_UP: &str = "heal = { restarts = 2, then = ['repair', 'previous', 'stop'] }";
+
+/// A machine with two done versions of `web`. The watch would take the second back before healing could.
+fn with_frail_versions(definition: &str) -> Fleet {
+    let mut fleet = begin(1, "");
+    fleet.plan = NO_WATCH.to_owned();
+    for version in ["1", "2"] {
+        fleet.release("web", version, FRAIL, definition);
+    }
+    fleet
+}
 
 #[test]
 fn a_deleted_version_comes_back_from_a_peer() {
@@ -29,10 +39,7 @@ fn a_deleted_version_comes_back_from_a_peer() {
 
 #[test]
 fn healing_restarts_then_repairs_then_goes_back_then_stops() {
-    let mut fleet = begin(1, "");
-    for version in ["1", "2"] {
-        fleet.release("web", version, FRAIL, GIVES_UP);
-    }
+    let mut fleet = with_frail_versions(GIVES_UP);
     for (file, text, running, step) in [
         ("components/web/active/server", "#!/bin/sh\nexit 1", "2", "as released again"),
         ("cache/web/2", "", "2", "2 keeps failing (exit status: 7): rolling back to version 1"),
@@ -53,10 +60,7 @@ fn healing_restarts_then_repairs_then_goes_back_then_stops() {
 
 #[test]
 fn by_default_a_service_outlasts_its_restarts_and_is_back_with_what_it_needs() {
-    let fleet = begin(1, "");
-    for version in ["1", "2"] {
-        fleet.release("web", version, FRAIL, "heal = { restarts = 1 }");
-    }
+    let fleet = with_frail_versions("heal = { restarts = 1 }");
     let pid = fleet.until_web_runs("2");
     write(fleet.data("cache/web/2"), "");
     signal(pid, Signal::KILL);
@@ -69,10 +73,7 @@ fn by_default_a_service_outlasts_its_restarts_and_is_back_with_what_it_needs() {
 
 #[test]
 fn a_rollback_passes_after_healing_has_gone_back_to_the_same_version() {
-    let mut fleet = begin(1, "");
-    for version in ["1", "2"] {
-        fleet.release("web", version, FRAIL, GIVES_UP);
-    }
+    let mut fleet = with_frail_versions(GIVES_UP);
     let pid = fleet.until_web_runs("2");
     write(fleet.data("cache/web/2"), "");
     signal(pid, Signal::KILL);

@@ -23,9 +23,9 @@ fn a_service_is_signalled_for_a_value_restarted_for_a_secret_and_saved_from_a_fa
     assert_eq!(read(&seen), "one a 'b\" $c a 'b\" $c\n");
 
     fleet.crash_and_restart(0);
-    change(&fleet, "db/app.txt", "two", "config publish --wait");
+    change(&fleet, "db/app.txt", "two", "config publish --wait --plan plan.toml");
     assert!(read(&seen).starts_with("two ") && fleet.until_web_runs("1.0") == pid);
-    change(&fleet, "token", "next", "secret rotate token --file token --wait");
+    change(&fleet, "token", "next", "secret rotate token --file token --wait --plan plan.toml");
     assert_eq!(read(&seen), "two next next\n");
 
     std::fs::remove_file(&seen).expect("removed");

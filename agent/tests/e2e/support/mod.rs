@@ -21,7 +21,7 @@ pub(crate) use machine::{Machine, component, runner_line, tested_runner};
 pub(crate) use permit::Permit;
 pub(crate) use ports::free_address;
 pub(crate) use processes::{assert_root, is_running, signal, until_gone};
-pub(crate) use publishing::SLEEPS;
+pub(crate) use publishing::{NO_WATCH, SLEEPS};
 pub(crate) use runtime::{block_on, spawn};
 pub(crate) use waiting::{DEADLINE, assert_holds_for, until, until_async};
 pub(crate) use workspace::{SWELL, Workspace, read, set_mode, write};

@@ -6,6 +6,8 @@ use toml::Table;
 use super::{Fleet, until};
 
 pub(crate) const SLEEPS: &str = "exec sleep 600";
+/// For [`Fleet::plan`], in a test that breaks a done release and expects it to stay.
+pub(crate) const NO_WATCH: &str = "watch = '0 s'";
 /// All machines at once, and hardly any waiting.
 const QUICK_PLAN: &str =
     "ladder = [{ permille = 1000 }]\ntrial_s = 2\nbake_s = 0\nbeacon_ms = 500\nrevert_spread_s = 0";
