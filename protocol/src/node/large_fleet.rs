@@ -31,7 +31,7 @@ use crate::identity::NodeId;
 use crate::measure::panel::Panel;
 use crate::measure::reading::Standing;
 use crate::mutations::swappable;
-use crate::rollout::gate::{jurors_on_trial_max, wave_capacity};
+use crate::rollout::gate::{Hold, jurors_on_trial_max, wave_capacity};
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
@@ -68,7 +68,10 @@ impl Rollout {
         let is_held = self.timers.failures.is_some_and(|(since, open_then)| {
             open <= open_then && self.view.clock().0 < since.0.saturating_add(hold.0)
         });
-        if is_held && !self.view.has_tried(rank) {
+        // A member that was opened before the canary, and passed over, must not slip through its gate.
+        let is_gated = self.rings.is_canary_through
+            && matches!(self.allowed.hold, Hold::Check | Hold::CheckFailed | Hold::Approval);
+        if (is_held || is_gated) && !self.view.has_tried(rank) {
             return false;
         }
         let jurors = &self.roster.juror_ranks;

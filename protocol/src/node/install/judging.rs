@@ -264,6 +264,7 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn resume_judging(&mut self) {
         if self.judging().is_none() {
             self.begin_judging();
+            self.state_mut().switched_at = Some(self.now);
         }
         // A plan's own limit needs more requests a minute than a quiet site has.
         let is_strict = |rule: &Rule| {

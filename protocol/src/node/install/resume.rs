@@ -96,7 +96,11 @@ impl<O: Outbox> Installer<'_, O> {
             |slot: &Option<SlotRecord>| slot.as_ref().is_some_and(|slot| slot.rollout == self.rollout().id);
         let is_outdated = |vote: &Vote| {
             self.component().map(|component| &component.installed).is_some_and(|slots| {
-                is_this(&slots.anchor)
+                // The anchor changes only once a machine that goes back under watch has arrived.
+                let is_going_back = self.state().went_back()
+                    && slots.attempts <= vote.attempt
+                    && !self.node.has_next_release(self.rollout());
+                is_this(&slots.anchor) && !is_going_back
                     || is_this(&slots.trial) && slots.attempts > vote.attempt && self.rollout().is_done()
             })
         };
@@ -118,6 +122,11 @@ impl<O: Outbox> Installer<'_, O> {
                 self.out.activate(name, tree);
             }
         } else {
+            if self.my_vote().is_some_and(|vote| vote.state != VoteState::Healthy) {
+                // It has passed, and no vote says after what trial, or when.
+                self.state_mut().report.is_brief = self.rollout().manifest.plan.later.is_some();
+                self.begin_watch();
+            }
             self.out.activate(name, tree);
             self.enter(Stage::Healthy, None, "runs since before the agent started");
         }
