@@ -1,4 +1,4 @@
-//! Decides which ring an approval is for, and for which parts of a bundle it must be signed.
+//! Decides which gate an approval is for, and for which parts of a bundle it must be signed.
 //!
 //! A *ring* is a group of machines in a rollout's plan, such as staging. A *bundle* is several releases, its parts, that
 //! roll out together.
@@ -9,7 +9,33 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 
-use crate::rollouts::lacks_approval;
+use crate::rollouts::{canary_ahead, canary_lacks_approval, lacks_approval, reached_canary};
+
+/// What an operator approves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    /// The ring at this position, and those before it.
+    Ring(usize),
+    /// The machines after the canary, which the plan gives this number. That covers all rings too.
+    Canary(u32),
+}
+
+impl Gate {
+    pub fn instruction(self) -> Instruction {
+        match self {
+            Self::Ring(index) => Instruction::Approve(u32::try_from(index).unwrap_or(u32::MAX)),
+            Self::Canary(number) => Instruction::Approve(number),
+        }
+    }
+
+    /// A part of a bundle whose plan lacks the gate needs no approval.
+    pub fn is_approved_in(self, part: &RolloutStatus) -> bool {
+        match self {
+            Self::Ring(index) => part.gates.rings.get(index).is_none_or(|ring| ring.approved),
+            Self::Canary(_) => !part.gates.canary.as_ref().is_some_and(canary_lacks_approval),
+        }
+    }
+}
 
 /// Returns all parts of the rollout's bundle in order, or the rollout alone.
 pub fn parts<'a>(status: &'a Status, rollout: &'a RolloutStatus) -> Result<Vec<&'a RolloutStatus>, Problem> {
@@ -34,20 +60,24 @@ fn cannot_approve(rollout: &RolloutStatus) -> String {
     format!("cannot approve {} {}", rollout.component, rollout.version)
 }
 
-/// Returns the position of the ring to approve: the one `named`, or else the next that lacks an approval. `parts` are
-/// those of `rollout`.
-pub fn choose_ring(
+/// Returns the gate to approve: that of the ring `named`, or else the next that lacks an approval. `parts` are those of
+/// `rollout`.
+pub fn choose_gate(
     rollout: &RolloutStatus,
     parts: &[&RolloutStatus],
     named: Option<&str>,
-) -> Result<usize, Problem> {
+) -> Result<Gate, Problem> {
     let rings = BundleRings { rollout, parts };
+    let named = named.map(str::trim);
+    if rings.is_canary_meant(named) {
+        return rings.choose_canary();
+    }
     if rings.first_where(|ring| ring.plan.approve).is_none() {
         return Err(rings.refusal("its plan asks for no approval", rings.explain_hint()));
     }
     match named {
-        Some(name) => rings.choose_named(name.trim()),
-        None => rings.choose_next(),
+        Some(name) => rings.choose_named(name).map(Gate::Ring),
+        None => rings.choose_next().map(Gate::Ring),
     }
 }
 
@@ -58,6 +88,31 @@ struct BundleRings<'a> {
 }
 
 impl BundleRings<'_> {
+    /// The rings' own approvals come first. The last ring's name means its canary only if it needs no approval itself,
+    /// so that a script can run twice.
+    fn is_canary_meant(&self, named: Option<&str>) -> bool {
+        let mut canaries = self.parts.iter().filter_map(|part| part.gates.canary.as_ref());
+        if !canaries.any(|canary| canary.plan.approve) || self.first_where(lacks_approval).is_some() {
+            return false;
+        }
+        let Some(named) = named else { return true };
+        let last = self.rollout.gates.rings.last();
+        last.is_some_and(|ring| !ring.plan.approve && ring.plan.name.eq_ignore_ascii_case(named))
+    }
+
+    /// It cannot be given in advance. It is there to look at the canary first, and it would approve every ring too.
+    fn choose_canary(&self) -> Result<Gate, Problem> {
+        let mut reached = self.parts.iter().copied().filter_map(reached_canary);
+        if let Some(canary) = reached.find(|canary| canary_lacks_approval(canary)) {
+            return Ok(Gate::Canary(canary.approval));
+        }
+        if self.parts.iter().copied().filter_map(canary_ahead).any(canary_lacks_approval) {
+            let todo = format!("wait for it with `swell rollout wait {}`", self.rollout.rollout.0.short());
+            return Err(self.refusal("the next approval follows its canary, which has not passed yet", todo));
+        }
+        Err(self.refusal("the machines after its canary are approved or open already", self.explain_hint()))
+    }
+
     fn choose_next(&self) -> Result<usize, Problem> {
         let Some(next) = self.first_where(lacks_approval) else {
             let why = "every environment that needs an approval has one, or is open already";
@@ -151,20 +206,19 @@ fn find_ring(rollout: &RolloutStatus, named: &str) -> Result<usize, Problem> {
     Err(Problem::not_found(cannot_approve(rollout), why, todo))
 }
 
-/// Returns the instruction that approves the ring at this position, and those before it.
-pub fn instruction(index: usize) -> Instruction {
-    Instruction::Approve(u32::try_from(index).unwrap_or(u32::MAX))
-}
-
 #[cfg(test)]
 mod tests {
-
+    use groundswell_protocol::node::status::gates::CanaryStatus;
+    use groundswell_protocol::trust::rings::CanaryGate;
     use groundswell_release::sample::{self, ring};
 
     use super::*;
 
     fn choose(rollout: &RolloutStatus, named: Option<&str>) -> Result<usize, Problem> {
-        choose_ring(rollout, &[rollout], named)
+        choose_gate(rollout, &[rollout], named).map(|gate| match gate {
+            Gate::Ring(index) => index,
+            Gate::Canary(number) => number as usize,
+        })
     }
 
     #[test]
@@ -195,6 +249,38 @@ mod tests {
         db.gates.rings = vec![ring("production", 0, 12)];
         web.gates.rings = db.gates.rings.clone();
         db.gates.rings[0].approved = true;
-        assert_eq!(choose_ring(&db, &[&db, &web], None), Ok(0));
+        assert_eq!(choose_gate(&db, &[&db, &web], None), Ok(Gate::Ring(0)));
+    }
+
+    fn canary(approval: u32, is_reached: bool) -> Option<CanaryStatus> {
+        let plan = CanaryGate { check: None, approve: true };
+        Some(CanaryStatus { plan, is_reached, approval, approved: false, checked_by: None, check: None })
+    }
+
+    #[test]
+    fn the_machines_after_the_canary_are_approved_only_once_it_has_passed() {
+        let mut web = sample::ringed();
+        web.gates.canary = canary(2, false);
+        assert_eq!(choose(&web, None), Ok(1), "the environment comes first");
+        web.gates.rings[1].approved = true;
+        assert!(choose(&web, None).unwrap_err().why.contains("has not passed yet"));
+
+        web.gates.rings[1].state = RingState::Open;
+        web.gates.canary = canary(2, true);
+        assert_eq!(choose_gate(&web, &[&web], None), Ok(Gate::Canary(2)));
+        assert_eq!(choose(&web, Some("production")), Ok(1), "a repeated command goes no further");
+        web.gates.rings[1].plan.approve = false;
+        assert_eq!(choose(&web, Some("production")), Ok(2));
+
+        web.gates.canary.as_mut().unwrap().approved = true;
+        assert!(choose(&web, None).unwrap_err().why.contains("approved or open already"));
+    }
+
+    #[test]
+    fn any_part_of_a_bundle_names_the_canary_of_another() {
+        let variables = sample::rollout("web.variables", 1);
+        let mut web = sample::rollout("web", 1);
+        web.gates.canary = canary(1, true);
+        assert_eq!(choose_gate(&variables, &[&variables, &web], None), Ok(Gate::Canary(1)));
     }
 }

@@ -128,12 +128,12 @@ pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Resu
 enum GatesError {
     #[error("the document is not a manifest")]
     NoManifest,
-    #[error("the agent reports other environments or parts than were signed")]
+    #[error("the agent reports other environments, gates or parts than were signed")]
     NotAsSigned,
 }
 
-/// Checks that the rings and parts which the agent reports are the signed ones. An approval names its ring by position,
-/// so an agent that renamed rings could get the wrong one approved.
+/// Checks that the rings, the canary's gate and the parts which the agent reports are the signed ones. An approval names
+/// its ring by position, so an agent that renamed rings could get the wrong one approved.
 fn check_gates(
     claimed: &RolloutStatus,
     manifest: Option<SignedFact>,
@@ -148,7 +148,10 @@ fn check_gates(
     let claimed_parts = claimed.gates.bundle.iter().map(|part| (&part.component, part.order));
     let signed_parts =
         manifest.bundle.iter().flat_map(|bundle| &bundle.parts).map(|part| (&part.component, part.order));
-    if claimed_rings.ne(&manifest.plan.rings) || claimed_parts.ne(signed_parts) {
+    let plan = &manifest.plan;
+    let claimed_canary = claimed.gates.canary.as_ref().map(|canary| (&canary.plan, canary.approval as usize));
+    let signed_canary = (!plan.canary.is_empty()).then(|| (&plan.canary, plan.canary_approval()));
+    if claimed_rings.ne(&plan.rings) || claimed_canary != signed_canary || claimed_parts.ne(signed_parts) {
         return Err(GatesError::NotAsSigned);
     }
     Ok(())

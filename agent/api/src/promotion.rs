@@ -13,7 +13,7 @@ use groundswell_protocol::trust::command::Waiver;
 use groundswell_release::audiences::name_for_commands;
 use groundswell_release::problem::Problem;
 
-use crate::rollouts::next_unapproved;
+use crate::rollouts::{canary_ahead, canary_lacks_approval, canary_ranks, next_unapproved};
 
 /// Returns the jurors that this node does not hear, if the others are no quorum. A node outside a drawn jury cannot
 /// tell.
@@ -84,7 +84,7 @@ pub fn promoted_devices(rollout: &RolloutStatus, open: u32) -> Option<u32> {
     (devices > tally.promoted).then_some(devices)
 }
 
-/// Returns how many ranks a promotion by one wave opens. Fails if that would enter a ring that lacks an approval.
+/// Returns how many ranks a promotion by one wave opens. Fails if that would go past an approval that is lacking.
 pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Problem> {
     let open = rollout.open;
     let lacks_only_waiver = waiver(rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open);
@@ -106,6 +106,17 @@ pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Proble
             "cannot promote the rollout",
             format!("its next wave is in environment {}, which is not approved", ring.plan.name),
             format!("run `swell rollout approve {name}`, or go past the approval with --to {next}"),
+        ));
+    }
+    if canary_ahead(rollout).is_some_and(canary_lacks_approval) && next > canary_ranks(rollout).end {
+        let name = name_for_commands(status, rollout);
+        let target = if next > rollout.members { "done".to_owned() } else { next.to_string() };
+        return Err(Problem::refused(
+            "cannot promote the rollout",
+            "the machines after its canary are not approved",
+            format!(
+                "run `swell rollout approve {name}` once the canary has passed, or go past the approval with --to {target}"
+            ),
         ));
     }
     Ok(next)

@@ -96,6 +96,8 @@ pub struct Trouble {
 pub enum TroubleKind {
     /// The machine has not been healthy since an upgrade of its operating system.
     Upgrade,
+    /// The watch over a done release has found it clearly worse there, and the fleet has not rolled it back.
+    Worse,
     /// A probe fails, it keeps ending, it cannot start, or it breaks a rule that would stop a rollout.
     Unhealthy,
     /// A name is not served there, although it should be.
@@ -140,6 +142,7 @@ impl TroubleKind {
         matches!(
             self,
             Self::Unhealthy
+                | Self::Worse
                 | Self::Host
                 | Self::Task
                 | Self::Certificate

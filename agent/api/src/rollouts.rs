@@ -1,13 +1,14 @@
-//! The stored record of one rollout, and where its rings stand.
+//! The stored record of one rollout, and where its rings and its canary's gate stand.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use groundswell_protocol::facts::{Failure, RolloutId, VoteState};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::gates::{RingState, RingStatus};
+use groundswell_protocol::node::status::gates::{CanaryStatus, RingState, RingStatus};
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
@@ -48,6 +49,9 @@ pub struct RolloutRecord {
     /// `None` while in progress.
     pub ending: Option<Ending>,
     pub stopped_why: Option<String>,
+    /// It was stopped after it was done.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recalled: bool,
     /// What this agent's comparisons found worse, a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub found_worse: Vec<String>,
@@ -78,7 +82,11 @@ pub struct RolloutRecord {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingApproval {
+    /// Empty if the plan has no rings.
     pub ring: String,
+    /// It is for the machines after the ring's canary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_after_canary: bool,
     pub keys: Vec<PublicKey>,
     pub note: String,
     /// When this agent learned of it.
@@ -138,6 +146,7 @@ impl RolloutRecord {
             ended_unix_ms: None,
             ending: status.ending,
             stopped_why: status.stopped_why.clone(),
+            is_recalled: status.is_recalled,
             found_worse: found_worse(status),
             stopped_by: stop_ballots.map(|ballot| Stopper::Juror(ballot.juror)).collect(),
             lane: status.gates.lane,
@@ -250,4 +259,33 @@ pub fn next_unapproved(rollout: &RolloutStatus) -> Option<&RingStatus> {
         return None;
     }
     rollout.gates.rings.iter().find(|ring| lacks_approval(ring))
+}
+
+/// Returns the gate after the canary if a live rollout has come to it. A hold for a check or an approval is then this gate's.
+pub fn reached_canary(rollout: &RolloutStatus) -> Option<&CanaryStatus> {
+    rollout.gates.canary.as_ref().filter(|canary| canary.is_reached && rollout.ending.is_none())
+}
+
+/// Returns the gate after the canary, unless the rollout has ended or has been promoted past it.
+pub fn canary_ahead(rollout: &RolloutStatus) -> Option<&CanaryStatus> {
+    let canary = rollout.gates.canary.as_ref().filter(|_| rollout.ending.is_none())?;
+    // A canary that is lost is replaced by the next rank.
+    let is_past = rollout.open > canary_ranks(rollout).end.saturating_add(rollout.tally.lost);
+    (canary.is_reached || !is_past).then_some(canary)
+}
+
+/// Returns the ranks of the first wave of the last ring.
+pub fn canary_ranks(rollout: &RolloutStatus) -> Range<u32> {
+    let first = rollout.gates.rings.last().map_or(0, |ring| ring.first);
+    let end = rollout.targets.iter().copied().find(|target| *target > first);
+    first..end.unwrap_or(rollout.members)
+}
+
+pub fn canary_lacks_approval(canary: &CanaryStatus) -> bool {
+    canary.plan.approve && !canary.approved
+}
+
+/// Whether `swell rollout approve` has anything to approve now.
+pub fn takes_approval(rollout: &RolloutStatus) -> bool {
+    next_unapproved(rollout).is_some() || reached_canary(rollout).is_some_and(canary_lacks_approval)
 }

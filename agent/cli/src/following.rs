@@ -16,11 +16,17 @@ pub(crate) fn describe(followed: &Followed, context: &Context, screen: Screen) -
         let _ = writeln!(text, "{} {unwatched}{instead}", screen.warn("not watched:"));
     }
 
+    if let Some(consequence) = followed.watch {
+        let _ = writeln!(text, "watched until it has served enough requests; {consequence}");
+    }
+
     let id = followed.rollout.0.short();
     match followed.outcome {
         Outcome::Done | Outcome::Superseded => text,
         Outcome::Waiting => text + &next(&format!("rollout wait {id}"), context, screen),
-        Outcome::Stopped | Outcome::Failed => text + &next(&format!("rollout explain {id}"), context, screen),
+        Outcome::Stopped | Outcome::Failed | Outcome::Held => {
+            text + &next(&format!("rollout explain {id}"), context, screen)
+        }
     }
 }
 
@@ -60,6 +66,7 @@ fn headline(followed: &Followed, screen: Screen) -> String {
             screen.bad("failed "),
             if why.is_empty() { String::new() } else { format!(" ({why})") }
         ),
+        Outcome::Held => format!("{} {name} on {machines}: {why}\n", screen.bad("held   ")),
         Outcome::Waiting => format!("{} {name} on {machines}: {why}\n", screen.warn("waits  ")),
     }
 }

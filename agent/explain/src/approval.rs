@@ -1,8 +1,9 @@
-//! What an operator should know when approving a ring: the evidence so far, and what else stands before it.
+//! What an operator should know when approving a gate: the evidence so far, and what else stands before it.
 
 use std::collections::BTreeSet;
 
-use groundswell_api::rollouts::describe_ring;
+use groundswell_api::approval::Gate;
+use groundswell_api::rollouts::{canary_ahead, canary_ranks, describe_ring, reached_canary};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -10,7 +11,7 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 use crate::describe::gates::pins_of;
 use crate::describe::{RolloutState, describe_waiting};
 use crate::gates::Gates;
-use crate::{Wording, measured, rings};
+use crate::{Wording, canary, measured, rings};
 
 /// How many pins get a line each.
 const PINS_SHOWN: usize = 4;
@@ -20,10 +21,14 @@ fn with_part(parts: &[&RolloutStatus], part: &RolloutStatus, line: &str) -> Stri
     if parts.len() > 1 { format!("{}: {line}", part.component) } else { line.to_owned() }
 }
 
-/// How the rings before the one at `index` have fared.
-pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Vec<String> {
+/// How the machines before the gate have fared.
+pub fn evidence(parts: &[&RolloutStatus], gate: Gate, wording: &Wording) -> Vec<String> {
     let mut lines = Vec::new();
     for part in parts {
+        let index = match gate {
+            Gate::Ring(index) => index,
+            Gate::Canary(_) => part.gates.rings.len().saturating_sub(1),
+        };
         for ring in part.gates.rings.iter().take(index).filter(|ring| ring.first < ring.end) {
             let mut facts = vec![rings::votes(part, ring)];
             facts.extend(rings::soak(ring, wording));
@@ -31,6 +36,13 @@ pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Ve
             let line =
                 format!("environment {} ({}): {}", ring.plan.name, describe_ring(ring), facts.join("; "));
             lines.push(with_part(parts, part, &line));
+        }
+        if matches!(gate, Gate::Canary(_))
+            && let Some(reached) = reached_canary(part)
+        {
+            let mut facts = vec![format!("passed on {}", canary::machines(part, wording))];
+            facts.extend(canary::check(reached, wording));
+            lines.push(with_part(parts, part, &format!("canary: {}", facts.join("; "))));
         }
         lines.extend(measured::findings(part, wording).iter().map(|line| with_part(parts, part, line)));
     }
@@ -40,18 +52,38 @@ pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Ve
     lines
 }
 
-/// Lists what must happen besides the approval before machines of the ring at `index` switch.
-pub fn remaining(status: &Status, parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Vec<String> {
+/// Lists what must happen besides the approval before the machines after the gate switch.
+pub fn remaining(status: &Status, parts: &[&RolloutStatus], gate: Gate, wording: &Wording) -> Vec<String> {
     let mut lines = Vec::new();
     for part in parts {
-        for line in remaining_for_part(status, part, index, wording) {
-            lines.push(with_part(parts, part, &line));
-        }
+        let of_part = match gate {
+            Gate::Ring(index) => remaining_for_ring(status, part, index, wording),
+            Gate::Canary(_) => remaining_after_canary(part),
+        };
+        lines.extend(of_part.iter().map(|line| with_part(parts, part, line)));
     }
     lines
 }
 
-fn remaining_for_part(status: &Status, part: &RolloutStatus, index: usize, wording: &Wording) -> Vec<String> {
+fn remaining_after_canary(part: &RolloutStatus) -> Vec<String> {
+    let mut lines = Vec::new();
+    if canary_ahead(part).is_some_and(|canary| !canary.is_reached) {
+        lines.push("the trial of the canary".to_owned());
+    }
+
+    // The approval itself is not to be listed.
+    let mut approved = part.clone();
+    if let Some(canary) = &mut approved.gates.canary {
+        canary.approved = true;
+    }
+    lines.extend(canary::gates_before(&approved, canary_ranks(part).end + 1));
+    if part.paused {
+        lines.push(describe_waiting(part).to_owned());
+    }
+    lines
+}
+
+fn remaining_for_ring(status: &Status, part: &RolloutStatus, index: usize, wording: &Wording) -> Vec<String> {
     let Some(ring) = part.gates.rings.get(index).filter(|ring| ring.first >= part.open) else {
         return Vec::new();
     };

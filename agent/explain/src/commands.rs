@@ -2,8 +2,9 @@
 //!
 //! The command line, the console and the page all go by [`decide`], both to offer a command and to carry it out.
 
+use groundswell_api::approval::{self, Gate};
+use groundswell_api::command;
 use groundswell_api::promotion::{self, absent_jurors, ready};
-use groundswell_api::{approval, command};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::trust::names::ComponentName;
@@ -11,6 +12,7 @@ use groundswell_release::problem::Problem;
 use groundswell_units::formatting::count;
 
 use crate::Wording;
+use crate::canary::AFTER_CANARY;
 use crate::describe::describe_instruction;
 use crate::rings::gates_before;
 
@@ -18,13 +20,14 @@ const PAUSE: &str = "nothing more is opened; running trials finish normally; res
 const RESUME: &str = "voters open the next machines as soon as the evidence allows";
 
 const APPROVE: &str = "it opens once those before it are complete; an approval cannot be withdrawn";
+const APPROVE_AFTER_CANARY: &str = "they follow wave by wave; an approval cannot be withdrawn";
 
 /// What an operator wants of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     Pause,
     Resume,
-    /// Without a name, the next environment that needs an approval is meant.
+    /// Without a name, the next gate that needs an approval is meant.
     Approve(Option<String>),
     /// Without a target, the next wave is meant.
     Promote(Option<PromoteTarget>),
@@ -48,13 +51,13 @@ pub struct Decision {
     /// The instruction in words, such as "promote to done".
     pub title: String,
     pub effect: String,
-    /// The position of the ring that is approved.
-    pub ring: Option<usize>,
+    /// The gate that is approved.
+    pub gate: Option<Gate>,
 }
 
 impl Decision {
     fn new(instruction: Instruction, effect: String) -> Self {
-        Self { instruction, waiver: None, title: describe_instruction(instruction), effect, ring: None }
+        Self { instruction, waiver: None, title: describe_instruction(instruction), effect, gate: None }
     }
 
     /// Returns what is signed, in the order in which to submit it.
@@ -92,17 +95,23 @@ fn decide_approval(
     rollout: &RolloutStatus,
     named: Option<&str>,
 ) -> Result<Decision, Problem> {
-    let index = approval::choose_ring(rollout, &approval::parts(status, rollout)?, named)?;
-    let ring = &rollout.gates.rings[index];
+    let gate = approval::choose_gate(rollout, &approval::parts(status, rollout)?, named)?;
+    let effect = match gate {
+        Gate::Ring(_) => APPROVE,
+        Gate::Canary(_) => APPROVE_AFTER_CANARY,
+    };
     Ok(Decision {
-        title: format!(
-            "approve environment {} ({})",
-            ring.plan.name,
-            count(ring.end - ring.first, "machine")
-        ),
-        ring: Some(index),
-        ..Decision::new(approval::instruction(index), APPROVE.to_owned())
+        title: format!("approve {}", describe_gate(rollout, gate)),
+        gate: Some(gate),
+        ..Decision::new(gate.instruction(), effect.to_owned())
     })
+}
+
+/// Names what an approval opens, as in `environment production (9 machines)`.
+pub fn describe_gate(rollout: &RolloutStatus, gate: Gate) -> String {
+    let Gate::Ring(index) = gate else { return AFTER_CANARY.to_owned() };
+    let ring = &rollout.gates.rings[index];
+    format!("environment {} ({})", ring.plan.name, count(ring.end - ring.first, "machine"))
 }
 
 fn decide_promotion(

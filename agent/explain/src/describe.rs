@@ -7,6 +7,7 @@ mod rollout_state;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use groundswell_api::rollouts::reached_canary;
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState, WatchState};
 use groundswell_protocol::identity::PublicKey;
@@ -17,7 +18,7 @@ use groundswell_protocol::measure::words::{self, amount};
 use groundswell_protocol::measure::{Action, Budget, RuleState, Unit};
 use groundswell_protocol::node::event::{Blame, Hold, ServiceStep, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_protocol::node::{DocumentName, Event, SignedBy};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::ComponentKind;
@@ -89,8 +90,8 @@ fn hold_text(hold: Hold) -> HoldText {
         Hold::Pinned => HoldText::plain("waits for pinned machines"),
         Hold::Approval => HoldText::plain("waits for approval"),
         Hold::Soak => HoldText::plain("waits while an environment soaks"),
-        Hold::Check => HoldText::plain("waits for an environment's check"),
-        Hold::CheckFailed => held!("an environment's check failed"),
+        Hold::Check => HoldText::plain("waits for a check"),
+        Hold::CheckFailed => held!("a check failed"),
         Hold::NoGoodMachine => held!("no machine of an environment runs it"),
         Hold::Bundle => HoldText::plain("waits for another part of its bundle"),
         Hold::Devices => HoldText::plain("waits for devices to check in"),
@@ -132,7 +133,13 @@ fn waiting_text(rollout: &RolloutStatus) -> HoldText {
     if lacks_budget(rollout) {
         return held!("silent machines use up its budget");
     }
+    let is_at_canary = reached_canary(rollout).is_some();
     match rollout.hold {
+        Hold::Approval if is_at_canary => HoldText::plain("waits for approval after its canary"),
+        Hold::Check if is_at_canary => HoldText::plain("waits for its canary's check"),
+        Hold::CheckFailed if is_at_canary => held!("its canary's check failed"),
+        Hold::Check => HoldText::plain("waits for an environment's check"),
+        Hold::CheckFailed => held!("an environment's check failed"),
         Hold::WaitingForHealth if waits_for_budget(rollout) => {
             HoldText::plain("waits for a place in its budget")
         }
@@ -193,6 +200,25 @@ pub(crate) fn name_with_sequence(rollout: &RolloutStatus) -> String {
 /// Returns the number of open ranks. `rollout.open` exceeds the member count once the rollout is done.
 pub(crate) fn open_count(rollout: &RolloutStatus) -> u32 {
     rollout.open.min(rollout.members)
+}
+
+/// Whether this machine's trial relies on the canary's. It then usually ends long before `trial_left_ms`.
+pub fn has_brief_trial(rollout: &RolloutStatus) -> bool {
+    let vote = rollout.my_rank.and_then(|rank| rollout.votes.get(rank as usize));
+    rollout.my_stage == Stage::Trial && vote.is_some_and(is_brief)
+}
+
+pub fn is_brief(vote: &VoteStatus) -> bool {
+    vote.trial.is_some_and(|report| report.is_brief)
+}
+
+/// Says what a vote rests on, as in `brief trial, 12 requests`. It is empty if the plan does not weigh that.
+pub fn describe_evidence(vote: &VoteStatus) -> String {
+    let Some(report) = vote.trial.filter(|_| vote.state == Some(VoteState::Healthy)) else {
+        return String::new();
+    };
+    let brief = if report.is_brief { "brief trial, " } else { "" };
+    format!("{brief}{}", count(report.requests, "request"))
 }
 
 /// Continues a list with the counts that are not zero, as in `, 2 failed, 1 skipped`.
@@ -470,7 +496,7 @@ pub fn describe_event(event: &Event) -> String {
         }
         Event::Checked { node, passed, note, .. } => {
             format!(
-                "The environment's check {} on {}{}.",
+                "The plan's check {} on {}{}.",
                 if *passed { "passed" } else { "failed" },
                 node.short(),
                 note_suffix(note)
@@ -537,7 +563,9 @@ fn watch_sentence(node: &str, state: WatchState, note: &str) -> String {
     let note = note_suffix(note);
     match state {
         WatchState::Alarm => format!("Node {node} finds the finished release worse, and keeps it{note}."),
-        WatchState::WentBack => format!("Node {node} finds the finished release worse, and rolls back{note}."),
+        WatchState::WentBack => {
+            format!("Node {node} finds the finished release worse, and rolls back{note}.")
+        }
         WatchState::On => format!("Node {node} finds no more fault with the release."),
         WatchState::Off | WatchState::Over => format!("Node {node} no longer watches the release."),
     }

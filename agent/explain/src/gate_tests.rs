@@ -1,17 +1,20 @@
 //! Tests the explanation of waits for windows, rings, pins, bundles, budgets and lanes.
 
-use groundswell_protocol::facts::{SkipReason, VoteState};
+use groundswell_api::approval::Gate;
+use groundswell_protocol::facts::{Failure, SkipReason, VoteState};
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, Wait, WindowStatus};
+use groundswell_protocol::node::status::gates::{CanaryStatus, FullBudget, PartStatus, Wait, WindowStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::pin::Machines;
-use groundswell_protocol::trust::rings::CheckResult;
+use groundswell_protocol::trust::rings::{CanaryGate, Check, CheckResult};
 use groundswell_release::sample::{node, opened, pin, ringed, rollout, status};
 
+use crate::commands::{Order, PromoteTarget, decide};
 use crate::describe::{describe_waiting, needs_operator};
 use crate::{Wording, evidence, explain_with, remaining};
 
@@ -192,11 +195,71 @@ fn an_approval_shows_its_evidence_and_what_remains() {
     let wording = Wording::sample();
     let parts = [&status.rollouts[0]];
     assert!(
-        evidence(&parts, 1, &wording)[0]
+        evidence(&parts, Gate::Ring(1), &wording)[0]
             .starts_with("environment staging (soaking): 3 of 3 machines healthy; soak of")
     );
     assert_eq!(
-        remaining(&status, &parts, 1, &wording),
+        remaining(&status, &parts, Gate::Ring(1), &wording),
         ["the soak of environment staging", "the check of environment staging"]
+    );
+}
+
+/// The first of twelve machines has passed, and has run the check.
+fn at_canary(hold: Hold, has_check_passed: bool) -> Status {
+    let mut web = RolloutStatus { hold, ..opened(rollout("web", 2), 1, &[VoteState::Healthy]) };
+    let check = Some(Check { command: vec!["./smoke".to_owned()], timeout_s: 60 });
+    web.gates.canary = Some(CanaryStatus {
+        plan: CanaryGate { check, approve: true },
+        is_reached: true,
+        approval: 1,
+        approved: false,
+        checked_by: Some(node(0)),
+        check: Some(CheckResult { passed: has_check_passed, note: String::new() }),
+    });
+    status(vec![web])
+}
+
+#[test]
+fn the_approval_after_the_canary_names_the_machine_to_look_at() {
+    let status = at_canary(Hold::Approval, true);
+    let text =
+        assert_says(&status, &["look at 00000000, and then approve it with `swell rollout approve web`"]);
+    assert!(!text.contains("environment"), "{text}");
+    let web = &status.rollouts[0];
+    assert_eq!(decide(&status, web, &Order::Approve(None)).unwrap().instruction, Instruction::Approve(1));
+    assert_eq!(
+        evidence(&[web], Gate::Canary(1), &Wording::sample()),
+        ["canary: passed on 00000000; check `./smoke` passed on 00000000"]
+    );
+    assert!(remaining(&status, &[web], Gate::Canary(1), &Wording::sample()).is_empty());
+}
+
+#[test]
+fn a_promotion_gets_past_the_canarys_failed_check_and_only_by_name_past_its_approval() {
+    let mut status = at_canary(Hold::CheckFailed, false);
+    assert_says(
+        &status,
+        &["whose check `./smoke` failed on 00000000", "approve web` and then `swell rollout promote"],
+    );
+    let promote = |status: &Status, to| decide(status, &status.rollouts[0], &Order::Promote(to));
+    assert!(promote(&status, None).unwrap_err().todo.ends_with("--to 3"));
+    assert!(
+        promote(&status, Some(PromoteTarget::All)).unwrap().effect.contains("the approval after the canary")
+    );
+
+    status.rollouts[0].gates.canary.as_mut().unwrap().approved = true;
+    let decision = promote(&status, None).unwrap();
+    assert_eq!(decision.instruction, Instruction::Promote(3));
+    assert!(decision.effect.contains("goes past the failed check of the canary"), "{}", decision.effect);
+}
+
+#[test]
+fn an_unrefuted_failure_names_its_machine_and_the_ways_on() {
+    let votes = [VoteState::Healthy, VoteState::Failed(Failure::Recovered)];
+    let web = RolloutStatus { hold: Hold::Unrefuted, ..opened(rollout("web", 2), 2, &votes) };
+    assert!(needs_operator(&web));
+    assert_says(
+        &status(vec![web]),
+        &["failed on 01010101, which has clients", "deploy a fix", "`swell rollout abort web`", "--to done"],
     );
 }

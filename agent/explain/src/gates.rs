@@ -1,6 +1,6 @@
 //! Explains waits for windows, rings, pins, bundles, budgets and lanes: what ends each, when, and what helps.
 
-use groundswell_api::rollouts::next_unapproved;
+use groundswell_api::rollouts::{canary_ahead, next_unapproved, reached_canary};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Hold;
@@ -15,7 +15,7 @@ use crate::describe::gates::{
     PIN_ENDS_SOON_S, clock_direction, current_ring, pin_ends_soon, pins_of, urgency, waits_for_budget,
 };
 use crate::describe::{describe_signers, describe_waiting, is_planned_wait, release_name};
-use crate::{NODES_SHOWN, Wording, rings, unpin_command};
+use crate::{NODES_SHOWN, Wording, canary, rings, unpin_command};
 
 /// How many pins, budgets or local times get a sentence each.
 const SHOWN: usize = 4;
@@ -45,6 +45,11 @@ pub struct Gates<'a> {
 impl Gates<'_> {
     /// Explains the gate at which the rollout waits, or returns `None` if something else holds it.
     pub fn reason(&self) -> Option<Reason> {
+        if let Some(canary) = reached_canary(self.rollout)
+            && matches!(self.rollout.hold, Hold::Approval | Hold::Check | Hold::CheckFailed)
+        {
+            return Some(self.at_canary(canary));
+        }
         match self.rollout.hold {
             Hold::Window => Some(self.window()),
             Hold::Approval => self.approval(),
@@ -151,7 +156,7 @@ impl Gates<'_> {
         })
     }
 
-    /// Returns the commands that open the next ring. By itself `promote` does not go past an approval.
+    /// Returns the commands that open the next ring.
     fn promote(&self) -> String {
         let next = self
             .rollout
@@ -159,10 +164,15 @@ impl Gates<'_> {
             .rings
             .iter()
             .find(|ring| ring.first < ring.end && ring.first >= self.rollout.open);
-        match next_unapproved(self.rollout).filter(|ring| Some(*ring) == next) {
-            Some(_) => format!("{}` and then `{}", self.command("approve"), self.command("promote")),
-            None => self.command("promote"),
+        self.promote_after(next_unapproved(self.rollout).is_some_and(|ring| Some(ring) == next))
+    }
+
+    /// By itself `promote` does not go past an approval.
+    pub(super) fn promote_after(&self, lacks_approval: bool) -> String {
+        if lacks_approval {
+            return format!("{}` and then `{}", self.command("approve"), self.command("promote"));
         }
+        self.command("promote")
     }
 
     fn check(&self) -> Option<Reason> {
@@ -190,7 +200,7 @@ impl Gates<'_> {
     }
 
     /// Returns a clause on when the rollout stops for lack of progress.
-    fn stall(&self) -> String {
+    pub(super) fn stall(&self) -> String {
         let stop =
             |left| format!(", and the rollout stops on {}", self.wording.time(self.wording.after(left)));
         self.rollout.hold_left_ms.map(stop).unwrap_or_default()
@@ -443,6 +453,10 @@ impl Gates<'_> {
                 ring.plan.name,
                 self.command("approve")
             ));
+        }
+        if canary_ahead(self.rollout).is_some_and(|canary| !canary.is_reached) {
+            let gate = canary::describe(self.rollout, self.wording);
+            lines.extend(gate.map(|gate| format!("After the canary: {gate}.")));
         }
         if self.rollout.hold != Hold::Window
             && let Some(schedule) = self.schedule()

@@ -14,6 +14,7 @@
 
 mod approval;
 pub mod behind;
+pub mod canary;
 pub mod commands;
 pub mod conflicts;
 pub mod describe;
@@ -42,10 +43,11 @@ pub mod stops;
 #[cfg(test)]
 mod tests;
 pub mod updates;
+pub mod watch;
 mod wording;
 
 pub use approval::{evidence, remaining};
-pub use explanation::{explain, explain_with, explain_without_own_stage, headline};
+pub use explanation::{explain, explain_hold_with_advice, explain_with, explain_without_own_stage, headline};
 pub use gates::clock_warning;
 pub use install_errors::{describe_error, missing_lines};
 pub use measured::lacks_comparison;

@@ -12,13 +12,17 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, span, truncated_list, when};
 
 use crate::describe::release_name;
-use crate::{NODES_SHOWN, stops};
+use crate::{NODES_SHOWN, stops, watch};
 
 pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let how = match record.ending {
         Some(Ending::Done) => "was done".to_owned(),
         Some(Ending::Superseded) => "was superseded by a later release".to_owned(),
+        Some(Ending::Stopped) if record.is_recalled => {
+            let why = stops::cause_of_recall(&record.votes);
+            format!("was {}: {why}{}", watch::RECALLED, stoppers(record, machines))
+        }
         Some(Ending::Stopped) => {
             let why = stops::recorded_reason(record).unwrap_or("the reason is not known to this agent");
             format!("was stopped: {why}{}", stoppers(record, machines))

@@ -2,12 +2,14 @@
 
 use groundswell_api::rollouts::{describe_ring, lacks_approval};
 use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::{RingState, RingStatus};
+use groundswell_protocol::trust::rings::{Check, CheckResult};
 use groundswell_units::formatting::{count, seconds};
 
-use crate::Wording;
 use crate::describe::nonzero_counts;
+use crate::{Wording, canary};
 
 /// Lists the rings with their states, as in `staging (passed), production (needs approval)`.
 pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
@@ -38,19 +40,36 @@ pub fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
 /// Says how the ring's check stands, if it has one.
 pub fn check(ring: &RingStatus, wording: &Wording) -> Option<String> {
     let check = ring.plan.check.as_ref()?;
+    Some(describe_check(
+        check,
+        ring.checked_by,
+        ring.check.as_ref(),
+        ring.state != RingState::Passed,
+        wording,
+    ))
+}
+
+/// A check that nobody awaits any more may have been asked for, and never have run.
+pub(crate) fn describe_check(
+    check: &Check,
+    checked_by: Option<NodeId>,
+    result: Option<&CheckResult>,
+    is_awaited: bool,
+    wording: &Wording,
+) -> String {
     let command = format!("`{}`", check.command.join(" "));
-    let on = ring.checked_by.map(|node| format!(" on {}", wording.machine(&node))).unwrap_or_default();
-    Some(match &ring.check {
+    let on = checked_by.map(|node| format!(" on {}", wording.machine(&node))).unwrap_or_default();
+    match result {
         Some(result) => {
             let note = result.note.trim_end_matches('.');
             let note = if note.is_empty() { String::new() } else { format!(" ({note})") };
             format!("check {command} {}{on}{note}", if result.passed { "passed" } else { "failed" })
         }
-        None if ring.checked_by.is_some() && ring.state != RingState::Passed => {
+        None if checked_by.is_some() && is_awaited => {
             format!("check {command} runs{on}, for at most {}", seconds(check.timeout_s))
         }
         None => format!("check {command} has not run"),
-    })
+    }
 }
 
 /// Says how the ring's soak stands, if it has one.
@@ -95,5 +114,6 @@ pub fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
             _ => {}
         }
     }
+    gates.extend(canary::gates_before(rollout, open));
     gates
 }

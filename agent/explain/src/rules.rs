@@ -11,6 +11,8 @@ use groundswell_protocol::measure::words::{amount, odds};
 use groundswell_protocol::measure::{Missing, ONE, Readings, RuleState, Unit};
 use groundswell_protocol::node::status::RolloutStatus;
 
+use crate::describe::is_brief;
+
 /// Returns a group's median, and on how many machines it was measured.
 pub fn group(group: &Group, unit: Unit) -> String {
     let known = |value| format!("{} on {}", amount(value, unit), group.machines.len());
@@ -116,8 +118,11 @@ pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
         return None;
     }
     let passed = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));
-    let passed: Vec<_> = passed.filter_map(|vote| vote.readings.as_ref()).collect();
+    // A brief trial is too short to measure anything, and the canary's has done that.
+    let passed: Vec<_> =
+        passed.filter(|vote| !is_brief(vote)).filter_map(|vote| vote.readings.as_ref()).collect();
     let runs_nothing = lacks_everywhere(rollout, Missing::NoProcess);
+    let is_left_to_watch = |why: Missing| why == Missing::TooFewRequests && rollout.watch.is_some();
 
     let mut unwatched = MetricsByCause::default();
     for (index, result) in summary.rules.iter().enumerate() {
@@ -129,13 +134,14 @@ pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
                     .add(format!("the comparison of {metric}"), "too few machines run an earlier version");
             }
         } else if let Some(why) = why_unwatched(result) {
-            if !(runs_nothing && needs_process(why)) {
+            let is_no_gap = is_left_to_watch(why) || (runs_nothing && needs_process(why));
+            if !is_no_gap {
                 unwatched.add(metric, why);
             }
         } else {
             let causes: Vec<Missing> =
                 passed.iter().filter_map(|readings| why_unused(readings, index)).collect();
-            if let Some(why) = causes.first() {
+            if let Some(why) = causes.first().filter(|why| !is_left_to_watch(**why)) {
                 unwatched.add(format!("{metric} on {} of {} machines", causes.len(), passed.len()), why);
             }
         }

@@ -5,6 +5,8 @@ use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_protocol::rollout::derived::Stop;
 
+use crate::watch;
+
 pub fn reason(rollout: &RolloutStatus) -> Option<&str> {
     Some(with_cause(rollout.stopped_why.as_deref()?, &rollout.votes))
 }
@@ -16,6 +18,23 @@ pub fn recorded_reason(record: &RolloutRecord) -> Option<&str> {
         return Some(why);
     }
     Some(with_cause(why, &record.votes))
+}
+
+/// Says why a done release was rolled back. If no machine blames it, one has blamed another part of its bundle.
+pub fn cause_of_recall(votes: &[VoteStatus]) -> &'static str {
+    let has_votes = votes.iter().any(|vote| vote.state.is_some());
+    if has_votes && watch::blames(votes).next().is_none() {
+        return "another part of its bundle did worse than the version before";
+    }
+    "it did worse than the version before"
+}
+
+/// Words a stop to follow a release's name, as in `stopped: enough nodes failed`.
+pub fn describe(rollout: &RolloutStatus) -> String {
+    if rollout.is_recalled {
+        return format!("{}: {}", watch::RECALLED, cause_of_recall(&rollout.votes));
+    }
+    format!("stopped: {}", reason(rollout).unwrap_or("no reason is known"))
 }
 
 /// A deployment aborts a release that runs nowhere with the operator's key, so the abort is not the cause. Released agents

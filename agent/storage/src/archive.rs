@@ -1,7 +1,7 @@
 //! The signed manifests of past releases, which the core forgets and `swell rollback` needs.
 //!
 //! Each is a file in `releases/COMPONENT`, named so that they sort by order. An empty file beside it says that its
-//! rollout completed.
+//! rollout completed, and was not recalled.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -39,6 +39,7 @@ struct Entry {
     path: PathBuf,
     signed: SignedFact,
     completed: bool,
+    is_recalled: bool,
 }
 
 /// Writes on its own thread. It compares states, so what a crash lost is written at the next start.
@@ -59,14 +60,15 @@ impl Archive {
         Ok(Self { data: data.to_owned(), queued: BTreeMap::new(), queue, thread })
     }
 
-    /// Queues the releases that are new or have completed since the last call. Never blocks.
+    /// Queues the releases that are new, or have completed or been recalled since the last call. Never blocks.
     pub fn update(&mut self, status: &Status, manifest: impl Fn(RolloutId) -> Option<SignedFact>) {
         let mut before = std::mem::take(&mut self.queued);
         for rollout in &status.rollouts {
             let id = rollout.rollout;
             let completed = rollout.ending == Some(Ending::Done);
+            let is_recalled = rollout.is_recalled;
             if let Some(entry) = before.remove(&id)
-                && entry.completed == completed
+                && (entry.completed, entry.is_recalled) == (completed, is_recalled)
             {
                 self.queued.insert(id, entry);
                 continue;
@@ -76,7 +78,7 @@ impl Archive {
             let ReleaseOrder { epoch, sequence } = rollout.order;
             let name = format!("{epoch:010}-{sequence:020}-{id}.{MANIFEST}");
             let path = folder(&self.data, &rollout.component).join(name);
-            let entry = Entry { path, signed, completed };
+            let entry = Entry { path, signed, completed, is_recalled };
             // If the queue is full, the next call tries again.
             if self.queue.try_send(entry.clone()).is_ok() {
                 self.queued.insert(id, entry);
@@ -213,7 +215,7 @@ fn write_loop(entries: &Receiver<Entry>) {
 }
 
 /// Writes what the disk lacks of an entry, and prunes its folder.
-fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
+fn write(Entry { path, signed, completed, is_recalled }: &Entry) -> io::Result<()> {
     let folder = parent(path);
     let bytes = codec::encode(signed);
     if !folder.exists() {
@@ -226,6 +228,10 @@ fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
     }
     if *completed && !is_completed(path) {
         write_atomic(&path.with_extension(COMPLETED), &[], 0o600).map_err(io::Error::other)?;
+    }
+    if *is_recalled && is_completed(path) {
+        fs::remove_file(path.with_extension(COMPLETED))?;
+        sync_directory(folder)?;
     }
     prune(folder)
 }
@@ -288,5 +294,21 @@ mod tests {
         archive.finish();
         let kept = read(data.path(), &web.component, |_| false).unwrap();
         assert_eq!((kept.len(), &kept[0].signed), (KEPT_MAX + 1, &codec::encode(&for_all)));
+    }
+
+    #[test]
+    fn a_recalled_release_is_no_longer_one_to_roll_back_to() {
+        let data = tempfile::tempdir().unwrap();
+        let (keys, bundle) = small_fleet();
+        let (web, signed) = released(&bundle, "web", &keys.release);
+        let mut archive = Archive::start(data.path()).unwrap();
+        for (ending, is_recalled) in [(Ending::Done, false), (Ending::Stopped, true)] {
+            let mut one = rollout("web", 1);
+            one.ending = Some(ending);
+            one.is_recalled = is_recalled;
+            archive.update(&status(vec![one]), |_| Some(signed.clone()));
+        }
+        archive.finish();
+        assert!(!read(data.path(), &web.component, |_| false).unwrap()[0].completed);
     }
 }

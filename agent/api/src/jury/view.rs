@@ -8,7 +8,7 @@ use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::panel::Summary;
 use groundswell_protocol::node::event::Hold;
-use groundswell_protocol::node::status::gates::{FullBudget, RingStatus};
+use groundswell_protocol::node::status::gates::{CanaryStatus, FullBudget, RingStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status, Tally, VoteStatus};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,8 @@ pub struct JurorView {
     silent_jurors: Vec<NodeId>,
     measured: Option<Summary>,
     rings: Vec<RingStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    canary: Option<CanaryStatus>,
     full_budgets: Vec<FullBudget>,
     devices: Vec<DeviceTally>,
     /// The index of the part of its bundle that it waits for.
@@ -76,6 +78,7 @@ impl JurorView {
             silent_jurors: silent.map(|ballot| ballot.juror).collect(),
             measured: rollout.measured,
             rings: rollout.gates.rings,
+            canary: rollout.gates.canary,
             full_budgets: rollout.gates.full,
             devices: rollout.gates.devices,
             awaited_part: rollout.gates.bundle.iter().position(|part| part.awaited),
@@ -136,6 +139,11 @@ impl JurorView {
         for (own, ring) in rollout.gates.rings.iter_mut().zip(&self.rings) {
             own.checked_by = ring.checked_by;
             own.check.clone_from(&ring.check);
+        }
+        if let Some((own, canary)) = rollout.gates.canary.as_mut().zip(self.canary.as_ref()) {
+            own.is_reached = canary.is_reached;
+            own.checked_by = canary.checked_by;
+            own.check.clone_from(&canary.check);
         }
 
         // One of the two may learn of the end a moment before the other.

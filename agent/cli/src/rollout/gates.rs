@@ -1,10 +1,10 @@
-//! The part of `swell rollout show` about lane, bundle, windows, budget, pins and rings.
+//! The part of `swell rollout show` about lane, bundle, canary, watch, windows, budget, pins and rings.
 
 use std::fmt::Write;
 
 use groundswell_api::rollouts::describe_ring;
 use groundswell_explain::gates::{Gates, wrong_clocks};
-use groundswell_explain::{Wording, rings};
+use groundswell_explain::{Wording, canary, rings, watch};
 use groundswell_protocol::node::status::gates::RingStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::plan::Rung;
@@ -16,6 +16,11 @@ pub(super) fn lines(status: &Status, rollout: &RolloutStatus, wording: &Wording,
     let gates = Gates { status, rollout, wording };
     let mut lines =
         vec![("lane", gates.lane()), ("bundle", gates.parts()), ("budget", describe_budget(rollout))];
+    lines.push(("canary", canary::describe(rollout, wording)));
+    lines.extend(
+        watch::sentences(status, rollout, wording).into_iter().map(|sentence| ("watch", Some(sentence))),
+    );
+    lines.push(("pin", watch::kept_by_pins(status, rollout, wording).map(|kept| screen.warn(&kept))));
     if rollout.ending.is_none() {
         lines.push(("start", rollout.gates.start.map(|start| wording.time(start))));
         lines.push(("window", gates.schedule()));

@@ -11,11 +11,12 @@ use groundswell_explain::describe::{
 };
 use groundswell_explain::devices::machines_reached;
 use groundswell_explain::model::releases::{Accessories, routine_rollouts};
-use groundswell_explain::{Wording, stops};
+use groundswell_explain::{Wording, stops, watch};
 use groundswell_operations::context::Context;
 use groundswell_operations::rollout::find::{recency_key, records};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
 use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
@@ -92,7 +93,8 @@ fn remove_routine(rows: &mut Vec<RolloutRow>, status: &Status, history: &[Rollou
     routine.extend(ended.map(|ended| ended.rollout));
 
     let newest = rows.len().min(NEWEST_KEPT);
-    rows.extract_if(newest.., |row| routine.contains(&row.rollout) && row.why.is_empty()).count()
+    let is_quiet = |row: &RolloutRow| row.why.is_empty() || row.why == watch::UNDER_WATCH;
+    rows.extract_if(newest.., |row| routine.contains(&row.rollout) && is_quiet(row)).count()
 }
 
 /// Merges tracked rollouts, history records and bare endings, in that order of preference.
@@ -165,11 +167,13 @@ fn ending_row(ended: &EndedStatus) -> RolloutRow {
     }
 }
 
-/// Returns the column WHY: what the rollout waits for or why it stopped, and how many pins block it.
+/// Returns the column WHY: what the rollout waits for, how its watch stands or why it stopped, and how many pins block it.
 fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let why = match rollout.ending {
         None => describe_waiting_reason(rollout).to_owned() + &outlook(status, rollout, wording),
         Some(_) if needs_operator(rollout) => "no more devices begin".to_owned(),
+        Some(Ending::Done) => watch::summary(rollout, &wording.names).unwrap_or_default(),
+        Some(_) if rollout.is_recalled => stops::describe(rollout),
         Some(_) => stops::reason(rollout).unwrap_or_default().to_owned(),
     };
     let number = pins_of(status, rollout).len() as u64;
@@ -177,7 +181,11 @@ fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
         return why;
     }
     let pins = count(number, "pin");
-    if why.is_empty() { format!("kept from machines by {pins}") } else { format!("{why}; {pins}") }
+    if why.is_empty() || why == watch::UNDER_WATCH {
+        format!("kept from machines by {pins}")
+    } else {
+        format!("{why}; {pins}")
+    }
 }
 
 /// Returns last lines that say which rollouts matter, if more are live than fit a screen.
@@ -234,7 +242,6 @@ fn render(rows: &[RolloutRow], most: usize, screen: Screen, now: u64) -> String 
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::node::record::Ending;
     use groundswell_release::sample::{rollout, status};
 
     use super::*;

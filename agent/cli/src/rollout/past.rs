@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use groundswell_api::rollouts::{RingApproval, RolloutRecord};
+use groundswell_explain::canary::AFTER_CANARY;
 use groundswell_explain::describe::{describe_ending, describe_signers};
 use groundswell_explain::past::{stoppers, times};
 use groundswell_explain::stops;
@@ -71,7 +72,12 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
         let keys: Vec<String> = approval.keys.iter().map(PublicKey::short).collect();
         let note = if approval.note.is_empty() { String::new() } else { format!(": {}", approval.note) };
         let time = when(approval.unix_ms / 1000, unix_seconds());
-        format!("approved environment {} by {}, {time}{note}\n", approval.ring, keys.join(", "))
+        let what = if approval.is_after_canary {
+            AFTER_CANARY.to_owned()
+        } else {
+            format!("environment {}", approval.ring)
+        };
+        format!("approved {what} by {}, {time}{note}\n", keys.join(", "))
     };
     record.approvals.iter().map(line).collect()
 }

@@ -105,9 +105,10 @@ fn recorded_details(rollout: &RolloutStatus, context: &Context) -> String {
             text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
         }
     }
-    if rollout.gates.rings.iter().any(|ring| ring.approved)
-        && let Some(record) = past::record_of(context, rollout.rollout)
-    {
+    let gates = &rollout.gates;
+    let has_approval = gates.rings.iter().any(|ring| ring.approved)
+        || gates.canary.as_ref().is_some_and(|canary| canary.approved);
+    if has_approval && let Some(record) = past::record_of(context, rollout.rollout) {
         let _ = write!(text, "\n{}", past::approvals(&record));
     }
     text

@@ -1,6 +1,6 @@
 //! Formats a rollout's votes as a table.
 
-use groundswell_explain::describe::{describe_health_numbers, describe_vote};
+use groundswell_explain::describe::{describe_evidence, describe_health_numbers, describe_vote};
 use groundswell_protocol::node::status::VoteStatus;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::screen::{Screen, table};
@@ -14,7 +14,7 @@ pub(super) fn table_of(votes: &[VoteStatus], open: u32, names: &Admitted, screen
 fn row(vote: &VoteStatus, open: u32, names: &Admitted) -> [String; 5] {
     let mark = if vote.rank < open { "open" } else { "" };
     let state = vote.state.map_or("-", describe_vote);
-    let mut why = vec![describe_health_numbers(&vote.numbers), vote.note.clone()];
+    let mut why = vec![describe_health_numbers(&vote.numbers), describe_evidence(vote), vote.note.clone()];
     why.retain(|part| !part.is_empty());
     [vote.rank.to_string(), names.describe(&vote.node), mark.to_owned(), state.to_owned(), why.join("; ")]
 }

@@ -5,10 +5,11 @@ use std::fmt::Write;
 use groundswell_explain::describe::gates::describe_wait;
 use groundswell_explain::describe::release_name;
 use groundswell_explain::model::rollouts::{ThenBy, by_urgency};
-use groundswell_explain::{Wording, conflicts};
+use groundswell_explain::{Wording, conflicts, watch};
 use groundswell_protocol::node::status::Status;
 use groundswell_release::audiences;
 use groundswell_terminal::screen::Screen;
+use groundswell_units::formatting::{roughly, truncated_list};
 
 use super::layout::{more_line, paragraph, split_shown};
 use super::rollouts::{by_hold, outlook, rollout_line};
@@ -50,6 +51,22 @@ fn local_waits(status: &Status, most: usize, screen: Screen) -> String {
     }
     let (shown, hidden) = split_shown(&lines, most);
     shown.concat() + &more_line("behind  ", hidden, screen)
+}
+
+/// Names all releases under watch in one line. What a watch has found needs attention, or shows as being behind.
+pub(super) fn watch_line(status: &Status, most: usize, screen: Screen) -> String {
+    let mut releases = Vec::new();
+    for rollout in &status.rollouts {
+        if watch::findings(rollout).any(|(_, finding)| finding == watch::Finding::SecondTrial) {
+            releases.insert(0, format!("{} (second trial, after going back)", release_name(rollout)));
+        } else if let Some(left) = watch::seconds_left(rollout) {
+            releases.push(format!("{} (up to {} more)", release_name(rollout), roughly(left)));
+        }
+    }
+    if releases.is_empty() {
+        return String::new();
+    }
+    format!("watch   {}\n", screen.faint(&truncated_list(&releases, most)))
 }
 
 fn warnings(status: &Status, screen: Screen) -> String {

@@ -153,6 +153,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
     for lines in &notes {
         sheet.add_list("notes", lines);
     }
+    sheet.add("notes", Rank::Detail, &live_rollouts::watch_line(status, most, screen));
     sheet.add_list("state", &state::lines(fleet, most, screen));
     sheet.add("notes", Rank::Rest, &applications::unused_line(fleet));
     sheet.add_table("replicas", Rank::Detail, &replicas::render(agent, wording, verbosity, screen));

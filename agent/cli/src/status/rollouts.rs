@@ -59,9 +59,7 @@ pub(crate) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
     let name = release_name(rollout);
     let state = match rollout.ending {
         Some(Ending::Done) => screen.good("done"),
-        Some(Ending::Stopped) => {
-            screen.bad(&format!("stopped: {}", stops::reason(rollout).unwrap_or("no reason is known")))
-        }
+        Some(Ending::Stopped) => screen.bad(&stops::describe(rollout)),
         Some(Ending::Superseded) => screen.faint("superseded"),
         None => describe_waiting(rollout).to_owned(),
     };

@@ -1,11 +1,11 @@
-//! The lines of a rollout's details about its rings, window and pins.
+//! The lines of a rollout's details about its rings, canary, watch, window and pins.
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::describe_ring;
-use groundswell_explain::clock_warning;
 use groundswell_explain::describe::gates::{describe_pin, pin_ends_soon, pins_in_force, pins_of, urgency};
 use groundswell_explain::describe::release_name;
 use groundswell_explain::model::rollouts::blocked_by_pins;
+use groundswell_explain::{Wording, canary, clock_warning, watch};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus, WindowStatus};
@@ -27,15 +27,19 @@ fn time_left(until: u64, status: &AgentStatus) -> String {
     roughly(until.saturating_sub(now(status)))
 }
 
-/// Returns at most one line each for rings, pins and window, the most important first.
+/// Returns at most one line each for watch, rings, canary, pins and window, the most important first.
 pub(super) fn lines(
     status: &AgentStatus,
     rollout: &RolloutStatus,
     columns: usize,
     palette: Palette,
 ) -> Vec<Line<'static>> {
+    let wording = Wording::of(&status.node);
+    let watch_style = if watch::failed_on(rollout).is_empty() { palette.dim() } else { palette.bad() };
     let gates = [
+        ("watch", watch::summary(rollout, &wording.names).map(|text| Span::styled(text, watch_style))),
         ("rings", describe_rings(&rollout.gates.rings)),
+        ("canary", canary::describe(rollout, &wording).map(Span::raw)),
         ("pinned", describe_pins(status, rollout, palette)),
         ("window", describe_window(status, &rollout.gates.windows, palette)),
     ];

@@ -15,7 +15,7 @@ mod tails;
 mod text;
 mod waves;
 
-use groundswell_api::rollouts::next_unapproved;
+use groundswell_api::rollouts::takes_approval;
 use groundswell_explain::Severity;
 use groundswell_explain::model::rollouts::worst_rule;
 use groundswell_protocol::node::status::Signing;
@@ -222,7 +222,7 @@ fn key_hints(model: &Model) -> Vec<(&'static str, &'static str)> {
         hints.extend([("↑↓", "choose"), ("Enter", "act"), ("l", "logs"), ("v", "rollouts")]);
     } else {
         hints.extend([("v", "overview"), ("p", "pause"), ("r", "resume"), ("a", "abort")]);
-        if model.selected().and_then(next_unapproved).is_some() {
+        if model.selected().is_some_and(takes_approval) {
             hints.push(("g", "approve"));
         }
         hints.push(("e", "explain"));

@@ -2,8 +2,8 @@
 
 use groundswell_explain::describe::gates::{describe_wait, marks};
 use groundswell_explain::describe::{
-    CONCERN_SERIOUS, RolloutState, describe_stage, describe_waiting, is_planned_wait, release_name,
-    rule_concern,
+    CONCERN_SERIOUS, RolloutState, describe_stage, describe_waiting, has_brief_trial, is_planned_wait,
+    release_name, rule_concern,
 };
 use groundswell_explain::devices::machines_reached;
 use groundswell_explain::model::rollouts::worst_rule;
@@ -168,9 +168,7 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
     let text = match rollout.ending {
         Some(Ending::Done) => "done: complete on the fleet".to_owned(),
         Some(Ending::Superseded) => "superseded by a later release".to_owned(),
-        Some(Ending::Stopped) => {
-            format!("stopped: {}", stops::reason(rollout).unwrap_or("the reason is not known here"))
-        }
+        Some(Ending::Stopped) => stops::describe(rollout),
         None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => describe_stop_ballots(rollout),
         None if rollout.paused => "paused by an operator".to_owned(),
         None if is_planned_wait(rollout) => describe_waiting(rollout).to_owned(),
@@ -200,7 +198,9 @@ fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Pal
     if let Some(wait) = &rollout.gates.my_wait {
         text.push_str(&format!(", {}", describe_wait(wait)));
     }
-    if let Some(left) = rollout.trial_left_ms {
+    if has_brief_trial(rollout) {
+        text.push_str(", a brief one");
+    } else if let Some(left) = rollout.trial_left_ms {
         text.push_str(&format!(", {} left", roughly(left / 1000)));
     }
     let mut transfers = model.status.iter().flat_map(|status| &status.transfers);

@@ -3,7 +3,7 @@
 use groundswell_api::messages::EventLine;
 use groundswell_explain::describe::{describe_event, describe_hold, describe_instruction, rollout_of};
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
-use groundswell_protocol::facts::{Failure, VoteState};
+use groundswell_protocol::facts::{Failure, VoteState, WatchState};
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -183,6 +183,7 @@ fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
         | Event::PersistFailed
         | Event::Checked { passed: false, .. }
         | Event::Alert { firing: true, .. }
+        | Event::Watched { state: WatchState::Alarm | WatchState::WentBack, .. }
         | Event::Compared { verdict: Verdict::Worse, .. }
         | Event::Trouble { .. } => ("!", palette.bad()),
         Event::Opened { .. } => ("▸", palette.accent()),

@@ -271,6 +271,7 @@ impl Agent {
                 self.shared.upgrades.findings(),
             ]
             .concat(),
+            watch_findings: self.reporting.watch_findings(),
             backup_trouble: self.shared.backups.trouble(),
             ..observation
         }

@@ -10,6 +10,7 @@ use groundswell_api::reports::Traits;
 use groundswell_api::schedules::ScheduleReport;
 use groundswell_api::snapshots::SetAside;
 use groundswell_components::status::Statuses;
+use groundswell_explain::watch::OwnFinding;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::condition::Condition;
@@ -33,6 +34,7 @@ pub(crate) struct Observation {
     pub(crate) hosts: Vec<HostReport>,
     pub(crate) failing_receivers: Vec<String>,
     pub(crate) findings: Vec<Finding>,
+    pub(crate) watch_findings: Vec<OwnFinding>,
     pub(crate) backup_trouble: Option<String>,
     pub(crate) unix_ms: u64,
     /// The seconds since the agent's start.
@@ -64,6 +66,7 @@ impl Observation {
             hosts,
             failing_receivers: failing.map(|receiver| receiver.name).collect(),
             findings: Vec::new(),
+            watch_findings: Vec::new(),
             backup_trouble: None,
             unix_ms: unix_ms(),
             running_s: now.0 / 1000,

@@ -166,7 +166,13 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
         found.extend(symptoms::failed_tasks(&observed.view.component, &observation.schedules));
     }
     found.extend(uncopied::find(observation));
-    found.extend(observation.behind.iter().filter_map(symptoms::lag));
+    found.extend(observation.watch_findings.iter().filter_map(symptoms::of_watch));
+    for lacking in &observation.behind {
+        // The watch says it better.
+        if observation.watch_findings.iter().all(|own| own.component != lacking.component) {
+            found.extend(symptoms::lag(lacking));
+        }
+    }
     found.extend(symptoms::of_hosts(&observation.hosts, observation.unix_ms));
     for finding in &observation.findings {
         found.push(Symptom::of_component(finding.kind, &finding.component, &finding.why));
@@ -209,10 +215,14 @@ fn healing_began(observed: &ObservedComponent, now_unix_ms: u64) -> Option<u64> 
     Some(first.unix_ms.min(now_unix_ms))
 }
 
-/// Returns the changes that may explain a symptom: those of its component, its settings and what it needs.
+/// Returns the changes that may explain a symptom: those of its component, its settings and what it needs or uses.
 fn suspect_changes(symptom: &Symptom, observation: &Observation) -> Vec<Change> {
     let Some(affected) = affected_component(symptom, observation) else { return Vec::new() };
-    let is_related = |name: &ComponentName| *name == affected.view.component || affected.needs.contains(name);
+    let is_related = |name: &ComponentName| {
+        *name == affected.view.component
+            || affected.needs.contains(name)
+            || affected.traits.uses.contains(name)
+    };
     let related = observation.components.iter().filter(|observed| is_related(&observed.view.component));
     related.flat_map(changes).collect()
 }
@@ -253,8 +263,11 @@ mod tests {
 
     use groundswell_api::maintenance::MaintenanceView;
     use groundswell_api::reports::Traits;
+    use groundswell_explain::watch::{Finding, OwnFinding};
+    use groundswell_protocol::facts::BehindReason;
     use groundswell_protocol::facts::health::Health;
     use groundswell_protocol::identity::PublicKey;
+    use groundswell_protocol::node::status::BehindStatus;
     use groundswell_release::sample;
 
     use super::symptoms::WAITING_PATIENCE_S;
@@ -293,6 +306,7 @@ mod tests {
             hosts: Vec::new(),
             failing_receivers: Vec::new(),
             findings: Vec::new(),
+            watch_findings: Vec::new(),
             backup_trouble: None,
             unix_ms: 100_000,
             running_s: 0,
@@ -399,5 +413,30 @@ mod tests {
             fresh.review(&look);
         }
         assert_eq!((own.troubles().len(), fresh.troubles().len()), (1, 0));
+    }
+
+    #[test]
+    fn a_machine_that_went_back_has_one_trouble_which_follows_its_verdict() {
+        let release = sample::rollout("web", 2);
+        let mut look = look(vec![seen("web", &[])]);
+        look.behind = vec![BehindStatus {
+            node: look.node,
+            component: release.component.clone(),
+            version: release.version,
+            rollout: release.rollout,
+            reason: BehindReason::Failed,
+            note: String::new(),
+            retry_in_ms: None,
+        }];
+        let mut own = OwnHealth::default();
+        let mut kinds_after = |finding| {
+            look.watch_findings =
+                vec![OwnFinding { component: release.component.clone(), finding, why: String::new() }];
+            own.review(&look);
+            Vec::from_iter(own.troubles().iter().map(|trouble| trouble.kind))
+        };
+        assert_eq!(kinds_after(Finding::Comparing), [TroubleKind::Behind]);
+        assert_eq!(kinds_after(Finding::SecondTrial), []);
+        assert_eq!(kinds_after(Finding::StaysBack), [TroubleKind::Worse]);
     }
 }

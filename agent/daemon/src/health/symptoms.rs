@@ -8,6 +8,7 @@ use groundswell_api::reports::{Trouble, TroubleKind};
 use groundswell_api::schedules::ScheduleReport;
 use groundswell_api::snapshots::SetAside;
 use groundswell_explain::behind;
+use groundswell_explain::watch::{Finding, OwnFinding};
 use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
@@ -151,6 +152,16 @@ pub(super) fn lag(status: &BehindStatus) -> Option<Symptom> {
     let status = BehindStatus { note: pointing_to_logs(&status.note), ..status.clone() };
     let why = format!("it {}", behind::cause(&status));
     Some(Symptom::of_component(TroubleKind::Behind, &status.component, &why).after(patience_s))
+}
+
+/// A machine that has gone back is only behind for as long as the cause may be an outage.
+pub(super) fn of_watch(found: &OwnFinding) -> Option<Symptom> {
+    let kind = match found.finding {
+        Finding::Alarm | Finding::StaysBack => TroubleKind::Worse,
+        Finding::Comparing => TroubleKind::Behind,
+        Finding::SecondTrial => return None,
+    };
+    Some(Symptom::of_component(kind, &found.component, &found.why))
 }
 
 pub(super) fn failed_tasks(component: &ComponentName, schedules: &[ScheduleReport]) -> Option<Symptom> {

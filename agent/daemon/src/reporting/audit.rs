@@ -125,9 +125,13 @@ fn name_approved_ring(entry: &mut Entry, node: &Node, event: &Event) {
     if let Event::Commanded { rollout, instruction: Instruction::Approve(ring), .. } = event
         && let Some(component) = &entry.component
         && let Some(manifest) = find_manifest(node, component, *rollout)
-        && let Some(ring) = manifest.plan.rings.get(*ring as usize)
     {
-        entry.what.push_str(&audit::entry::ring_sentence(&ring.name));
+        let plan = &manifest.plan;
+        if let Some(ring) = plan.rings.get(*ring as usize) {
+            entry.what.push_str(&audit::entry::ring_sentence(&ring.name));
+        } else if *ring as usize == plan.canary_approval() {
+            entry.what.push_str(audit::entry::CANARY_SENTENCE);
+        }
     }
 }
 

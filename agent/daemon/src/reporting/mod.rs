@@ -13,6 +13,7 @@ use std::time::Instant;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::timeline::Timelines;
 use groundswell_config::Config;
+use groundswell_explain::watch::{OwnFinding, own_findings};
 use groundswell_history::audit::Entry;
 use groundswell_history::audit::writer::AuditWriter;
 use groundswell_history::rollouts::tracker::HistoryTracker;
@@ -60,6 +61,8 @@ pub(crate) struct Reporting {
     conditions_due: Instant,
     /// The rollouts that had ended before this start.
     ended_before: BTreeSet<RolloutId>,
+    /// What this machine had found under watch at the last snapshot.
+    watch_findings: Vec<OwnFinding>,
 }
 
 impl Reporting {
@@ -94,6 +97,7 @@ impl Reporting {
             archive,
             snapshots: SnapshotSchedule::default(),
             conditions_due: Instant::now(),
+            watch_findings: Vec::new(),
         };
         reporting.take_snapshot(node);
         Ok(reporting)
@@ -106,6 +110,10 @@ impl Reporting {
 
     pub(crate) fn audit(&self) -> &AuditWriter {
         &self.audit.writer
+    }
+
+    pub(crate) fn watch_findings(&self) -> Vec<OwnFinding> {
+        self.watch_findings.clone()
     }
 
     /// Passes an event to every output that follows events.
@@ -165,6 +173,7 @@ impl Reporting {
         let mut status = node.current_status();
         self.health.mark_silence(&mut status);
         self.outputs.metrics.set_status(&status);
+        self.watch_findings = own_findings(&status);
 
         let changed = self.tracker.update(&status, unix_ms(), self.snapshots.is_first());
         self.history.write(changed.clone());

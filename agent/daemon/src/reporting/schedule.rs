@@ -86,6 +86,7 @@ pub(crate) fn needs_snapshot(event: &Event) -> bool {
             | Event::Done { .. }
             | Event::Stopped { .. }
             | Event::StopTakenBack { .. }
+            | Event::Watched { .. }
             | Event::Switched { .. }
             | Event::Health { .. }
             | Event::Alert { .. }

@@ -9,7 +9,7 @@ use groundswell_release::audiences;
 
 use crate::describe::gates::pins_of;
 use crate::gates::{Gates, Reason};
-use crate::measured;
+use crate::{Wording, measured, watch};
 
 impl Gates<'_> {
     pub(super) fn advice(&self, reason: Option<&Reason>) -> String {
@@ -58,7 +58,11 @@ impl Gates<'_> {
             Hold::BudgetUsedUp => {
                 "wait, promote it without a vote, or, if it fixes the errors, release it again with `wait = false` in [objective]".to_owned()
             }
-            Hold::Failures | Hold::Unrefuted => format!(
+            Hold::Unrefuted => format!(
+                "deploy a fix, which takes its place; roll back all that have it with `{abort}`; or, if the failure is not its \
+                 fault, promote it {to_the_end}"
+            ),
+            Hold::Failures => format!(
                 "abort it and release a fix; or, if the failures are not its fault, promote it {to_the_end}"
             ),
             Hold::Paused => format!("resume it with `{}`, or abort it", self.command("resume")),
@@ -117,9 +121,15 @@ impl Gates<'_> {
     }
 }
 
-pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: Ending) -> String {
+pub(super) fn after_ending(
+    status: &Status,
+    rollout: &RolloutStatus,
+    ending: Ending,
+    wording: &Wording,
+) -> String {
     let advice = match ending {
         Ending::Done => return after_done(status, rollout),
+        Ending::Stopped if rollout.is_recalled => return after_recall(status, rollout, wording),
         Ending::Stopped if rollout.component.is_os() => {
             "Machines keep what they have installed: `swell status` names those that it has harmed, and what to do."
         }
@@ -139,7 +149,30 @@ pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: End
     advice.to_owned()
 }
 
+fn after_recall(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    let pinned = watch::kept_by_pins(status, rollout, wording);
+    let pinned = pinned.map(|kept| format!(", but {kept}")).unwrap_or_default();
+    format!("The version before is the fleet's again{pinned}. A fixed release may follow.")
+}
+
+fn rollback_command(status: &Status, rollout: &RolloutStatus) -> String {
+    let options = audiences::options(&audiences::as_named(status, &rollout.select));
+    format!("`swell rollback {}{options}`", rollout.component)
+}
+
 fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
+    if !watch::failed_on(rollout).is_empty() {
+        if !watch::has_release_before(status, rollout) {
+            return "An operator can deploy a fix.".to_owned();
+        }
+        return format!(
+            "An operator can deploy a fix, or roll it back with {}.",
+            rollback_command(status, rollout)
+        );
+    }
+    if watch::findings(rollout).next().is_some() {
+        return "Nothing needs to be done before the second trial has ended.".to_owned();
+    }
     let is_settled_here =
         matches!(rollout.my_stage, Stage::NotMine | Stage::Skipped | Stage::Healthy | Stage::Confirmed);
     let advice = if promotion::are_devices_held(rollout) {
@@ -158,9 +191,8 @@ fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
         "Nothing is left to do."
     } else {
         return format!(
-            "Nothing is left to do; `swell rollback {}{}` rolls back to an older version.",
-            rollout.component,
-            audiences::options(&audiences::as_named(status, &rollout.select))
+            "Nothing is left to do; {} rolls back to an older version.",
+            rollback_command(status, rollout)
         );
     };
     advice.to_owned()

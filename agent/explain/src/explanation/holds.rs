@@ -21,14 +21,19 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             describe_allowed(rollout)
         ),
         Hold::WaitingForHealth => format!(
-            "It waits for health: {} open, {} good ({}), {} needed to go on.",
+            "It waits for health: {} open, {} good ({}), {} needed to go on.{}",
             open_count(rollout),
             tally.good,
             match rollout.plan.bake_s {
                 0 => "healthy and heard from".to_owned(),
+                _ if rollout.votes.iter().any(describe::is_brief) => "healthy for their bake and heard from".to_owned(),
                 bake => format!("healthy for the bake of {} and heard from", seconds(bake)),
             },
-            good_needed(status, rollout)
+            good_needed(status, rollout),
+            match tally.erring {
+                0 => String::new(),
+                erring => format!(" It does not finish while trials are finding errors, now on {}.", count(erring, "machine")),
+            }
         ),
         Hold::TooFewJurors => format!(
             "It is held because only {} of {} voters can be heard and {} must agree: all timers are paused until \
@@ -101,11 +106,11 @@ fn describe_unrefuted(rollout: &RolloutStatus, wording: &Wording) -> String {
     let failed = rollout.votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
     let failed: Vec<_> = failed.map(|vote| vote.node).collect();
     let machines = if failed.is_empty() { "a machine".to_owned() } else { wording.machines(&failed) };
-    format!(
-        "It is held because it failed on {machines} with real requests. The machines on which it passed have served {}, \
-         too few to speak against that.",
-        count(rollout.tally.requests, "request")
-    )
+    let others = match rollout.tally.requests {
+        0 => "no other machine has served a request with it".to_owned(),
+        served => format!("the others have served only {} with it", count(served, "request")),
+    };
+    format!("It is held because it failed on {machines}, which has clients, and {others}.")
 }
 
 /// Returns how many good nodes this juror requires before it opens more.

@@ -19,10 +19,12 @@ use groundswell_units::formatting::{count, seconds, span, truncated_list};
 use self::holds::explain_hold;
 use self::votes::{describe_ballots, describe_votes};
 use crate::describe::gates::current_ring;
-use crate::describe::{describe_stage, is_planned_wait, name_with_sequence, open_count, release_name};
+use crate::describe::{
+    describe_stage, has_brief_trial, is_planned_wait, name_with_sequence, open_count, release_name,
+};
 use crate::gates::{Gates, Reason};
 use crate::stops;
-use crate::{Wording, describe_error, measured};
+use crate::{Wording, describe_error, measured, watch};
 
 /// Explains `rollout` as this node sees it, one topic per line.
 pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
@@ -70,12 +72,18 @@ fn compose(status: &Status, rollout: &RolloutStatus, wording: &Wording, own_stag
         lines.extend(describe_votes(rollout, wording));
     }
     lines.extend(measured::unwatched(rollout));
+    lines.extend(watch::sentences(status, rollout, wording));
 
     match rollout.ending {
         None => lines.extend(outlook(&gates, reason.as_ref())),
-        Some(ending) => lines.push(advice::after_ending(status, rollout, ending)),
+        Some(ending) => lines.push(advice::after_ending(status, rollout, ending, wording)),
     }
     lines.join("\n")
+}
+
+/// Says in two sentences what holds a live rollout, and what an operator can do about it.
+pub fn explain_hold_with_advice(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    format!("{} {}", explain_hold(status, rollout, wording), Gates { status, rollout, wording }.advice(None))
 }
 
 /// Returns the first line of the explanation: how far the rollout has got, or how it ended.
@@ -165,6 +173,9 @@ fn describe_ending(rollout: &RolloutStatus) -> String {
     let name = name_with_sequence(rollout);
     let members = count(rollout.members, "member");
     match rollout.ending {
+        Some(Ending::Stopped) if rollout.is_recalled => {
+            format!("{name} was {}: {}.", watch::RECALLED, stops::cause_of_recall(&rollout.votes))
+        }
         Some(Ending::Stopped) => format!(
             "{name} was stopped with {} of {members} open: {}.",
             open_count(rollout),
@@ -256,6 +267,7 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
     let target = target.unwrap_or(rollout.members);
     let stage = describe_own_stage(rollout);
     let left = match (rollout.my_stage, rollout.trial_left_ms) {
+        _ if has_brief_trial(rollout) => ", a brief one after the canary's".to_owned(),
         (Stage::Trial, Some(ms)) => format!(", {} left", span(ms)),
         _ => String::new(),
     };

@@ -44,17 +44,21 @@ impl Source {
         if item.kind == TroubleKind::Task {
             return Self::of_failed_run(item, agent);
         }
-        let writer = match item.kind {
-            TroubleKind::Unhealthy | TroubleKind::Warning => Writer::Any,
-            TroubleKind::Behind | TroubleKind::RolloutHeld => Writer::FailedVersion,
-            _ => return None,
-        };
         if !item.remedies.iter().any(|remedy| remedy.verb == Verb::Logs) {
             return None;
         }
         let nearest = agent.node.node;
         let node = if item.machines.contains(&nearest) { nearest } else { *item.machines.first()? };
-        Some(Self { component: item.component.clone()?, node, writer })
+        let component = item.component.clone()?;
+        let report = agent.health.report_of(&node).and_then(|machine| machine.component(&component));
+        let has_gone_back = report.is_some_and(|report| Some(report.rollout) != item.rollout);
+        let writer = match item.kind {
+            TroubleKind::Worse if has_gone_back => Writer::FailedVersion,
+            TroubleKind::Unhealthy | TroubleKind::Warning | TroubleKind::Worse => Writer::Any,
+            TroubleKind::Behind | TroubleKind::RolloutHeld => Writer::FailedVersion,
+            _ => return None,
+        };
+        Some(Self { component, node, writer })
     }
 
     /// Chooses the output that explains why a release of `component` has failed on a machine. `note` is that of its vote.

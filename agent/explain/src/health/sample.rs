@@ -5,7 +5,11 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{Trouble, TroubleKind};
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::facts::{TrialReport, VoteState, WatchState};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, WatchStatus};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
@@ -57,6 +61,28 @@ pub fn fail(agent: &mut AgentStatus, index: usize) {
         uses: Vec::new(),
         change: serde_json::from_value(change).unwrap(),
     });
+}
+
+/// Returns the second release of `web`, which is done, and under watch on all its machines for an hour more.
+pub fn watched() -> RolloutStatus {
+    let mut web = sample::opened(sample::rollout("web", 2), 13, &[]);
+    web.ending = Some(Ending::Done);
+    web.my_stage = Stage::Confirmed;
+    web.watch = Some(WatchStatus { left_ms: 3_600_000, rolls_back: true });
+    for rank in 0..web.votes.len() {
+        report_watch(&mut web, rank, VoteState::Healthy, WatchState::On);
+    }
+    web
+}
+
+/// Sets a machine's vote under watch. If that is a trouble, 9 of 9 requests have failed.
+pub fn report_watch(rollout: &mut RolloutStatus, rank: usize, state: VoteState, watch: WatchState) {
+    let vote = &mut rollout.votes[rank];
+    vote.state = Some(state);
+    vote.trial = Some(TrialReport { watch, ..TrialReport::default() });
+    if watch.is_trouble() {
+        "9 of 9 requests failed".clone_into(&mut vote.note);
+    }
 }
 
 /// Gives every machine a further component, which is ready.

@@ -3,9 +3,9 @@
 use groundswell_api::causes::Obstacle;
 use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
-use groundswell_api::reports::{TroubleKind, Unanswered};
+use groundswell_api::reports::{Change, TroubleKind, Unanswered};
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::facts::{BeaconInstalled, BehindReason, Failure, VoteState};
+use groundswell_protocol::facts::{BeaconInstalled, BehindReason, Failure, VoteState, WatchState};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::gates::PartStatus;
 use groundswell_protocol::node::status::{BehindStatus, RolloutStatus};
@@ -14,13 +14,16 @@ use groundswell_protocol::placement::status::{GroupStatus, ReplicaStatus};
 use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::sample;
 
 use super::attention::{Item, find};
 use super::components::{Row, coverage, installations, sparkline};
 use super::last_lines::{Source, Writer};
 use super::operation::{Operation, Verb};
-use super::sample::{NOW_MS, add_component, add_trouble, bound_group, fail, fleet, large_fleet};
+use super::sample::{
+    NOW_MS, add_component, add_trouble, bound_group, fail, fleet, large_fleet, report_watch, watched,
+};
 use crate::Wording;
 use crate::model::FleetModel;
 
@@ -55,8 +58,71 @@ fn one_failing_machine_is_restarted_and_many_take_the_last_update_back() {
     agent.health.troubles[0].why = "it hangs".to_owned();
     assert_eq!(attention(&agent)[0].why, "on m1: it fails");
     // A second rollback would go further back.
-    agent.health.troubles[0].later_change = agent.health.troubles[0].change.clone();
+    let rollback = agent.health.troubles[0].change.clone();
+    agent.health.troubles[0].later_change =
+        rollback.map(|change| Change { what: "switched from 2 to 1".to_owned(), ..change });
     assert_eq!(attention(&agent)[0].remedies[0].verb, Verb::Restart);
+}
+
+#[test]
+fn a_caller_that_fails_with_the_update_of_what_it_uses_takes_that_update_back() {
+    let api = ComponentName::new("api").unwrap();
+    let update = |unix_ms| {
+        let what = "switched from 1 to 2".to_owned();
+        Some(Change { component: api.clone(), unix_ms, what, is_switch: true, is_update: true })
+    };
+    let mut agent = fleet();
+    for index in 0..5 {
+        fail(&mut agent, index);
+        let trouble = &mut agent.health.troubles[index];
+        trouble.uses = vec![api.clone()];
+        trouble.obstacle = Some(Obstacle::Other);
+        // The second machine records its switch only after the first requests have failed.
+        trouble.change = if index == 1 { None } else { update(NOW_MS - 62_000) };
+        trouble.later_change = if index == 1 { update(NOW_MS - 55_000) } else { None };
+
+        let suggestions = attention(&agent)[0].suggestions();
+        assert_eq!(suggestions[0], "swell rollback api", "on {} machines", index + 1);
+        assert!(!suggestions.concat().contains("database"), "{suggestions:?}");
+    }
+    agent.health.troubles = vec![agent.health.troubles[1].clone()];
+    assert_eq!(attention(&agent)[0].suggestions()[0], "swell rollback api");
+}
+
+#[test]
+fn a_watch_needs_attention_only_for_an_alarm_and_only_until_the_next_release() {
+    let mut agent = fleet();
+    let before = RolloutStatus { ending: Some(Ending::Done), ..sample::rollout("web", 1) };
+    agent.node.rollouts = vec![before, watched()];
+    assert!(attention(&agent).is_empty());
+
+    // The machine's own word is enough, as in a large fleet.
+    add_trouble(&mut agent, 3, "web", &[]);
+    agent.health.troubles[0].kind = TroubleKind::Worse;
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert_eq!(item.title, "web 1.2.0 has failed since its rollout on m3");
+    assert_eq!(item.suggestions()[0], "swell rollback web");
+
+    agent.node.rollouts.remove(0);
+    assert_eq!(attention(&agent)[0].suggestions()[0], "deploy a fix");
+    agent.node.rollouts[0].watch = None;
+    assert!(attention(&agent).is_empty());
+}
+
+#[test]
+fn a_recall_needs_attention_until_the_next_release() {
+    let mut agent = fleet();
+    let mut web =
+        RolloutStatus { ending: Some(Ending::Stopped), is_recalled: true, watch: None, ..watched() };
+    for rank in [1, 2] {
+        report_watch(&mut web, rank, VoteState::Failed(Failure::Recovered), WatchState::WentBack);
+    }
+    agent.node.rollouts = vec![web];
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert_eq!(item.title, "web 1.2.0 was rolled back after it was done");
+    assert_eq!(item.why, "it did worse than the version before on m1, m2: 9 of 9 requests failed");
+    agent.node.rollouts.push(sample::rollout("web", 3));
+    assert!(attention(&agent).is_empty());
 }
 
 #[test]

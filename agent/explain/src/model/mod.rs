@@ -320,7 +320,7 @@ impl<'a> FleetModel<'a> {
     pub fn only_behind(&self) -> Vec<&'a BehindStatus> {
         let needs_attention = |lacking: &BehindStatus| {
             self.attention.iter().any(|item| {
-                item.kind == TroubleKind::Behind
+                matches!(item.kind, TroubleKind::Behind | TroubleKind::Worse)
                     && item.component.as_ref() == Some(&lacking.component)
                     && item.machines.contains(&lacking.node)
             })

@@ -10,6 +10,7 @@ use groundswell_release::audiences;
 use super::releases::routine_rollouts;
 use crate::describe::gates::{pins_of, urgency};
 use crate::describe::{CONCERN_SERIOUS, needs_operator, rule_concern};
+use crate::watch;
 
 /// How a list orders the rollouts that are equally urgent.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +31,7 @@ pub fn by_urgency(status: &Status, then_by: ThenBy) -> Vec<&RolloutStatus> {
         |rollout: &RolloutStatus| if rollout.ending.is_none() { Some(rollout.gates.lane) } else { None };
     let mut rollouts: Vec<_> = status.rollouts.iter().collect();
     let routine = routine_rollouts(status);
-    rollouts.retain(|rollout| needs_operator(rollout) || !routine.contains(&rollout.rollout));
+    rollouts.retain(|rollout| is_urgent(rollout) || !routine.contains(&rollout.rollout));
     match then_by {
         ThenBy::Lane => rollouts.sort_by_key(|rollout| Reverse(lane(rollout))),
         ThenBy::LaneAndNewest => rollouts
@@ -38,8 +39,12 @@ pub fn by_urgency(status: &Status, then_by: ThenBy) -> Vec<&RolloutStatus> {
         ThenBy::Component => rollouts.sort_by_key(|rollout| (&rollout.component, Reverse(rollout.order))),
     }
     // The sort is stable, so the order above breaks its ties.
-    rollouts.sort_by_key(|rollout| (rollout.ending.is_some(), !needs_operator(rollout)));
+    rollouts.sort_by_key(|rollout| (rollout.ending.is_some(), !is_urgent(rollout)));
     rollouts
+}
+
+fn is_urgent(rollout: &RolloutStatus) -> bool {
+    needs_operator(rollout) || !watch::failed_on(rollout).is_empty()
 }
 
 /// Returns the rollouts that have not ended, in the agent's order.

@@ -16,7 +16,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::bundle::FleetBundle;
 
-use super::entry::ring_sentence;
+use super::entry::{CANARY_SENTENCE, ring_sentence};
 use super::flaw::{DocumentFlaw, Flaw, SignerFlaw};
 use super::{Entry, Kind};
 
@@ -28,6 +28,7 @@ struct Release {
     component: ComponentName,
     version: String,
     rings: Vec<String>,
+    canary_approval: usize,
 }
 
 impl Releases {
@@ -61,15 +62,17 @@ impl Releases {
                 let component = manifest.component.clone();
                 let version = manifest.version.clone();
                 let rings = manifest.plan.rings.iter().map(|ring| ring.name.to_string()).collect();
-                self.0.insert(RolloutId(fact.id), Release { component, version, rings });
+                let canary_approval = manifest.plan.canary_approval();
+                self.0.insert(RolloutId(fact.id), Release { component, version, rings, canary_approval });
             }
-            // Only an approval may say more than its document: the name of its ring.
+            // Only an approval may say more than its document: which gate it is for.
             Statement::Command(command) if !rest.is_empty() => {
                 let Instruction::Approve(ring) = command.instruction else { return Err(differs()) };
                 let Some(release) = self.0.get(&command.rollout) else { return Ok(Some(rest)) };
                 let is_its_ring =
                     release.rings.get(ring as usize).is_some_and(|name| rest == ring_sentence(name));
-                return if is_its_ring { Ok(None) } else { Err(differs()) };
+                let is_its_canary = ring as usize == release.canary_approval && rest == CANARY_SENTENCE;
+                return if is_its_ring || is_its_canary { Ok(None) } else { Err(differs()) };
             }
             _ => {}
         }

@@ -45,8 +45,10 @@ pub struct Dora {
     rollbacks: BTreeSet<RolloutId>,
     /// When each unfinished rollout opened its first wave, in Unix milliseconds.
     first_waves: BTreeMap<RolloutId, u64>,
+    /// The releases that were done, and have not counted as failures.
+    deployments: BTreeMap<RolloutId, Deployment>,
     /// The release of each component that a rollback would count against.
-    running: BTreeMap<ComponentName, Deployment>,
+    running: BTreeMap<ComponentName, RolloutId>,
 }
 
 /// A release that was done.
@@ -101,15 +103,23 @@ impl Dora {
         let is_seen_live = since(outcome.began_unix_ms).is_some();
         let first_wave = if is_seen_live { first_wave.or(outcome.began_unix_ms) } else { None };
 
+        // A rollback undoes the running release, and a recall is the second verdict on a done one.
+        let undone = match entry.kind {
+            Kind::Done if rolls_back => self.running.remove(&component),
+            Kind::Stopped => Some(rollout),
+            _ => None,
+        };
+        if let Some(failed) = undone.and_then(|id| self.deployments.remove(&id)) {
+            let month = self.months.entry((component, failed.month)).or_default();
+            month.failures += 1;
+            month.restore_times.extend(since(failed.first_wave));
+            return;
+        }
+
         match entry.kind {
-            Kind::Done if rolls_back => {
-                let Some(failed) = self.running.remove(&component) else { return };
-                let Some(month) = self.months.get_mut(&(component, failed.month)) else { return };
-                month.failures += 1;
-                month.restore_times.extend(since(failed.first_wave));
-            }
-            Kind::Done => {
-                self.running.insert(component.clone(), Deployment { month: month_name.clone(), first_wave });
+            Kind::Done if !rolls_back => {
+                self.running.insert(component.clone(), rollout);
+                self.deployments.insert(rollout, Deployment { month: month_name.clone(), first_wave });
                 let month = self.months.entry((component, month_name)).or_default();
                 month.deployments += 1;
                 month.changes += 1;
@@ -155,5 +165,37 @@ impl Figures {
             format!("{:.0} % ({} of {})", self.change_failure_rate * 100.0, self.failures, self.changes),
             time(self.time_to_restore_ms),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_api::rollouts::RolloutRecord;
+    use groundswell_protocol::node::record::Ending;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn a_recalled_release_is_one_change_that_has_failed() {
+        let done = RolloutRecord {
+            began_unix_ms: Some(1_000),
+            ended_unix_ms: Some(2_000),
+            ending: Some(Ending::Done),
+            open: 12,
+            ..RolloutRecord::of(&sample::rollout("web", 2))
+        };
+        let recalled = RolloutRecord {
+            ended_unix_ms: Some(61_000),
+            ending: Some(Ending::Stopped),
+            is_recalled: true,
+            ..done.clone()
+        };
+        let mut dora = Dora::default();
+        for record in [done, recalled] {
+            dora.add(&Entry::of_verdict(&record).unwrap());
+        }
+        let [figures] = &dora.finish()[..] else { panic!("one month") };
+        assert_eq!((figures.changes, figures.failures, figures.time_to_restore_ms), (1, 1, Some(60_000)));
     }
 }

@@ -7,7 +7,7 @@ use groundswell_api::output::without_output;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::{describe_event, rollout_of};
 use groundswell_explain::past::stoppers;
-use groundswell_explain::stops;
+use groundswell_explain::{stops, watch};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -160,6 +160,9 @@ pub(super) fn encode_document(signed: &SignedFact) -> String {
 pub fn ring_sentence(ring: &str) -> String {
     format!(" That is ring {ring}.")
 }
+
+/// Follows the words of an approval that is for the gate after the canary.
+pub const CANARY_SENTENCE: &str = " That is the gate after the canary.";
 
 /// Why an entry's document cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -317,6 +320,12 @@ impl Entry {
                 key = deduplication_key(&[b"conflict", what.as_bytes()]);
                 Kind::Alarm
             }
+            // Of other machines only the first is recorded.
+            Event::Watched { rollout, node, state, .. } if state.is_trouble() => {
+                let is_own = u8::from(*node == own_node);
+                key = deduplication_key(&[b"watch", &rollout.0.0, &codec::encode(state), &[is_own]]);
+                Kind::Alarm
+            }
             Event::Cloned | Event::Clock { .. } | Event::StopTakenBack { .. } => Kind::Alarm,
             _ => return None,
         };
@@ -336,6 +345,11 @@ impl Entry {
             Ending::Done => (Kind::Done, format!("Done, with {open} of {members} machines open.")),
             Ending::Superseded => {
                 (Kind::Superseded, format!("Superseded, with {open} of {members} machines open."))
+            }
+            Ending::Stopped if record.is_recalled => {
+                let why = stops::cause_of_recall(&record.votes);
+                let by = stoppers(record, &Admitted::default());
+                (Kind::Stopped, format!("It was {}: {why}{by}.", watch::RECALLED))
             }
             Ending::Stopped => {
                 let why = stops::recorded_reason(record).unwrap_or("the reason is not known to this agent");

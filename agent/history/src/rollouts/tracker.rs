@@ -17,6 +17,8 @@ pub struct HistoryTracker {
     /// The latest state of each rollout in progress.
     live: BTreeMap<RolloutId, RolloutRecord>,
     ended: BTreeSet<RolloutId>,
+    /// The records of the done rollouts that the node tracks. A recall ends such a one a second time.
+    done: BTreeMap<RolloutId, RolloutRecord>,
     /// Operators' keys behind a stop that was not recorded yet.
     operators: BTreeMap<RolloutId, Vec<PublicKey>>,
     /// The last comparison that found a rollout worse. The status may no longer have it when the rollout ends.
@@ -41,7 +43,8 @@ impl HistoryTracker {
             recorded.into_iter().partition(|record| record.ending.is_some());
         Self {
             live: live.into_iter().map(|record| (record.rollout, record)).collect(),
-            ended: ended.into_iter().map(|record| record.rollout).collect(),
+            ended: ended.iter().map(|record| record.rollout).collect(),
+            done: ended.into_iter().filter(is_done).map(|record| (record.rollout, record)).collect(),
             operators: BTreeMap::new(),
             worse: BTreeMap::new(),
             approved: BTreeMap::new(),
@@ -60,6 +63,9 @@ impl HistoryTracker {
         for record in &mut records {
             record.number = self.next_number;
             self.next_number += 1;
+            if is_done(record) {
+                self.done.insert(record.rollout, record.clone());
+            }
         }
         records.into_iter().map(RolloutRecord::without_values).collect()
     }
@@ -88,6 +94,12 @@ impl HistoryTracker {
     pub fn update(&mut self, status: &Status, unix_ms: u64, starting: bool) -> Vec<RolloutRecord> {
         let mut records = Vec::new();
         for rollout in &status.rollouts {
+            if rollout.is_recalled
+                && let Some(done) = self.done.remove(&rollout.rollout)
+            {
+                self.ended.remove(&rollout.rollout);
+                self.live.insert(rollout.rollout, done);
+            }
             if self.ended.contains(&rollout.rollout) {
                 continue;
             }
@@ -112,7 +124,8 @@ impl HistoryTracker {
                 self.live.insert(record.rollout, record);
             }
         }
-        records.extend(self.retired_records(status, unix_ms));
+        let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
+        records.extend(self.retired_records(status, &tracked, unix_ms));
 
         for record in &mut records {
             if record.ending.is_some() {
@@ -121,6 +134,7 @@ impl HistoryTracker {
             record.number = self.next_number;
             self.next_number += 1;
         }
+        self.done.retain(|id, _| tracked.contains(id));
         records
     }
 
@@ -128,12 +142,20 @@ impl HistoryTracker {
     fn add_pending_approvals(&mut self, record: &mut RolloutRecord, rollout: &RolloutStatus, unix_ms: u64) {
         let pending = self.approved.remove(&rollout.rollout).unwrap_or_default();
         for PendingApproval { ring_index, keys, note } in pending {
-            let Some(ring) = rollout.gates.rings.get(ring_index as usize) else { continue };
-            let ring = ring.plan.name.clone();
-            let is_recorded =
-                record.approvals.iter().any(|earlier| earlier.ring == ring && earlier.keys == keys);
+            let gates = &rollout.gates;
+            let is_after_canary = gates.canary.as_ref().is_some_and(|canary| canary.approval == ring_index);
+            let ring = match gates.rings.get(ring_index as usize) {
+                Some(ring) => ring.plan.name.clone(),
+                None if is_after_canary => {
+                    gates.rings.last().map(|ring| ring.plan.name.clone()).unwrap_or_default()
+                }
+                None => continue,
+            };
+            let is_recorded = record.approvals.iter().any(|earlier| {
+                earlier.ring == ring && earlier.is_after_canary == is_after_canary && earlier.keys == keys
+            });
             if !is_recorded {
-                record.approvals.push(RingApproval { ring, keys, note, unix_ms });
+                record.approvals.push(RingApproval { ring, is_after_canary, keys, note, unix_ms });
             }
         }
     }
@@ -149,12 +171,19 @@ impl HistoryTracker {
         if record.found_worse.is_empty() && record.ending == Some(Ending::Stopped) {
             record.found_worse.extend(worse);
         }
+        if is_done(record) {
+            self.done.insert(record.rollout, record.clone());
+        }
     }
 
     /// Final records for rollouts that the node has retired, from their last known state.
-    fn retired_records(&self, status: &Status, unix_ms: u64) -> Vec<RolloutRecord> {
-        let kept: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
-        let gone = self.live.values().filter(|record| !kept.contains(&record.rollout));
+    fn retired_records(
+        &self,
+        status: &Status,
+        tracked: &BTreeSet<RolloutId>,
+        unix_ms: u64,
+    ) -> Vec<RolloutRecord> {
+        let gone = self.live.values().filter(|record| !tracked.contains(&record.rollout));
         gone.map(|record| {
             let ending = status.ended.iter().find(|ended| ended.rollout == record.rollout);
             let ending = ending.map_or(Ending::Superseded, |ended| ended.ending);
@@ -162,6 +191,10 @@ impl HistoryTracker {
         })
         .collect()
     }
+}
+
+fn is_done(record: &RolloutRecord) -> bool {
+    record.ending == Some(Ending::Done)
 }
 
 const PINS_MAX: usize = 8;
@@ -218,6 +251,7 @@ mod tests {
         web.ending = Some(Ending::Done);
         let approval = RingApproval {
             ring: "production".into(),
+            is_after_canary: false,
             keys: vec![node(77)],
             note: "change 7".into(),
             unix_ms: 2_000,
@@ -268,5 +302,23 @@ mod tests {
         let mut upgraded = HistoryTracker::new(Vec::new());
         let news = upgraded.update(&status(vec![done]), 9_000, true);
         assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (None, None), "nobody knows when");
+    }
+
+    #[test]
+    fn a_recall_ends_a_done_rollout_once_more_also_after_a_restart() {
+        let done = |sequence| RolloutStatus { ending: Some(Ending::Done), ..rollout("web", sequence) };
+        let recalled = RolloutStatus { ending: Some(Ending::Stopped), is_recalled: true, ..done(2) };
+        let mut running = HistoryTracker::new(Vec::new());
+        let mut written = running.update(&status(vec![done(1)]), 1_000, false);
+        written.extend(running.update(&status(vec![done(2)]), 2_000, false));
+
+        for mut tracker in [running, HistoryTracker::new(written)] {
+            // The release before is tracked again.
+            let after = status(vec![done(1), recalled.clone()]);
+            let [record] = &tracker.update(&after, 9_000, false)[..] else { panic!("one record") };
+            assert_eq!((record.ending, record.is_recalled), (Some(Ending::Stopped), true));
+            assert_eq!((record.began_unix_ms, record.ended_unix_ms), (Some(2_000), Some(9_000)));
+            assert!(tracker.update(&after, 10_000, false).is_empty());
+        }
     }
 }

@@ -6,6 +6,7 @@ mod verdict;
 
 use std::time::{Duration, Instant};
 
+use groundswell_api::jury::needs_overlay;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_protocol::facts::RolloutId;
@@ -18,17 +19,20 @@ use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_seconds;
 
 pub use self::progress::Naming;
-use self::progress::Progress;
+use self::progress::{Countdown, Progress};
 pub use self::report::{Followed, MACHINES_SHOWN};
 pub use self::verdict::Outcome;
-use self::verdict::{Verdict, has_ended, has_version_before, judge};
+use self::verdict::{Verdict, blames_release, has_ended, has_version_before, judge};
 pub(crate) use self::verdict::{has_only_failed, is_failing};
 use crate::catalog::archive::signed_release;
 use crate::catalog::{Agent, application_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// The command returns at most this long after the rollout has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A status lists every member, so it is asked for less often in a large fleet, and of an agent that is away.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long the agent may be away, or not know the rollout, as after a restart.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// An upgrade also reboots the machine whose agent is asked.
@@ -65,15 +69,17 @@ pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle, now: u64) -
 /// What a rollout's manifest adds to its status.
 #[derive(Default)]
 struct Expectation {
-    estimate: Option<Estimate>,
+    countdown: Countdown,
     is_further_process: bool,
 }
 
 fn expectation(daemon: &Daemon, rollout: RolloutId) -> Option<Expectation> {
     let fleet = daemon.bundle().ok()?;
     let release = signed_release(rollout, daemon, &fleet).ok()??;
+    let estimate = estimate_for(&release.manifest, &fleet, unix_seconds());
+    let later = release.manifest.plan.later.filter(|_| release.manifest.weighs_evidence());
     Some(Expectation {
-        estimate: estimate_for(&release.manifest, &fleet, unix_seconds()),
+        countdown: estimate.map(|estimate| Countdown::new(&estimate, later)).unwrap_or_default(),
         is_further_process: application_of(&release.manifest).is_some(),
     })
 }
@@ -92,7 +98,7 @@ pub fn follow(
         rollouts.iter().zip(&expected).filter(|(_, part)| main.is_some() && part.is_further_process);
     let further = further.map(|(id, _)| *id).collect();
     let mut progress = Progress::new(
-        expected.into_iter().map(|part| part.estimate),
+        expected.into_iter().map(|part| part.countdown).collect(),
         further,
         naming,
         context.observer.clone(),
@@ -132,6 +138,7 @@ pub fn follow(
             daemon = reconnected;
         }
 
+        let is_cheap = answer.as_ref().is_ok_and(|agent| !needs_overlay(&agent.node));
         if seen_at.elapsed() >= absence_max {
             let why = match answer {
                 Ok(_) => "the agent no longer knows it".to_owned(),
@@ -140,7 +147,7 @@ pub fn follow(
             let todo = "it continues without this command: follow it with `swell rollout wait`, at any member's agent";
             return Err(Problem::unreachable("the rollout's outcome is not known", why, todo));
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(if is_cheap { POLL_INTERVAL } else { SLOW_POLL_INTERVAL });
     }
 }
 
@@ -172,8 +179,13 @@ impl Debounce {
             return None;
         };
         let since = self.since.get_or_insert_with(Instant::now);
-        let fleet_may_stop = verdict.outcome == Outcome::Failed && has_version_before(verdict.part, status);
-        let delay = if fleet_may_stop { STOP_WITHIN } else { HOLD_MIN };
+        let awaits_blame = match verdict.outcome {
+            Outcome::Failed => true,
+            Outcome::Held => !verdict.part.votes.iter().any(blames_release),
+            _ => false,
+        };
+        let delay =
+            if awaits_blame && has_version_before(verdict.part, status) { STOP_WITHIN } else { HOLD_MIN };
         if has_ended(verdict.part) || since.elapsed() >= delay { Some(verdict) } else { None }
     }
 }

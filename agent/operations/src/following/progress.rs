@@ -6,13 +6,14 @@ use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
 use groundswell_api::jury;
-use groundswell_explain::describe::describe_waiting_after_name;
+use groundswell_explain::describe::{describe_waiting_after_name, is_brief};
 use groundswell_explain::devices::machines_reached;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::gate::Hold;
+use groundswell_protocol::trust::plan::Later;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::observer::{SharedObserver, Spinner};
 use groundswell_release::plan_file::estimate::Estimate;
@@ -28,6 +29,8 @@ const SILENT_NOTE_AFTER_MS: u64 = 6_000;
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 /// Once the open machines have passed, a silence of this length is explained.
 const QUIET_NOTE_AFTER: Duration = Duration::from_secs(10);
+/// About so many seconds pass between a wave's opening and its trials.
+const SWITCH_S: u64 = 2;
 
 /// When a line begins with its component.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +85,7 @@ struct OngoingHold {
 
 impl Progress {
     pub(super) fn new(
-        estimates: impl Iterator<Item = Option<Estimate>>,
+        countdowns: Vec<Countdown>,
         further: BTreeSet<RolloutId>,
         naming: Naming,
         observer: SharedObserver,
@@ -103,7 +106,7 @@ impl Progress {
             migration: None,
             open: BTreeMap::new(),
             hold: None,
-            countdowns: estimates.map(Countdown::new).collect(),
+            countdowns,
         }
     }
 
@@ -152,7 +155,7 @@ impl Progress {
             if part.open == 0 {
                 countdown.finished = None;
             }
-            left += countdown.update(passed(part));
+            left += countdown.update(passed(part), Instant::now());
         }
         left
     }
@@ -287,7 +290,8 @@ fn describe_rest(part: &RolloutStatus) -> Option<String> {
         return None;
     }
     let name = &part.component;
-    if part.hold == Hold::WaitingForHealth && passed(part) > 0 && part.plan.bake_s > 0 {
+    let has_full_bake = part.plan.bake_s > 0 && !part.votes.iter().any(is_brief);
+    if part.hold == Hold::WaitingForHealth && passed(part) > 0 && has_full_bake {
         let bake = span(u64::from(part.plan.bake_s) * 1000);
         return Some(format!("{name} must stay healthy for {bake} after its trial, as its plan says"));
     }
@@ -303,41 +307,60 @@ fn is_usual(hold: Hold) -> bool {
 }
 
 /// Estimates the time that a rollout still needs.
-struct Countdown {
-    /// How many machines have passed after each step.
-    steps: Vec<u32>,
-    /// How long a step takes: by the plan at first, and then as long as the last one took.
-    step_time: Duration,
+#[derive(Default)]
+pub(super) struct Countdown {
+    steps: Vec<Step>,
     /// How many steps are finished, and since when.
     finished: Option<(usize, Instant)>,
 }
 
+struct Step {
+    /// How many machines have passed after it.
+    passed: u32,
+    /// It follows its ring's canary, and has brief trials.
+    is_brief: bool,
+    /// How long it takes: by the plan at first, and then as long as the last one of its kind took.
+    time: Duration,
+}
+
 impl Countdown {
-    fn new(estimate: Option<Estimate>) -> Self {
-        let mut steps: Vec<u32> = Vec::new();
-        let mut seconds = 0;
-        if let Some(estimate) = estimate {
-            for ring in &estimate.rings {
-                let before = steps.last().copied().unwrap_or(0);
-                steps.extend(ring.steps.iter().map(|step| before + step));
+    pub(super) fn new(estimate: &Estimate, later: Option<Later>) -> Self {
+        let brief_s = later.map_or(0, |later| u64::from(later.trial_s) + u64::from(later.bake_s) + SWITCH_S);
+        let mut steps: Vec<Step> = Vec::new();
+        for ring in &estimate.rings {
+            let before = steps.last().map_or(0, |step| step.passed);
+            for (index, passed) in ring.steps.iter().enumerate() {
+                let is_brief = later.is_some() && index > 0;
+                steps.push(Step { passed: before + passed, is_brief, time: Duration::from_secs(brief_s) });
             }
-            seconds = estimate.likeliest_end.saturating_sub(estimate.begins);
         }
-        let step_time = Duration::from_secs(seconds / steps.len().max(1) as u64);
-        Self { steps, step_time, finished: None }
+
+        let brief_steps = steps.iter().filter(|step| step.is_brief).count() as u64;
+        let full_steps = (steps.len() as u64 - brief_steps).max(1);
+        let total_s = estimate.likeliest_end.saturating_sub(estimate.begins);
+        let full_s = (total_s.saturating_sub(brief_steps * brief_s) / full_steps).max(brief_s);
+        for step in steps.iter_mut().filter(|step| !step.is_brief) {
+            step.time = Duration::from_secs(full_s);
+        }
+        Self { steps, finished: None }
     }
 
     /// Takes in how many machines have passed, and returns the time that is left.
-    fn update(&mut self, passed: u32) -> Duration {
-        let finished = self.steps.iter().filter(|step| **step <= passed).count();
-        let (known, since) = self.finished.get_or_insert((finished, Instant::now()));
+    fn update(&mut self, passed: u32, now: Instant) -> Duration {
+        let finished = self.steps.iter().filter(|step| step.passed <= passed).count();
+        let (known, since) = self.finished.get_or_insert((finished, now));
         if finished > *known {
-            self.step_time = since.elapsed() / u32::try_from(finished - *known).unwrap_or(1);
+            let time = now.duration_since(*since) / u32::try_from(finished - *known).unwrap_or(1);
+            let is_brief = self.steps[finished - 1].is_brief;
+            for step in self.steps.iter_mut().filter(|step| step.is_brief == is_brief) {
+                step.time = time;
+            }
             *known = finished;
-            *since = Instant::now();
+            *since = now;
         }
-        let steps_left = u32::try_from(self.steps.len() - finished).unwrap_or(0);
-        (self.step_time * steps_left).saturating_sub(since.elapsed())
+        let Some((current, later)) = self.steps[finished..].split_first() else { return Duration::ZERO };
+        let later: Duration = later.iter().map(|step| step.time).sum();
+        current.time.saturating_sub(now.duration_since(*since)) + later
     }
 }
 
@@ -363,5 +386,16 @@ mod tests {
         assert_eq!(describe_rest(&part), None);
         part.votes[0].state = Some(VoteState::Healthy);
         assert!(describe_rest(&part).unwrap().contains("must stay healthy for 48 s"));
+    }
+
+    #[test]
+    fn the_canarys_time_says_nothing_of_the_brief_steps_after_it() {
+        let step = |passed, is_brief, seconds| Step { passed, is_brief, time: Duration::from_secs(seconds) };
+        let steps = vec![step(1, false, 30), step(2, true, 4), step(3, true, 4)];
+        let mut countdown = Countdown { steps, finished: None };
+        let began = Instant::now();
+        let mut left =
+            |passed, seconds| countdown.update(passed, began + Duration::from_secs(seconds)).as_secs();
+        assert_eq!([left(0, 0), left(1, 60), left(2, 66), left(3, 70)], [38, 8, 6, 0]);
     }
 }

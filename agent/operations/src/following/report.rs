@@ -7,7 +7,8 @@ use groundswell_explain::describe::describe_hold;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::health::last_lines::Source;
 use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
-use groundswell_explain::{environments, stops};
+use groundswell_explain::watch::{self, Finding};
+use groundswell_explain::{environments, explain_hold_with_advice, stops};
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
 use groundswell_protocol::measure::Missing;
 use groundswell_protocol::node::Status;
@@ -53,7 +54,7 @@ impl VoteNote {
     }
 }
 
-/// A machine that does not run the release.
+/// A machine that does not run the release, or not well.
 #[derive(Clone, Serialize)]
 pub struct Exception {
     pub machine: Machine,
@@ -62,6 +63,9 @@ pub struct Exception {
     /// This takes the place of `why` once the program's output is shown too.
     #[serde(skip)]
     why_beside_output: Option<String>,
+    /// It has raised an alarm and keeps the release, so it has no output of a version that has ended.
+    #[serde(skip)]
+    has_alarm: bool,
 }
 
 impl Exception {
@@ -74,6 +78,7 @@ impl Exception {
                 has_failed: false,
                 why: "it has begun, and has not reported back".to_owned(),
                 why_beside_output: None,
+                has_alarm: false,
             }),
             _ => Self::of(vote, outcome, names),
         }
@@ -82,7 +87,9 @@ impl Exception {
     fn of(vote: &VoteStatus, outcome: Outcome, names: &Admitted) -> Option<Self> {
         let note = VoteNote::decode(&vote.note);
         let mut why_beside_output = None;
-        let why = match vote.state {
+        let has_alarm = outcome == Outcome::Done && Finding::of(vote) == Some(Finding::Alarm);
+        let why: &str = match vote.state {
+            _ if has_alarm => &vote.note,
             Some(VoteState::Skip(SkipReason::NoComponent)) if !matches!(note, VoteNote::ReplicaHasMoved) => {
                 "its agent.toml neither lists it nor has [allow]"
             }
@@ -93,14 +100,18 @@ impl Exception {
                 &vote.note
             }
             Some(VoteState::Healthy) => return None,
+            Some(VoteState::Trying) if outcome == Outcome::Done => {
+                "its trial has not ended; `swell status` shows how it goes on"
+            }
             _ if outcome == Outcome::Done => "it is off or slow, and takes the release later",
             _ => return None,
         };
         Some(Self {
             machine: Machine::of(vote.node, names),
-            has_failed: has_failed(vote),
+            has_failed: has_failed(vote) || has_alarm,
             why: why.to_owned(),
             why_beside_output,
+            has_alarm,
         })
     }
 }
@@ -130,6 +141,9 @@ pub struct Followed {
     #[serde(skip)]
     unread: Option<String>,
     pub unwatched: Option<String>,
+    /// What its watch will do, if it is done without enough requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watch: Option<&'static str>,
     #[serde(skip)]
     pub has_probes: bool,
     /// An earlier release is known to be done on its machines.
@@ -160,9 +174,13 @@ impl Followed {
                 Some(reason) => Some(reason.with_advice()),
                 None => Some(describe_hold(part.hold).to_owned()),
             }
+        } else if outcome == Outcome::Held {
+            Some(explain_hold_with_advice(status, part, &wording))
         } else {
             stops::reason(part).map(str::to_owned)
         };
+        let is_unproven =
+            watch::seconds_left(part).is_some() && lacks_everywhere(part, Missing::TooFewRequests);
         Self {
             outcome,
             why,
@@ -177,9 +195,10 @@ impl Followed {
             last_lines: Vec::new(),
             unread: None,
             unwatched: if outcome == Outcome::Done { unwatched_in(part) } else { None },
+            watch: is_unproven.then(|| watch::consequence(part)),
             has_probes: !lacks_everywhere(part, Missing::NoProbe),
             has_version_before: has_version_before(part, status),
-            is_final: !matches!(outcome, Outcome::Failed | Outcome::Waiting),
+            is_final: !matches!(outcome, Outcome::Failed | Outcome::Held | Outcome::Waiting),
             is_in_doubt: has_version_before(part, status) && part.votes.iter().any(awaits_retry),
             leaves_machine_out: part.component.is_os() && part.votes.iter().any(is_stuck),
         }
@@ -205,6 +224,7 @@ impl Followed {
             last_lines: Vec::new(),
             unread: None,
             unwatched: None,
+            watch: None,
             has_probes: false,
             has_version_before: false,
             is_final: true,
@@ -218,7 +238,11 @@ impl Followed {
         if self.component.is_os() {
             return;
         }
-        let Some(failed) = self.exceptions.iter().find(|exception| exception.has_failed) else { return };
+        let Some(failed) =
+            self.exceptions.iter().find(|exception| exception.has_failed && !exception.has_alarm)
+        else {
+            return;
+        };
         match self.fetch_last_lines(failed, agent, context) {
             Ok(lines) => self.last_lines = lines,
             Err(error) => self.unread = Some(format!("its output cannot be shown: {}", error.why)),
@@ -287,5 +311,21 @@ impl Followed {
             text += &format!("\n  | {line}");
         }
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample::{opened, rollout};
+
+    use super::*;
+
+    #[test]
+    fn a_machine_on_trial_is_not_said_to_be_off() {
+        let part = opened(rollout("web", 2), 13, &[VoteState::Trying]);
+        let why =
+            |rank: usize| Exception::of(&part.votes[rank], Outcome::Done, &Admitted::default()).unwrap().why;
+        assert!(why(0).starts_with("its trial has not ended"));
+        assert!(why(1).starts_with("it is off or slow"));
     }
 }

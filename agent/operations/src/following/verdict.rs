@@ -1,7 +1,7 @@
 //! Reads from the status of a rollout, or of a bundle's parts, whether it has ended, failed or come to wait.
 
 use groundswell_api::promotion::are_devices_held;
-use groundswell_explain::devices;
+use groundswell_explain::{devices, watch};
 use groundswell_protocol::bounds::ATTEMPTS_MAX;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{Failure, SkipReason, VoteState};
@@ -21,6 +21,8 @@ pub enum Outcome {
     /// No machine has passed, and none is about to. The fleet does not stop a release that has no version to compare with,
     /// so it may still go live.
     Failed,
+    /// It has failed on a machine with clients, and the others have too few requests to speak against that.
+    Held,
     Waiting,
 }
 
@@ -30,6 +32,11 @@ pub(super) fn has_ended(part: &RolloutStatus) -> bool {
 
 pub(super) fn has_failed(vote: &VoteStatus) -> bool {
     matches!(vote.state, Some(VoteState::Failed(_)))
+}
+
+/// Whether a machine has found that the version before does better.
+pub(super) fn blames_release(vote: &VoteStatus) -> bool {
+    vote.state == Some(VoteState::Failed(Failure::Recovered))
 }
 
 /// Whether a machine will try the release again. The cause of its failure stays unknown for as long as the old version
@@ -52,11 +59,16 @@ pub(super) fn passed(part: &RolloutStatus) -> u32 {
 pub(crate) fn has_only_failed(part: &RolloutStatus) -> bool {
     let mut tried = part.votes.iter().filter(|vote| vote.numbers != HealthNumbers::UNSTARTED);
     let has_passed = tried.any(|vote| vote.state == Some(VoteState::Healthy));
-    is_failing(part) || (part.ending.is_none() && !has_passed && part.votes.iter().any(has_failed))
+    runs_nowhere(part) || (part.ending.is_none() && !has_passed && part.votes.iter().any(has_failed))
 }
 
-/// Whether it can get no further without a change: no machine has passed, and each that was opened has failed or refused.
+/// Whether it can get no further without a change, so that a fix may take its place unasked.
 pub(crate) fn is_failing(part: &RolloutStatus) -> bool {
+    runs_nowhere(part) || is_unrefuted(part)
+}
+
+/// Whether no machine has passed, and each that was opened has failed or refused.
+fn runs_nowhere(part: &RolloutStatus) -> bool {
     if part.component.is_os() {
         return cannot_begin_upgrade(part);
     }
@@ -103,13 +115,22 @@ fn interruption(part: &RolloutStatus, status: &Status) -> Option<Outcome> {
         Some(Outcome::Stopped)
     } else if part.ending == Some(Ending::Superseded) {
         Some(Outcome::Superseded)
-    } else if is_failing(part) {
+    } else if is_unrefuted(part) {
+        Some(Outcome::Held)
+    } else if runs_nowhere(part) && watch::findings(part).next().is_none() {
         Some(Outcome::Failed)
     } else if part.ending.is_none() && is_waiting(part, status) {
         Some(Outcome::Waiting)
     } else {
         None
     }
+}
+
+/// A trial that is still running may bring the requests, or the failure that stops the release.
+fn is_unrefuted(part: &RolloutStatus) -> bool {
+    part.hold == Hold::Unrefuted
+        && part.votes.iter().any(has_failed)
+        && part.votes.iter().all(|vote| vote.state != Some(VoteState::Trying))
 }
 
 fn is_waiting(part: &RolloutStatus, status: &Status) -> bool {
@@ -126,4 +147,22 @@ fn cannot_begin_upgrade(part: &RolloutStatus) -> bool {
     let all_skip = part.votes.iter().all(|vote| matches!(vote.state, Some(VoteState::Skip(_))));
     let is_refused = part.open >= part.members && all_skip && part.votes.iter().any(is_blocked);
     part.ending.is_none() && (is_refused || part.votes.iter().any(has_given_up))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample::{opened, rollout, status};
+
+    use super::*;
+
+    #[test]
+    fn an_unrefuted_failure_ends_the_wait_once_no_trial_runs() {
+        let outcome = |other| {
+            let votes = [VoteState::Failed(Failure::Recovered), other];
+            let part = RolloutStatus { hold: Hold::Unrefuted, ..opened(rollout("web", 2), 2, &votes) };
+            judge(&[&part], &status(Vec::new())).map(|verdict| verdict.outcome)
+        };
+        assert_eq!(outcome(VoteState::Trying), None);
+        assert_eq!(outcome(VoteState::Healthy), Some(Outcome::Held));
+    }
 }

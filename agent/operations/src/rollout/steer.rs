@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use groundswell_api::approval::{self, Gate};
 use groundswell_api::command::CommandTarget;
-use groundswell_api::{approval, promotion};
+use groundswell_api::promotion;
 use groundswell_explain::commands::{Decision, Order, decide};
 use groundswell_explain::describe::{describe_instruction, release_name};
 use groundswell_explain::outline::Outline;
 use groundswell_explain::{Wording, evidence, remaining};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::{NodeId, PublicKey};
-use groundswell_protocol::node::status::gates::RingStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_release::audiences;
@@ -26,6 +26,7 @@ use crate::operator::keys_and_bundle;
 
 /// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.
 const LISTEN_TIME: Duration = Duration::from_secs(3);
+const LISTEN_EVERY: Duration = Duration::from_millis(100);
 
 /// An operator's command to one rollout.
 #[derive(Clone, Debug)]
@@ -73,8 +74,8 @@ pub struct Steering {
 
 /// What an approver should know. It changes as votes arrive, so it is no part of the outline.
 pub struct Approval {
-    pub ring: RingStatus,
-    /// How the environments before it have fared.
+    pub gate: Gate,
+    /// How the machines before it have fared.
     pub evidence: Vec<String>,
     /// What must still happen before its machines switch.
     pub remaining: Vec<String>,
@@ -173,10 +174,10 @@ impl Operation for Steer {
         let rollout = &facts.target().rollout;
         let decision = decide(status, rollout, &self.order)?;
         let parts: Vec<_> = facts.targets.iter().map(|target| &target.rollout).collect();
-        let approval = decision.ring.map(|index| Approval {
-            ring: rollout.gates.rings[index].clone(),
-            evidence: evidence(&parts, index, wording),
-            remaining: remaining(status, &parts, index, wording),
+        let approval = decision.gate.map(|gate| Approval {
+            gate,
+            evidence: evidence(&parts, gate, wording),
+            remaining: remaining(status, &parts, gate, wording),
         });
         Ok(Steering {
             rollout: rollout.rollout,
@@ -202,10 +203,9 @@ impl Operation for Steer {
         for fact in &signed {
             has_new_fact |= daemon.submit_fact(fact)?;
         }
-        let was_approved = plan.decision.ring.is_some_and(|index| {
-            let mut rings = facts.targets.iter().filter_map(|target| target.rollout.gates.rings.get(index));
-            rings.all(|ring| ring.approved)
-        });
+        let is_approved =
+            |gate: Gate| facts.targets.iter().all(|target| gate.is_approved_in(&target.rollout));
+        let was_approved = plan.decision.gate.is_some_and(is_approved);
         Ok(Steered { is_new: has_new_fact && !was_approved })
     }
 
@@ -236,7 +236,7 @@ pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> R
         if absent.is_empty() || since.elapsed() >= LISTEN_TIME {
             return Ok(absent);
         }
-        std::thread::sleep(LISTEN_TIME / 10);
+        std::thread::sleep(LISTEN_EVERY);
     }
 }
 

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use groundswell_api::output::without_output;
-use groundswell_api::rollouts::RolloutRecord;
-use groundswell_api::rollouts::next_unapproved;
+use groundswell_api::rollouts::{RolloutRecord, next_unapproved, reached_canary};
 use groundswell_api::silence::silent_for_ms;
 use groundswell_config::receivers::{EventKind, Receiver, Severity};
 use groundswell_explain::describe::{describe_signers, describe_waiting_after_name, needs_operator};
 use groundswell_explain::health::silences;
-use groundswell_explain::{explain_without_own_stage, past};
+use groundswell_explain::{explain_without_own_stage, past, watch};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -167,9 +166,15 @@ impl Notice {
                     Some(rollout) => explanation(status, rollout),
                     None => past::explain(record, &Admitted::default().with_names_in(status)),
                 };
-                // An upgrade of the operating system cannot be undone.
-                let what = if release.component.is_os() { "was stopped" } else { "was rolled back" };
-                Self::about(release, EventKind::RolledBack, Severity::Critical, what, text)
+                let what = if record.is_recalled {
+                    watch::RECALLED
+                } else if release.component.is_os() {
+                    // An upgrade of the operating system cannot be undone.
+                    "stopped"
+                } else {
+                    "rolled back"
+                };
+                Self::about(release, EventKind::RolledBack, Severity::Critical, &format!("was {what}"), text)
             }
             Some(Ending::Superseded) => return None,
         };
@@ -262,7 +267,12 @@ fn waiting_rollout(status: &Status, rollout: &RolloutStatus) -> Option<Notice> {
         }
         return Some(warning(EventKind::Held, "is held: no more devices begin"));
     }
-    if matches!(rollout.hold, Hold::Approval) {
+    if rollout.hold == Hold::Approval && reached_canary(rollout).is_some() {
+        let notice = warning(EventKind::ApprovalWanted, "needs an approval after its canary");
+        // No ring's name has a space.
+        return Some(Notice { revision: "after canary".to_owned(), ..notice });
+    }
+    if rollout.hold == Hold::Approval {
         let ring = &next_unapproved(rollout)?.plan.name;
         let notice = warning(EventKind::ApprovalWanted, &format!("needs an approval for environment {ring}"));
         return Some(Notice { revision: ring.clone(), ..notice });

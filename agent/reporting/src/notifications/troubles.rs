@@ -13,7 +13,7 @@ use groundswell_protocol::digest::Digest;
 
 use super::notice::{Notice, Subject};
 
-/// A restart often mends a service sooner.
+/// A restart or a recall often mends a service sooner.
 const UNHEALTHY_FOR: Duration = Duration::from_secs(20);
 /// The fleet places a replica anew within this time.
 const MISSING_FOR: Duration = Duration::from_secs(60);
@@ -41,7 +41,10 @@ impl Troubles {
         // Those that are not silenced come first.
         for item in attention::find(status, &installations(status, &[]), &wording) {
             let (event, severity, patience) = match item.kind {
-                TroubleKind::Unhealthy => (EventKind::Unhealthy, Severity::Critical, UNHEALTHY_FOR),
+                // Where a component has both, they are one matter.
+                TroubleKind::Unhealthy | TroubleKind::Worse => {
+                    (EventKind::Unhealthy, Severity::Critical, UNHEALTHY_FOR)
+                }
                 TroubleKind::ReplicaMissing => (EventKind::ReplicaMissing, Severity::Critical, MISSING_FOR),
                 TroubleKind::Behind => (EventKind::MachineBehind, Severity::Warning, lost_after),
                 TroubleKind::Task => (EventKind::TaskFailed, Severity::Warning, Duration::ZERO),
@@ -122,7 +125,7 @@ fn describe(item: &Item, wording: &Wording) -> String {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_explain::health::sample::{fail, fleet};
+    use groundswell_explain::health::sample::{fail, fleet, watched};
 
     use super::*;
 
@@ -185,5 +188,19 @@ mod tests {
             Vec::from_iter(titles),
             ["web is unhealthy on m1 (live)", "web is unhealthy on m4 (staging)"]
         );
+    }
+
+    #[test]
+    fn an_alarm_and_the_errors_behind_it_are_one_matter() {
+        let mut status = fleet();
+        status.node.rollouts = vec![watched()];
+        fail(&mut status, 1);
+        fail(&mut status, 1);
+        status.health.troubles[1].kind = TroubleKind::Worse;
+        let mut troubles = Troubles::default();
+        troubles.notices(&status, LOST_AFTER, 0);
+        let [notice] = &troubles.notices(&status, LOST_AFTER, 20)[..] else { panic!("one matter") };
+        assert_eq!(notice.title, "web 1.2.0 has failed since its rollout on m1");
+        assert_eq!(notice.severity, Severity::Critical);
     }
 }

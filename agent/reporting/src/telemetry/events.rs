@@ -82,10 +82,7 @@ impl EventMetrics {
             (&self.health, &["unknown", "healthy", "unhealthy"]),
             (&self.ring_checks, &["passed", "failed"]),
             (&self.refused, &["peer", "signer", "nobody", "disk"]),
-            (
-                &self.alarms,
-                &["conflict", "cloned", "freeze_suspected", "needs_agent", "clock", "pin_lost", "release_worse"],
-            ),
+            (&self.alarms, &["conflict", "cloned", "freeze_suspected", "needs_agent", "clock", "pin_lost"]),
         ];
         for (family, cases) in cases {
             for case in cases {
@@ -122,7 +119,11 @@ impl EventMetrics {
         );
         registry.register("refused", "Frames and facts refused, by whose fault", self.refused.clone());
         registry.register("persist_failures", "Writes that the disk refused", self.persist_failures.clone());
-        registry.register("ring_checks", "Checks between environments, by result", self.ring_checks.clone());
+        registry.register(
+            "ring_checks",
+            "Checks between environments and after canaries, by result",
+            self.ring_checks.clone(),
+        );
         registry.register("syncs", "Syncs with peers that ended", self.syncs.clone());
         registry.register("facts_learned", "Facts learned through sync", self.facts_learned.clone());
         registry.register("alarms", "Conditions that need an operator", self.alarms.clone());
@@ -192,7 +193,6 @@ impl EventMetrics {
             Event::Checked { passed, .. } => {
                 count_case(&self.ring_checks, if *passed { "passed" } else { "failed" });
             }
-            Event::Watched { state, .. } if state.is_trouble() => count_case(&self.alarms, "release_worse"),
             // These are visible in the node's status.
             Event::Recovered { .. }
             | Event::Inventory { .. }

@@ -6,6 +6,7 @@
 use groundswell_api::rollouts::RingPhase;
 use groundswell_explain::describe::gates::{pins_in_force, pins_of};
 use groundswell_explain::describe::needs_operator;
+use groundswell_explain::watch;
 use groundswell_protocol::node::status::gates::{PinStatus, Wait};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
@@ -18,16 +19,21 @@ const EXPIRES: &str = "rollout_expires_timestamp_seconds";
 const RING: &str = "rollout_ring_state";
 const OWN_WAIT: &str = "rollout_waits_here";
 const BLOCKING: &str = "rollout_blocking_pins";
+const FAILED: &str = "rollout_failed_machines";
 const PIN: &str = "pin_ends_timestamp_seconds";
 const CLOCK: &str = "clock_ahead_seconds";
 
-pub(super) const HELP: [(&str, &str); 8] = [
+pub(super) const HELP: [(&str, &str); 9] = [
     (HOLD, "1 for what a live rollout waits for"),
     (NEEDS_OPERATOR, "Whether a live rollout is held, or waits for an approval"),
     (EXPIRES, "When the release of a live rollout expires"),
     (RING, "1 for the state that an environment of a live rollout is in"),
     (OWN_WAIT, "1 for what keeps this machine from beginning a release that is open for it"),
     (BLOCKING, "Pins that keep a release from machines"),
+    (
+        FAILED,
+        "Machines on which a done release has failed under watch, while the fleet has not rolled it back",
+    ),
     (PIN, "When a pin in force ends"),
     (CLOCK, "How far this machine's clock is ahead of the fleet's, while that is wrong; negative if behind"),
 ];
@@ -59,6 +65,10 @@ fn add_rollout(series: &mut Series, status: &Status, rollout: &RolloutStatus) {
     }
     if let Some(wait) = &gates.my_wait {
         add(OWN_WAIT, vec![("reason", wait_label(wait).to_owned())], 1.0);
+    }
+
+    if rollout.watch.is_some() {
+        add(FAILED, Vec::new(), watch::failed_on(rollout).len() as f64);
     }
 
     if rollout.ending.is_some() {
@@ -108,6 +118,8 @@ fn pin_labels(pin: &Pin) -> Labels {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_explain::health::sample::{report_watch, watched};
+    use groundswell_protocol::facts::{VoteState, WatchState};
     use groundswell_protocol::node::event::{Event, Hold};
     use groundswell_protocol::node::record::Ending;
     use groundswell_release::sample;
@@ -164,5 +176,17 @@ mod tests {
             metrics.observe(&Event::Pinned { pin });
             assert!(metrics.render().contains(&format!("alarms_total{{case=\"pin_lost\"}} {alarms}")));
         }
+    }
+
+    #[test]
+    fn an_alarm_is_exported_until_the_next_release() {
+        let mut status = sample::status(vec![watched()]);
+        report_watch(&mut status.rollouts[0], 3, VoteState::Healthy, WatchState::Alarm);
+        let metrics = Metrics::new();
+        metrics.set_status(&status);
+        assert!(metrics.render().contains(r#"rollout_failed_machines{component="web",version="1.2.0"} 1.0"#));
+        status.rollouts[0].watch = None;
+        metrics.set_status(&status);
+        assert!(!metrics.render().contains("rollout_failed_machines{"));
     }
 }

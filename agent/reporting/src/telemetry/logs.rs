@@ -6,7 +6,7 @@
 
 use groundswell_config::logging;
 use groundswell_explain::describe::{describe_event, describe_signers, rollout_of};
-use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::facts::{VoteState, WatchState};
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::event::{Hold, ServiceStep, Stage};
 use groundswell_protocol::node::{Event, SignedBy};
@@ -47,7 +47,8 @@ fn level_of(event: &Event) -> Level {
         | Event::Compared { verdict: Verdict::Worse, .. }
         | Event::Checked { passed: false, .. }
         | Event::Clock { ahead_s: ..=-1 | 1.. }
-        | Event::Holding { hold: Hold::CheckFailed | Hold::NoGoodMachine, .. }
+        | Event::Holding { hold: Hold::CheckFailed | Hold::NoGoodMachine | Hold::Unrefuted, .. }
+        | Event::Watched { state: WatchState::Alarm | WatchState::WentBack, .. }
         | Event::Maintenance { ok: false, .. }
         | Event::Service {
             step:

@@ -55,6 +55,15 @@ pub(super) fn narrow_to_machine(span: &mut Span, record: &RolloutRecord, node: N
     span.attributes.push(text("groundswell.stage", stage_name(stage)));
 }
 
+/// Turns a rollout's span into its child for the recall, which comes after the root has been sent.
+pub(super) fn narrow_to_recall(span: &mut Span, record: &RolloutRecord) {
+    span.parent_span_id = span_id(record.rollout, None);
+    let digest = Digest::of_parts("groundswell recall span", &[&record.rollout.0.0]);
+    span.span_id = digest.0[..SPAN_ID_BYTES].to_vec();
+    span.name = format!("recall {}", record.component);
+    span.start_time_unix_nano = span.end_time_unix_nano;
+}
+
 pub(super) fn event(name: &str, message: &str, unix_ms: u64) -> span::Event {
     span::Event {
         time_unix_nano: nanos(unix_ms),

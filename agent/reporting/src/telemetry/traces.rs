@@ -2,7 +2,7 @@
 //!
 //! A rollout is a trace with the same id. Each machine sends a span for its own part, with its stages as events. Span ids
 //! derive from the rollout and the machine, so nobody has to pass a context on. The root span, for the whole rollout,
-//! is sent by one of the jurors that judged it, which claims it like a notification.
+//! is sent by one of the jurors that judged it, which claims it like a notification. A recall adds one more span.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -273,7 +273,7 @@ impl Trace {
     /// Whether the rollout has ended, and this machine has done its part or has had the time for that.
     fn is_finished(&self) -> bool {
         let Some((record, since)) = &self.ended else { return false };
-        let Some((stage, _)) = self.stage else { return true };
+        let Some((stage, _)) = self.stage.filter(|_| !record.is_recalled) else { return true };
         let is_settled = match stage {
             Stage::NotMine
             | Stage::Skipped
@@ -298,6 +298,7 @@ impl Trace {
         let mut spans = Vec::new();
         if let Some((stage, stage_ms)) = self.stage
             && stage != Stage::NotMine
+            && !record.is_recalled
         {
             let mut span =
                 otlp::rollout_span(&record, stage_ms.max(ended_ms), self.failure, self.machine_events);
@@ -309,8 +310,13 @@ impl Trace {
                 Some(Ending::Stopped) => Some(record.stopped_why.clone().unwrap_or_default()),
                 _ => None,
             };
-            let span = otlp::rollout_span(&record, ended_ms, failure, self.root_events);
-            let claim = Item::new("traces ", &record.rollout.to_string(), "");
+            let mut span = otlp::rollout_span(&record, ended_ms, failure, self.root_events);
+            let mut matter = record.rollout.to_string();
+            if record.is_recalled {
+                otlp::narrow_to_recall(&mut span, &record);
+                matter += " recall";
+            }
+            let claim = Item::new("traces ", &matter, "");
             spans.push(UnsentSpan { span, claim: Some(claim) });
         }
         spans

@@ -1,8 +1,8 @@
 //! The pieces that all pages are built from.
 
-use groundswell_explain::Severity;
 use groundswell_explain::describe::gates::marks;
 use groundswell_explain::describe::{RolloutState, needs_operator};
+use groundswell_explain::{Severity, watch};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use maud::{DOCTYPE, Html, ToHtml, html};
@@ -65,6 +65,12 @@ pub(super) fn state_badges(rollout: &RolloutStatus) -> Html {
     let severity = if needs_operator(rollout) { Severity::Warn } else { state.severity() };
     html! {
         (badge(severity, state.describe()))
+        @if rollout.is_recalled { " " (badge(Severity::Bad, watch::RECALLED)) }
+        @if !watch::failed_on(rollout).is_empty() {
+            " " (badge(Severity::Bad, "has failed since"))
+        } @else if watch::seconds_left(rollout).is_some() {
+            " " (badge(Severity::Plain, watch::UNDER_WATCH))
+        }
         @for mark in marks(rollout) { " " (badge(Severity::Plain, &mark)) }
     }
 }

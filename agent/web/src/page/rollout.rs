@@ -3,14 +3,15 @@
 use groundswell_api::rollouts::{RolloutRecord, describe_ring};
 use groundswell_explain::commands::decide;
 use groundswell_explain::describe::{
-    describe_health_numbers, describe_signers, describe_stop_reason, describe_vote, release_name,
+    describe_evidence, describe_health_numbers, describe_signers, describe_stop_reason, describe_vote,
+    release_name,
 };
 use groundswell_explain::health::environment_of;
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::model::waves::{NodeProgress, Wave};
-use groundswell_explain::{Severity, explain_with, past, rings, rules};
+use groundswell_explain::{Severity, canary, explain_with, past, rings, rules};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::measure::words::amount;
@@ -157,6 +158,7 @@ fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Html {
             ("Jurors heard", format!("{} (needs {})", tally.fresh_jurors, rollout.quorum.quorum)),
             ("Trial, then bake", format!("{}, {}", time(plan.trial_s), time(plan.bake_s))),
         ]))
+        @if let Some(gate) = canary::describe(rollout, view.wording) { p { "After the canary: " (sentence(&gate)) "." } }
         (titled_table("Waves", &["Wave", "Open", "On trial", "Healthy", "Failed"], waves.iter().map(wave_row)))
         (titled_table("Rings", &["Ring", "State", "Machines", "Approval", "Soak and check"], rings))
     }
@@ -237,7 +239,7 @@ fn votes<'a>(
 
 /// Lists the results of a machine's probes, and its value for each rule.
 fn vote_numbers(vote: &VoteStatus, rules: &[RuleSummary]) -> String {
-    let mut numbers = vec![describe_health_numbers(&vote.numbers)];
+    let mut numbers = vec![describe_health_numbers(&vote.numbers), describe_evidence(vote)];
     for result in rules {
         let mut machines = result.canaries.machines.iter().chain(&result.controls.machines);
         let Some((_, value)) = machines.find(|(rank, _)| *rank == vote.rank) else { continue };

@@ -1,5 +1,5 @@
-//! Finds releases that leave no wanted version running: failed first releases, and rollbacks that fail or cannot begin.
-//! No machine reports them as a trouble.
+//! Finds releases that leave no wanted version running: failed first releases, recalls, and rollbacks that fail or
+//! cannot begin. No machine reports them as a trouble.
 
 use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::TroubleKind;
@@ -11,15 +11,18 @@ use groundswell_release::audiences;
 
 use super::Item;
 use super::survey::Survey;
+use crate::describe::release_name;
 use crate::health::operation::{Operation, Verb};
+use crate::model::rollouts::has_successor;
+use crate::{stops, watch};
 
 impl Survey<'_> {
     pub(super) fn failed_release(&self, rollout: &RolloutStatus) -> Option<Item> {
         let status = &self.agent.node;
-        if rollout.ending != Some(Ending::Stopped) {
+        if rollout.ending != Some(Ending::Stopped) || rollout.is_recalled {
             return None;
         }
-        if status.rollouts.iter().any(|later| audiences::follows(later, rollout)) {
+        if has_successor(status, rollout) {
             return None;
         }
         if rollout.component.is_os() {
@@ -65,6 +68,38 @@ impl Survey<'_> {
         })
     }
 
+    /// Its deployment has reported success, so it needs attention until a later release shows that somebody knows.
+    pub(super) fn recall(&self, rollout: &RolloutStatus) -> Option<Item> {
+        let status = &self.agent.node;
+        if !rollout.is_recalled || has_successor(status, rollout) {
+            return None;
+        }
+        let blames: Vec<&VoteStatus> = watch::blames(&rollout.votes).collect();
+        let pinned = watch::kept_by_pins(status, rollout, self.wording);
+        if blames.is_empty() && pinned.is_none() && is_other_part_blamed(status, rollout) {
+            return None;
+        }
+
+        let title = format!("{} was {}", release_name(rollout), watch::RECALLED);
+        let mut item = Item {
+            component: Some(rollout.component.clone()),
+            machines: blames.iter().map(|vote| vote.node).collect(),
+            rollout: Some(rollout.rollout),
+            advice: Some(
+                pinned.map_or_else(|| "deploy a fix".to_owned(), |kept| format!("deploy a fix; {kept}")),
+            ),
+            ..Item::new(TroubleKind::RolloutHeld, title, stops::cause_of_recall(&rollout.votes).to_owned())
+        };
+        if let Some(first) = blames.first() {
+            let note = without_output(&pointing_to_logs(&first.note));
+            item.why = format!("{} on {}: {note}", item.why, self.wording.machines(&item.machines));
+            item.environment = self.environment(&first.node).to_owned();
+            let machine = self.wording.names.argument(&first.node);
+            item.remedies.push(Operation::new(Verb::Logs).of(&rollout.component).on(&machine));
+        }
+        Some(item)
+    }
+
     /// No timer stops a rollback, so one whose files no machine has would wait for ever.
     pub(super) fn late_rollback(&self, rollout: &RolloutStatus) -> Option<Item> {
         if rollout.ending.is_some() || !self.agent.rollbacks.contains(&rollout.rollout) {
@@ -104,6 +139,13 @@ impl Survey<'_> {
             ..Item::new(TroubleKind::RolloutHeld, title, format!("that release {}", rollout.note))
         })
     }
+}
+
+fn is_other_part_blamed(status: &Status, rollout: &RolloutStatus) -> bool {
+    status.rollouts.iter().any(|other| {
+        rollout.gates.bundle.iter().any(|part| part.rollout == Some(other.rollout))
+            && watch::blames(&other.votes).next().is_some()
+    })
 }
 
 /// Returns a failure, or else a refusal. Without either, the release was stopped on purpose or with its bundle.

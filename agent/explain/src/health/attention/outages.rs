@@ -84,7 +84,8 @@ impl Survey<'_> {
         }
         let mut rollouts = self.agent.node.rollouts.iter();
         if let Some(rollout) = rollouts.find(|rollout| Some(rollout.rollout) == item.rollout) {
-            return rollout.select.overlaps(&row.audience());
+            // After a recall the version before should run.
+            return !rollout.is_recalled && rollout.select.overlaps(&row.audience());
         }
         item.environment.is_empty() || row.environment.is_empty() || item.environment == row.environment
     }

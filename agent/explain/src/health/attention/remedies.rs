@@ -9,12 +9,17 @@ use super::Item;
 use super::survey::Survey;
 use crate::health::components::{self, Installation};
 use crate::health::operation::{Operation, Verb};
+use crate::watch;
 
 /// How many machines a remedy names at most.
 pub(super) const MACHINES_MENDED: usize = 8;
 const TASKS_OFFERED: usize = 8;
 /// For how long an update is suspected. An older one is hardly the cause.
 const SUSPECT_FOR_MS: u64 = 24 * 3_600_000;
+/// A caller that fails so soon after the update of what it uses is taken to fail because of it.
+const JUST_AFTER_MS: u64 = 10 * 60_000;
+/// A switch is recorded when it has ended, and the new version gets requests up to this long before.
+const SWITCH_TAKES_MS: u64 = 60_000;
 
 impl Survey<'_> {
     pub(super) fn add_remedies(&self, item: &mut Item, obstacle: Option<Obstacle>) {
@@ -46,8 +51,15 @@ impl Survey<'_> {
             let advice = "fix that, and check with `swell snapshot copies`; if the data may be lost, write copies \
                 = 0 in [state]";
             item.advice = Some(advice.to_owned());
+        } else if item.kind == TroubleKind::Worse {
+            self.add_watch_remedies(item, &first);
         } else if let Some(component) = &item.component {
             item.remedies = self.component_remedies(item, component);
+            if let Some(used) = update_of_used(item).map(|update| update.component.clone())
+                && obstacle != Some(Obstacle::DataHeld)
+            {
+                return point_to_used(item, &used);
+            }
             if obstacle.is_none() && self.fails_everywhere(item, component) {
                 point_to_shared_cause(item);
             }
@@ -55,6 +67,22 @@ impl Survey<'_> {
         } else {
             self.add_disk_remedies(item, &first);
         }
+    }
+
+    fn add_watch_remedies(&self, item: &mut Item, machine: &str) {
+        let Some(release) = self.watched(item.component.as_ref(), &item.machines[0]) else { return };
+        let component = &release.component;
+        item.rollout = Some(release.rollout);
+        if watch::has_release_before(&self.agent.node, release) {
+            item.remedies.push(Operation::new(Verb::Rollback).of(component).within(&item.environment));
+        }
+        item.remedies.push(Operation::new(Verb::Logs).of(component).on(machine));
+        let advice = if release.migrates {
+            "deploy a fix, since the version before may not suit the migrated data"
+        } else {
+            "deploy a fix"
+        };
+        item.advice = Some(advice.to_owned());
     }
 
     /// Returns the component's installations in the item's environment.
@@ -146,6 +174,22 @@ impl Survey<'_> {
     }
 }
 
+/// Returns the update of a component that it uses, if the trouble began with that.
+fn update_of_used(item: &Item) -> Option<&Change> {
+    let since = item.since_unix_ms?;
+    let update = running_update(item).filter(|update| item.uses.contains(&update.component))?;
+    (since.saturating_sub(update.unix_ms) < JUST_AFTER_MS).then_some(update)
+}
+
+/// However few machines have that update so far, no restart of the caller mends it.
+fn point_to_used(item: &mut Item, used: &ComponentName) {
+    item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));
+    item.remedies.retain(|remedy| remedy.verb != Verb::Rollback);
+    item.remedies.insert(0, Operation::new(Verb::Rollback).of(used).within(&item.environment));
+    item.advice =
+        Some(format!("it began with the update of {used}, which it uses; deploy a version that suits that"));
+}
+
 /// Machines rarely hang all at once, so a restart is only offered. A suspect update stays the first thing to try.
 fn point_to_shared_cause(item: &mut Item) {
     if item.remedies.first().is_some_and(|remedy| remedy.verb == Verb::Restart) {
@@ -194,10 +238,18 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
 /// Returns the update that came before the trouble, if it still runs. After a rollback or a fix it does not, and
 /// another rollback would go further back.
 fn running_update(item: &Item) -> Option<&Change> {
-    if item.later_change.as_ref().is_some_and(|later| later.is_switch) {
-        return None;
+    let update = item.change.as_ref().filter(|change| change.is_update);
+    let Some(later) = item.later_change.as_ref().filter(|later| later.is_switch) else { return update };
+    // The same update has reached a further machine.
+    if update.is_some_and(|update| update.component == later.component && update.what == later.what) {
+        return update;
     }
-    item.change.as_ref().filter(|change| change.is_update)
+
+    let since = item.since_unix_ms?;
+    let has_cause = update.is_some_and(|update| since.saturating_sub(update.unix_ms) < JUST_AFTER_MS);
+    let was_under_way = later.unix_ms.saturating_sub(since) < SWITCH_TAKES_MS;
+    let is_cause = later.is_update && item.uses.contains(&later.component) && was_under_way && !has_cause;
+    is_cause.then_some(later)
 }
 
 fn owner_of_largest_folder(report: &MachineReport) -> Option<&ComponentReport> {

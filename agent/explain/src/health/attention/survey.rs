@@ -26,7 +26,7 @@ use crate::health::operation::{Operation, Verb};
 use crate::health::silences::{self, Silence};
 use crate::health::{environment_of, member};
 use crate::older_agents;
-use crate::{Wording, behind, conflicts, environments, replicas};
+use crate::{Wording, behind, conflicts, environments, replicas, watch};
 
 const REJECTING_MACHINES_SHOWN: usize = 6;
 const MACHINES_NAMED: usize = 5;
@@ -86,6 +86,7 @@ impl<'a> Survey<'a> {
                 items.extend(self.late_rollback(rollout));
             }
             items.extend(self.failed_release(rollout));
+            items.extend(self.recall(rollout));
         }
         items.extend(conflicts::unresolved(status).map(conflict_item));
         items.extend(self.outages(&items));
@@ -112,6 +113,10 @@ impl<'a> Survey<'a> {
                 continue;
             }
             let component = trouble.component.as_ref();
+            // Its machine may not have heard of the next release yet.
+            if trouble.kind == TroubleKind::Worse && self.watched(component, &trouble.node).is_none() {
+                continue;
+            }
             let silenced_until = if trouble.kind.is_urgent() {
                 silences::until(&self.silences, component, Some(trouble.node))
             } else {
@@ -123,6 +128,14 @@ impl<'a> Survey<'a> {
             groups.entry(key).or_default().push(trouble);
         }
         groups.into_iter().map(|(key, troubles)| self.trouble_item(&key, troubles)).collect()
+    }
+
+    pub(super) fn watched(
+        &self,
+        component: Option<&ComponentName>,
+        node: &NodeId,
+    ) -> Option<&'a RolloutStatus> {
+        watch::watched_on(&self.agent.node, component?, node)
     }
 
     fn lag_obstacle(&self, trouble: &Trouble) -> Option<Obstacle> {
@@ -460,6 +473,11 @@ impl<'a> Survey<'a> {
 
     fn title(&self, kind: TroubleKind, component: Option<&ComponentName>, machines: &[NodeId]) -> String {
         let names = self.names(machines);
+        if kind == TroubleKind::Worse
+            && let Some(release) = self.watched(component, &machines[0])
+        {
+            return format!("{} has failed since its rollout on {names}", release_name(release));
+        }
         let component = component.map_or("something", ComponentName::as_str);
         let is = if machines.len() == 1 { "is" } else { "are" };
         match kind {

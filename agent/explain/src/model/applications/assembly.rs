@@ -224,7 +224,9 @@ impl Assembly<'_> {
                     TroubleKind::Certificate => problems.push("certificate"),
                     TroubleKind::Unenforced | TroubleKind::Rejected => problems.push("network"),
                     TroubleKind::Host => problems.push("host"),
-                    TroubleKind::RolloutHeld | TroubleKind::Behind => problems.push("rollout"),
+                    TroubleKind::RolloutHeld | TroubleKind::Behind | TroubleKind::Worse => {
+                        problems.push("rollout")
+                    }
                     _ if !process.has_problem() => problems.push("warning"),
                     _ => {}
                 }

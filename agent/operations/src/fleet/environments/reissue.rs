@@ -268,7 +268,7 @@ impl Reissuer<'_> {
         for (rollout, component) in published {
             let followed = follow(&[rollout], Until::Wait, Naming::Always, self.context)?;
             if followed.outcome != Outcome::Done {
-                let kind = if followed.outcome == Outcome::Waiting {
+                let kind = if matches!(followed.outcome, Outcome::Waiting | Outcome::Held) {
                     ProblemKind::Waiting
                 } else {
                     ProblemKind::Refused
