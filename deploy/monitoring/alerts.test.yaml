@@ -66,6 +66,19 @@ tests:
           - {labels: '{alertname="GroundswellRolloutStopped",fleet="x"}', value: 1}
       - {expr: *firing, eval_time: 40m, exp_samples: []}
 
+  - name: a release that fails under watch gives one alert, unless it is recalled at once
+    interval: 1m
+    input_series:
+      - {series: 'groundswell_rollout_failed_machines{fleet="x",instance="a",component="web",version="2"}', values: 0 1x10}
+      - {series: 'groundswell_rollout_failed_machines{fleet="x",instance="b",component="web",version="2"}', values: 0 1x10}
+      - {series: 'groundswell_rollout_failed_machines{fleet="x",instance="a",component="api",version="2"}', values: 0x3 1 stale}
+      - {series: 'groundswell_rollout_failed_machines{fleet="x",instance="a",component="db",version="2"}', values: 0x11}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="GroundswellReleaseFailed",fleet="x",component="web",version="2"}', value: 1}
+
   - name: pins block urgent releases, without the label fleet
     interval: 1m
     input_series:

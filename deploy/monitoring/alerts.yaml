@@ -19,6 +19,15 @@ groups:
           description: >-
             Find it with `swell rollout list`. `swell rollout show` has each machine's reason. Then release a fix.
 
+      # The pause leaves the voters time to recall it, which counts as a stop.
+      - alert: GroundswellReleaseFailed
+        expr: max by (fleet, component, version) (groundswell_rollout_failed_machines) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.component }} {{ $labels.version }} has failed since its rollout'
+          description: '`swell status` says where and why. Run `swell rollback {{ $labels.component }}`, or deploy a fix.'
+
       - alert: GroundswellUrgentReleasePinned
         expr: >-
           max by (fleet, component, version) (
