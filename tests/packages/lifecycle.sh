@@ -50,7 +50,7 @@ sha256sum $config $data/identity.key >kept
 step "an upgrade during a rollout"
 load_start 4 --pause 0.02 --timeout 20 --expect '1\.' http://127.0.0.1:{8080,8081}/
 # The trial outlasts the upgrade.
-write_plan 15 'enough = { requests = 100, after = "15 s" }'
+write_plan 15
 release web 1.1.0 8080 "user = 'www-data'"
 eventually serves 127.0.0.1:8080 1.1.0
 # The old version stays until the trial is over.

@@ -96,8 +96,9 @@ class Checks:
                 deadline = time.time() + self.patience_s
             is_wrong = any(kind.startswith("wrong") for kind in found) and "rollout stays active" not in found
             alarms = self.alarms() if is_wrong or not found else []
-            if alarms and not found:
-                found = {"status is alarmed for nothing": str(alarms)}
+            needless = [f"{item['title']}: {item['why']}" for item in alarms if not self.watches.explains(item)]
+            if needless and not found:
+                found = {"status is alarmed for nothing": str(needless)}
             unnoticed_since = (unnoticed_since or time.time()) if is_wrong and not alarms else None
             if unnoticed_since and time.time() - unnoticed_since > UNNOTICED_MAX_S:
                 self.fleet.report("violation", "status says that all is well", str(found))
@@ -117,17 +118,16 @@ class Checks:
         say(f"  settled in {took:.0f} s")
         return True
 
-    def alarms(self) -> list[str]:
+    def alarms(self) -> list[Json]:
         code, output = self.fleet.call("status", "--json", timeout=60)
         if code != 0:
-            return [f"status exits with {code}"]
+            return [{"kind": "error", "title": "status fails", "why": f"it exits with {code}"}]
         attention = json.loads(output)["attention"]
         for item in attention:
             self.retry_if_asked(item)
             self.repeat_failed_rollback(item)
         # A run that a fault has hit needs attention until a later one succeeds. `minutes` checks those.
-        unexplained = [item for item in attention if item["kind"] != "task" and not self.watches.explains(item)]
-        return [f"{item['title']}: {item['why']}" for item in unexplained]
+        return [item for item in attention if item["kind"] != "task"]
 
     def retry_if_asked(self, item: Json) -> None:
         """A trial that may have changed data is repeated only by an operator, so this does what the status advises."""

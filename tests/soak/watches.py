@@ -9,13 +9,10 @@ class Watches:
     def __init__(self, fleet: SoakFleet) -> None:
         self.fleet = fleet
         self.recalled: set[str] = set()
-        # By machine, the components whose watch has raised an alarm there. That may outlast its cause by minutes.
-        self._alarmed: dict[int, set[str]] = {}
         self._reported: set[tuple[str, str]] = set()
 
     def follow(self, machine: NetworkMachine, node: Json) -> None:
         """Takes the core's part of the machine's status."""
-        self._alarmed[machine.number] = set()
         for rollout in node["rollouts"]:
             if rollout.get("is_recalled"):
                 self._follow_recall(rollout)
@@ -24,9 +21,8 @@ class Watches:
                     self._follow_vote(machine, rollout, vote)
 
     def explains(self, item: Json) -> bool:
-        """Whether this item of the status is about a component with an alarm."""
-        alarmed = [name for number in self.fleet.machines for name in self._alarmed.get(number, ())]
-        return any(name in item["title"].replace(":", " ").split() for name in alarmed)
+        """Whether this item of the status is a recall or an alarm, which outlast their causes."""
+        return item["kind"] == "worse" or item.get("rollout") in self.recalled
 
     def _follow_recall(self, rollout: Json) -> None:
         if rollout["rollout"] in self.recalled:
@@ -42,7 +38,6 @@ class Watches:
     def _follow_vote(self, machine: NetworkMachine, rollout: Json, vote: Json) -> None:
         watch = vote.get("trial", {}).get("watch")
         if watch == "alarm":
-            self._alarmed[machine.number].add(rollout["component"])
             self._report("watch raises an alarm", rollout, f"{machine.name}: {vote['note']}")
         if watch == "went_back" and vote["state"] == {"failed": "recovered"}:
             self._report("machine stays back", rollout, f"{machine.name}: {vote['note']}")

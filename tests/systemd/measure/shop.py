@@ -40,15 +40,10 @@ def release_redis(suite: str) -> str:
     return version
 
 
-def whole_trial(seconds: int) -> str:
-    """The lines of a plan whose trial does not end sooner for all the requests that it gets."""
-    return f"trial_s = {seconds}\nenough = {{ requests = 100, after = '{seconds} s' }}"
-
-
 def shares() -> None:
     with load(CLIENTS, pause_s=0) as answers:
-        # It is later killed again and again, for which the watch would roll it back.
-        publish_web("web", "2", 80, WEB, plan=f"{whole_trial(45)}\ntraffic = [5, 25, 100]\nwatch = '0 s'")
+        # It is later killed twice, for which the watch could roll it back.
+        publish_web("web", "2", 80, WEB, plan="trial_s = 45\ntraffic = [5, 25, 100]\nwatch = '0 s'")
         for share in [5, 25]:
             until(lambda: view("web")["share"] == share)
             if share == 25:
@@ -68,7 +63,7 @@ def shares() -> None:
 
 def bad_versions() -> None:
     for version, traffic in [("3", ""), ("4", "traffic = [50, 100]")]:
-        plan = f"{whole_trial(20)}\n{traffic}\nprobes = [{{ http = {{ path = '/health' }}, period_ms = 100 }}]"
+        plan = f"trial_s = 20\n{traffic}\nprobes = [{{ http = {{ path = '/health' }}, period_ms = 100 }}]"
         with load(CLIENTS, pause_s=0) as answers:
             publish_web("web", version, 80, WEB, "fail_after_ms = 3000", plan=plan)
             until(lambda: f"rolled back from {version}" in shell("swell component history web"), pause=1)
