@@ -25,7 +25,7 @@ use super::fleet::Fleet;
 use super::fleet::fixtures::{plan, web};
 use super::fleet::labelled::{MINUTE, MONDAY, named};
 
-fn fleet(count: usize) -> Fleet {
+pub(crate) fn fleet(count: usize) -> Fleet {
     started(Fleet::bare(count))
 }
 
@@ -39,13 +39,13 @@ fn started(mut fleet: Fleet) -> Fleet {
     fleet
 }
 
-fn exactly(count: u16) -> Replicas {
+pub(crate) fn exactly(count: u16) -> Replicas {
     Replicas { min: count, max: count, ..Replicas::default() }
 }
 
 impl Fleet {
     /// `kept` have a replica already, and `added` get one.
-    fn with_replicas(
+    pub(crate) fn with_replicas(
         &self,
         manifest: Manifest,
         replicas: Replicas,

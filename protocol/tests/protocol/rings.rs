@@ -29,7 +29,7 @@ fn with_check() -> Plan {
     plan
 }
 
-fn answer_check(fleet: &mut Fleet, rollout: RolloutId, passed: bool) {
+pub(crate) fn answer_check(fleet: &mut Fleet, rollout: RolloutId, passed: bool) {
     assert!(fleet.run_until(MINUTE, |fleet| !fleet.checks.is_empty()));
     fleet.advance(Span::seconds(3));
     let [(node, _)] = std::mem::take(&mut fleet.checks)[..] else { panic!("one machine runs it") };

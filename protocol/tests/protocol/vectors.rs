@@ -1,6 +1,7 @@
 //! Golden wire-format vectors for every statement and frame type. Released agents and stored data depend on these exact bytes.
 //! `GROUNDSWELL_REWRITE=1` regenerates them.
 
+mod evidence;
 mod few_links;
 mod gates;
 
@@ -118,6 +119,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     let with_readings = Vote { readings: Some(Box::new(readings)), ..vote.clone() };
     let propose = Propose { rollout, term: 3, leader: node, open: 4 };
     let of_gates = gates::statements(fixtures, &vote, &beacon);
+    let of_evidence = evidence::statements(fixtures, &vote);
     let mut by_old = measured.clone();
     by_old.plan.judge = groundswell_protocol::trust::plan::JUDGE_BY_OLD;
     by_old.plan.allow_refusals = true;
@@ -146,6 +148,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         ("beacon-extended", fixtures.sign_as_node(0, Statement::Beacon(later_beacon))),
     ];
     all.extend(of_gates);
+    all.extend(of_evidence);
     all
 }
 

@@ -70,6 +70,7 @@ impl Fleet {
                     self.schedule(node, 20, MachineEvent::Probed { component, tree });
                 }
                 Effect::RunCheck { rollout, .. } => self.checks.push((node, rollout)),
+                Effect::Migrate { rollout, .. } => self.migrations.push((node, rollout)),
                 Effect::Report(event) => {
                     match event {
                         Event::Stopped { rollout, .. } => {
@@ -83,11 +84,7 @@ impl Fleet {
                     self.events.push((self.now, node, event));
                 }
                 Effect::Confirm { tree, keep, .. } => assert!(keep.contains(&tree), "the anchor is kept"),
-                Effect::Cancel(_)
-                | Effect::Admit(_)
-                | Effect::Learn { .. }
-                | Effect::Migrate { .. }
-                | Effect::RunUntil { .. } => {}
+                Effect::Cancel(_) | Effect::Admit(_) | Effect::Learn { .. } | Effect::RunUntil { .. } => {}
             }
         }
     }

@@ -9,6 +9,7 @@ pub(crate) mod fixtures;
 pub(crate) mod labelled;
 pub(crate) mod machine;
 pub(crate) mod reader;
+pub(crate) mod site;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,6 +98,8 @@ pub(crate) struct Fleet {
     pub(crate) wall_clocks: BTreeMap<usize, u64>,
     /// The checks that nodes were asked to run.
     pub(crate) checks: Vec<(usize, RolloutId)>,
+    /// The migrations that nodes were asked to run.
+    pub(crate) migrations: Vec<(usize, RolloutId)>,
     /// The newest census with its inventory, in a fleet with devices.
     pub(crate) joined: Option<Arc<Census>>,
     /// A device that runs one of these trees cannot check in.
@@ -195,6 +198,7 @@ impl Fleet {
             start_ms: 10,
             wall_clocks: BTreeMap::new(),
             checks: Vec::new(),
+            migrations: Vec::new(),
             joined: None,
             cuts_off: BTreeSet::new(),
             check_in_bytes: 0,
