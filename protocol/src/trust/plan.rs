@@ -464,7 +464,7 @@ impl Plan {
         Span::milliseconds(u64::from(self.beacon_ms))
     }
 
-    pub(crate) fn trial_time(&self) -> Span {
+    pub fn trial_time(&self) -> Span {
         Span::seconds(u64::from(self.trial_s))
     }
 

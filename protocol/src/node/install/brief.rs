@@ -103,6 +103,8 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn trial_report(&self, state: VoteState) -> Option<TrialReport> {
         let report = self.rollout().manifest.weighs_evidence().then_some(self.state().report)?;
         let requests = match state {
+            // A restart before its second trial must still know that it has gone back.
+            VoteState::Staged | VoteState::Skip(_) if self.state().went_back() => 0,
             VoteState::Staged | VoteState::Skip(_) => return None,
             VoteState::Trying => self.requests_at_stake(),
             VoteState::Healthy => report.requests.max(narrow(self.successes_heard())),

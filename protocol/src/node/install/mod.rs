@@ -474,7 +474,8 @@ impl<O: Outbox> Installer<'_, O> {
         if self.node.has_recovered_for(rollout) {
             let note = to_note(&rollout.install.note);
             let is_retracted = state == VoteState::Trying && beat % 2 == 1;
-            let readings = self.readings(if is_retracted { VoteState::Staged } else { state });
+            let effective_state = if is_retracted { VoteState::Staged } else { state };
+            let readings = self.readings(effective_state);
             let vote = Vote {
                 rollout: rollout.id,
                 node: self.node.me,
@@ -485,7 +486,7 @@ impl<O: Outbox> Installer<'_, O> {
                 note,
                 readings,
                 check: self.check_result().filter(|_| state == VoteState::Healthy),
-                trial: self.trial_report(state).filter(|_| !is_retracted),
+                trial: self.trial_report(effective_state),
             };
             self.node.sign_if_new(Statement::Vote(vote), self.out);
         }
