@@ -22,9 +22,16 @@ fn hurry(plan: &mut Plan, emergency: &Emergency, members: u32) {
     let wave_before_s = plan.trial_s.saturating_add(plan.bake_s);
     if preset.targets(members).len() < plan.targets(members).len() {
         plan.ladder = preset.ladder;
+        plan.whole_waves = preset.whole_waves;
     }
-    plan.trial_s = short_trial_s(plan, preset.trial_s).max(emergency.trial_s);
-    plan.bake_s = plan.bake_s.min(preset.bake_s).max(emergency.bake_s);
+    plan.trial_s = short_trial_s(plan, preset.trial_s);
+    plan.bake_s = plan.bake_s.min(preset.bake_s);
+    if let Some(later) = &mut plan.later {
+        later.trial_s = later.trial_s.min(plan.trial_s);
+        later.bake_s = later.bake_s.min(plan.bake_s);
+    }
+    plan.lengthen_trial(emergency.trial_s);
+    plan.lengthen_bake(emergency.bake_s);
     plan.stage_s = plan.stage_s.min(preset.stage_s);
     plan.revert_spread_s = plan.revert_spread_s.min(preset.revert_spread_s);
 
@@ -50,7 +57,7 @@ pub(crate) fn short_trial_s(plan: &Plan, wanted_s: u32) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::trust::plan::Rung;
+    use groundswell_protocol::trust::plan::{Later, Rung};
     use groundswell_protocol::trust::probe::ProbeAction;
     use groundswell_protocol::trust::rings::Ring;
 
@@ -82,5 +89,13 @@ mod tests {
         assert_eq!((&same.ladder, same.trial_s, same.bake_s), (&own.ladder, 2, 0));
         let slowed = hurried(own, &Emergency { trial_s: 90, bake_s: 45, ..Emergency::default() });
         assert_eq!((slowed.trial_s, slowed.bake_s), (90, 45));
+    }
+
+    #[test]
+    fn later_machines_stay_between_the_canary_and_the_emergency_role() {
+        let slow = Plan { later: Some(Later { trial_s: 600, bake_s: 60 }), ..Plan::usual(1_000) };
+        assert_eq!(hurried(slow, &Emergency::default()).later, Some(Later { trial_s: 60, bake_s: 30 }));
+        let slowed = hurried(Plan::usual(3), &Emergency { trial_s: 90, bake_s: 45, ..Emergency::default() });
+        assert_eq!(slowed.briefest(), Later { trial_s: 90, bake_s: 45 });
     }
 }

@@ -8,7 +8,6 @@ use std::path::Path;
 use groundswell_protocol::bounds::{
     APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX,
 };
-use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
@@ -21,6 +20,7 @@ use groundswell_units::text;
 use toml::Table;
 
 use crate::audiences::members_of_release;
+use crate::contents::programs::plan_commands;
 use crate::definition::{Definition, Ready};
 use crate::disk::read_bounded;
 use crate::fields::{UnknownField, check_fields};
@@ -217,11 +217,9 @@ fn is_command(probe: &Probe) -> bool {
     matches!(probe.action, ProbeAction::Exec { .. })
 }
 
-/// Whether a machine runs anything for this plan: a probe, a metric's command or a ring's check.
+/// Whether a machine runs anything for this plan: a probe, a metric's command or a check.
 pub fn plan_has_commands(plan: &Plan) -> bool {
-    plan.probes.iter().any(is_command)
-        || plan.rules.iter().any(|rule| matches!(rule.metric, Metric::Command { .. }))
-        || plan.rings.iter().any(|ring| ring.check.is_some())
+    !plan_commands(plan).is_empty()
 }
 
 /// Whether a machine runs anything for this definition.

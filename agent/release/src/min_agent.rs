@@ -1,5 +1,6 @@
 //! Decides which agent version a release needs.
 
+use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
 use crate::definition::Definition;
@@ -25,6 +26,14 @@ pub fn for_definition(definition: &Definition) -> AgentVersion {
     }
     // The previous agent would leave such a port open to everyone.
     if definition.admits_environment() {
+        return AgentVersion::UNRELEASED;
+    }
+    AgentVersion::PREVIOUS
+}
+
+/// Returns the floor that a new release's plan brings.
+pub fn for_plan(plan: &Plan) -> AgentVersion {
+    if plan.later.is_some() || plan.watch.is_some() || !plan.canary.is_empty() {
         return AgentVersion::UNRELEASED;
     }
     AgentVersion::PREVIOUS

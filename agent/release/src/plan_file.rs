@@ -1,11 +1,11 @@
 //! Reads plan files, and names the line of each mistake. What their fields mean is defined in the protocol.
 //!
 //! `field_names` and [`rules`] check the text, and `checks` checks the plan against a [`Fleet`], with the help of an
-//! [`estimate()`]. A release without a plan gets one from `defaults`. `words` and [`gates`] describe a plan to
-//! people.
+//! [`estimate()`]. A file changes what it names in a plan from [`defaults`]. `words` and [`gates`] describe a plan
+//! to people.
 
 mod checks;
-mod defaults;
+pub mod defaults;
 pub mod estimate;
 mod field_names;
 mod fleet;
@@ -25,22 +25,23 @@ use groundswell_protocol::trust::plan::written::WrittenPlan;
 use groundswell_protocol::trust::plan::{BadPlan, Plan};
 use groundswell_protocol::trust::schedule::BadTimeZone;
 use groundswell_protocol::trust::schedule::written::read_fixed_zone;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_units::text;
 use toml::Table;
 
 use self::place::{Mistake, Place};
 use crate::diagnostics::{Diagnostic, describe_type_mismatch};
 use crate::disk::read_bounded;
+use crate::min_agent;
 use crate::problem::Problem;
 
-pub use defaults::{
-    default_boot_plan, default_deploy_plan, default_plan, default_removal_plan, default_settings_plan,
-    default_upgrade_plan, measured_plan, unread_settings_plan,
-};
 pub use estimate::{estimate, fitting_expiry};
 pub(crate) use field_names::check_ladder_fields;
 pub use fleet::Fleet;
-pub use slow_starts::{allow_for_grace, boot_warnings, fit_to_process, lengthen_trial_for_probe};
+pub use slow_starts::{
+    allow_for_grace, boot_warnings, drop_checks, fit_to_process, lengthen_trial_for_probe,
+};
+pub use words::{describe_later, describe_watch};
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -61,46 +62,79 @@ pub enum BadPlanFile {
     Invalid(#[from] BadPlan),
 }
 
-/// A valid plan, and the text that later checks name lines of.
+/// A valid plan file, and the text that later checks name lines of.
 #[derive(Clone, Debug)]
 pub struct PlanFile {
+    /// What it means over the last default that it was [applied](Self::apply) to. At first that is a small fleet's,
+    /// without anything that needs a newer agent.
     pub plan: Plan,
     pub path: PathBuf,
     text: String,
+    written: WrittenPlan,
 }
 
 impl PlanFile {
     /// Reads and validates a plan file. Unknown fields are errors.
     pub fn read(path: &Path) -> Result<Self, Problem> {
-        let what = || format!("cannot use the plan {}", path.display());
-        let todo = "see every field and its default with `swell release plan`";
         let bytes = read_bounded(path, PLAN_FILE_BYTES_MAX)?;
-        let text = text::decode(&bytes).map_err(|why| Problem::bad_input(what(), why, todo))?;
-        let plan = parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))?;
-        Ok(Self { plan, path: path.to_owned(), text })
+        let text = text::decode(&bytes).map_err(|why| unusable(path, why))?;
+        Self::of(path, text, &defaults::without_evidence(Plan::usual(1))).map_err(|why| unusable(path, why))
+    }
+
+    fn of(path: &Path, text: String, default: &Plan) -> Result<Self, BadPlanFile> {
+        let table: Table = toml::from_str(&text).map_err(|error| syntax_error(error, &text))?;
+        field_names::check(&table).map_err(|mistake| mistake.located_in(&text))?;
+        rules::check(&table).map_err(|mistake| mistake.located_in(&text))?;
+
+        let written: WrittenPlan = toml::from_str(&text).map_err(|error| wrong_type(error, &text))?;
+        let plan = write_over(written.clone(), &text, default)?;
+        Ok(Self { plan, path: path.to_owned(), text, written })
+    }
+
+    /// Makes its plan `default`, with the changes that the file names.
+    pub fn apply(&mut self, default: &Plan) -> Result<(), Problem> {
+        self.plan =
+            write_over(self.written.clone(), &self.text, default).map_err(|why| unusable(&self.path, why))?;
+        Ok(())
+    }
+
+    /// See [`WrittenPlan::drop_rules`]. It takes effect with [`Self::apply`].
+    pub fn drop_rules(&mut self) {
+        self.written.drop_rules();
     }
 
     /// Whether it leaves open if the usual rules apply. They do then wherever they would without a plan.
     pub fn leaves_rules_open(&self) -> bool {
-        !self.plan.is_measured() && self.text.parse::<Table>().is_ok_and(|table| !table.contains_key("judge"))
+        self.written.leaves_rules_open()
+    }
+
+    /// Returns the oldest agent that can read its plan.
+    pub fn needs_agent(&self) -> AgentVersion {
+        min_agent::for_plan(&self.plan)
     }
 }
 
-/// Parses and validates a plan, and looks up its time zones.
-pub fn parse(text: &str) -> Result<Plan, BadPlanFile> {
-    let table: Table = toml::from_str(text).map_err(|error| syntax_error(error, text))?;
-    field_names::check(&table).map_err(|mistake| mistake.located_in(text))?;
-    rules::check(&table).map_err(|mistake| mistake.located_in(text))?;
+fn unusable(path: &Path, why: impl std::fmt::Display) -> Problem {
+    let what = format!("cannot use the plan {}", path.display());
+    Problem::bad_input(what, why.to_string(), "see every field and its default with `swell release plan`")
+}
 
-    let written: WrittenPlan = toml::from_str(text).map_err(|error| wrong_type(error, text))?;
-    let mut plan = written.into_plan(&time_zones::find).map_err(|mistake| {
+/// Reads a file as changes to [`Plan::default`], whose times suit no fleet in particular.
+#[cfg(any(test, feature = "testing"))]
+pub fn parse(text: &str) -> Result<Plan, BadPlanFile> {
+    PlanFile::of(Path::new(""), text.to_owned(), &Plan::default()).map(|file| file.plan)
+}
+
+/// Makes and validates the plan, and looks up its time zones.
+fn write_over(written: WrittenPlan, text: &str, default: &Plan) -> Result<Plan, BadPlanFile> {
+    let mut plan = written.over(default, &time_zones::find).map_err(|mistake| {
         let key = |index| mistake.path.get(index).map(String::as_str);
         let place =
             Place { field: key(0).unwrap_or_default(), entry: mistake.entry, key: key(1), inner: key(2) };
         Mistake(place, mistake.to_string()).located_in(text)
     })?;
 
-    if table.contains_key("schedule") {
+    if Place::of("schedule").offset_in(text).is_some() {
         // Signers see only the names of time zones, so a serialised plan's own tables do not count.
         for zone in &mut plan.schedule.time_zones {
             *zone = read_fixed_zone(&zone.name).map_or_else(|| time_zones::find(&zone.name), Ok)?;
@@ -171,15 +205,14 @@ mod tests {
     use proptest::prelude::*;
 
     pub(super) fn default_template() -> String {
-        template::of_default(&measured_plan(), "")
+        template::of_default(&Plan::usual(1_000), "")
     }
 
     #[test]
     fn templates_mean_their_plans() {
-        assert_eq!(parse(&default_template()), Ok(measured_plan()));
-        assert_eq!(parse(""), Ok(Plan::default()));
-        let small = default_plan(&Fleet::of_size(5), true);
-        assert_eq!(parse(&template::of_default(&small, "")), Ok(small));
+        for default in [Plan::usual(3), Plan::usual(1_000)] {
+            assert_eq!(PlanFile::of(Path::new(""), default_template(), &default).unwrap().plan, default);
+        }
         for preset in Preset::ALL {
             assert_eq!(parse(&template::of_preset(preset)), Ok(preset.plan()));
         }
@@ -222,7 +255,8 @@ mod tests {
         };
         let template = default_template();
         let lines = template.lines().filter_map(|line| line.strip_prefix("# ")).filter(is_toml);
-        lines.collect::<Vec<_>>().join("\n")
+        // It does not go with the examples of traffic and of a comparison.
+        lines.filter(|line| !line.starts_with("later")).collect::<Vec<_>>().join("\n")
     }
 
     #[test]
@@ -259,6 +293,9 @@ mod tests {
             ("trial\u{a0}= '1m'", "not ASCII"),
             ("priority = 'high'", "did you mean `lane`?"),
             ("check = ['x']", "like [ring.staging]"),
+            ("[canary]\naprove = true", "line 2: [canary] has no field \"aprove\"; did you mean `approve`?"),
+            ("[canary]\napprove = true\ntrial = '1m'", "line 3: `trial` is a field of the plan"),
+            ("trial = '5s'\nlater.trial = '9s'", "no longer times than the plan's own"),
             ("trial = 5 min", "stand in quotes"),
             ("rings = ['a', 'b']\n[rings.a]", "without the s"),
             (

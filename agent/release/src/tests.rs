@@ -79,6 +79,7 @@ impl Fixture {
             plan: Plan::default(),
             needs_agent: AgentVersion::FIRST,
             left_out: &[],
+            with_clients: &[],
             placement: None,
             definition: None,
             expires: 4_000_000_000,

@@ -58,6 +58,17 @@ pub struct Step {
     pub values: Values,
 }
 
+impl Step {
+    /// Whether the values `before` must not come back by themselves. A secret that was replaced may have been revoked, and
+    /// a move takes values from machines that may no longer have them.
+    pub fn is_final(&self, before: &Values) -> bool {
+        let is_replaced = |(name, value): (&String, &Value)| {
+            *value == Value::Sealed && self.values.get(name) != Some(&Value::Sealed)
+        };
+        self.kind == StepKind::Move || before.iter().any(is_replaced)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepKind {
     /// An empty set goes first, since the fleet neither stops nor takes back a component's first release.

@@ -199,3 +199,19 @@ fn a_secret_stays_one_unless_it_is_made_plain() {
     change.0.insert("B".to_owned(), Wanted::Plain("red".to_owned()));
     assert_eq!(change.apply(&mut values), ["A = (secret)", "B = (plain)", "C is removed"]);
 }
+
+#[test]
+fn only_a_replaced_secret_or_a_move_is_final() {
+    let of = |value: Option<Value>| Values::from_iter(value.map(|value| ("A".to_owned(), value)));
+    let is_final = |kind, before, after| {
+        Step { kind, audience: Select::default(), values: of(after) }.is_final(&of(before))
+    };
+    let plain = |text: &str| Some(Value::Plain(text.to_owned()));
+    let secret = || Some(Value::NewSecret("new".to_owned()));
+    assert!(!is_final(StepKind::Change, plain("1"), plain("2")));
+    assert!(!is_final(StepKind::Change, None, secret()));
+    assert!(!is_final(StepKind::Change, Some(Value::Sealed), Some(Value::Sealed)));
+    assert!(is_final(StepKind::Change, Some(Value::Sealed), secret()));
+    assert!(is_final(StepKind::Change, Some(Value::Sealed), None));
+    assert!(is_final(StepKind::Move, plain("1"), plain("1")));
+}

@@ -1,5 +1,6 @@
 //! Renders the plan of a deployment, for whoever is to confirm it.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use groundswell_operations::catalog::{definition_of, title_of};
@@ -7,10 +8,12 @@ use groundswell_operations::deploy::plan::{Plan, PlannedRelease, Replicas};
 use groundswell_operations::deploy::{Changes, Part, SetVariables};
 use groundswell_protocol::trust::builds::Builds;
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::plan::Watch;
 use groundswell_release::audiences;
 use groundswell_release::contents::name_some;
 use groundswell_release::definition::{Definition, Source, SwitchMode};
 use groundswell_release::plan_file::estimate::Estimate;
+use groundswell_release::plan_file::{describe_watch, gates};
 use groundswell_terminal::screen::{Screen, render_warnings};
 use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
 
@@ -50,6 +53,7 @@ pub(super) fn describe(plan: &Plan, is_dry_run: bool, screen: Screen) -> String 
         }
     }
 
+    text += &describe_judging(plan);
     let has_platform_builds =
         plan.services().next().is_some() && plan.services().all(|service| service.manifest.builds.is_some());
     if has_platform_builds && !plan.unchanged.is_empty() {
@@ -62,6 +66,25 @@ pub(super) fn describe(plan: &Plan, is_dry_run: bool, screen: Screen) -> String 
     text += &render_warnings(&plan.warnings, screen);
     text += &render_warnings(&plan.cautions, screen);
     text + &render_unwatched(&plan.unwatched, screen)
+}
+
+/// Says what follows the canary, and what follows the rollout.
+fn describe_judging(plan: &Plan) -> String {
+    let mut text = String::new();
+    let manifests = || plan.releases.iter().map(PlannedRelease::manifest);
+    let gates: BTreeSet<String> = manifests().flat_map(|one| gates::describe_canary(&one.plan)).collect();
+    // A check comes before the approval.
+    for gate in gates.iter().rev() {
+        let _ = writeln!(text, "gate    {gate}");
+    }
+
+    // The parts go back together or not at all.
+    let rolls_back = manifests().all(Manifest::may_be_recalled);
+    let watch = plan.main().and_then(|main| main.manifest().plan.watch.filter(|_| !main.manifest().removes));
+    if let Some(watch) = watch.and_then(|watch| describe_watch(Watch { rolls_back, ..watch })) {
+        let _ = writeln!(text, "then    {watch}");
+    }
+    text
 }
 
 /// Describes what seldom changes from one release to the next, in one text for each topic.

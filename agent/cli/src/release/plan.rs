@@ -8,11 +8,13 @@ use groundswell_operations::context::Context;
 use groundswell_operations::release::plan::rehearsal::{Durations, RELEASE_BYTES};
 use groundswell_operations::release::plan::{KnownFleet, PlanCheck, PlanReport, read_file};
 use groundswell_protocol::bounds::MEMBERS_MAX;
-use groundswell_protocol::trust::plan::preset::Preset;
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::preset::{Preset, SMALL_FLEET};
 use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::schedule::written::format_time;
+use groundswell_release::plan_file::defaults::default_plan;
 use groundswell_release::plan_file::estimate::{Delays, Estimate, LIKELY, RingWaves};
-use groundswell_release::plan_file::{default_plan, measured_plan, template};
+use groundswell_release::plan_file::{Fleet, describe_later, describe_watch, template};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings, table};
 use groundswell_units::clock::unix_seconds;
@@ -70,15 +72,18 @@ fn print_template(args: &PlanArgs, context: &Context) -> Result<CommandOutput, P
         return Ok(CommandOutput::new(template::of_preset(preset), &report));
     }
     let (plan, size) = match KnownFleet::find(args.machines, context)? {
-        Some(KnownFleet { fleet, .. }) => (default_plan(&fleet, true), count(fleet.machines(), "machine")),
-        None => (measured_plan(), "a large fleet".to_owned()),
+        Some(KnownFleet { fleet, .. }) => (default_plan(&fleet), count(fleet.machines(), "machine")),
+        None => (default_plan(&Fleet::of_size(SMALL_FLEET)), format!("up to {SMALL_FLEET} machines")),
     };
-    let text = template::of_default(&plan, &format!("Its waves and times are the default for {size}."));
+    let text = template::of_default(
+        &plan,
+        &format!("The waves and times in its comments are the default for {size}."),
+    );
     Ok(CommandOutput::new(text, &PlanReport { plan, ..PlanReport::default() }))
 }
 
 fn check(path: &Path, args: &PlanArgs, context: &Context, screen: Screen) -> Result<CommandOutput, Problem> {
-    let file = read_file(path)?;
+    let mut file = read_file(path)?;
     let known = KnownFleet::find(args.machines, context)?;
     let now = unix_seconds();
     let check = PlanCheck {
@@ -87,11 +92,11 @@ fn check(path: &Path, args: &PlanArgs, context: &Context, screen: Screen) -> Res
         rehearses: args.rehearse.is_some(),
         runs: args.runs,
     };
-    let report = check.run(&file, known.as_ref(), context)?;
+    let report = check.run(&mut file, known.as_ref(), context)?;
 
     let mut text = describe(&report, path, known.as_ref(), now, screen);
     if file.leaves_rules_open() {
-        text += "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
+        text += "it has no `judge`, so the usual rules and the watch need a release with a component.toml\n";
     }
     let has_failed = report.tried.is_some_and(|tried| tried.breached > 0 || tried.completed == 0);
     Ok(CommandOutput::new(text, &report).with_success(!has_failed))
@@ -117,6 +122,9 @@ fn describe(
         text.push_str(&describe_waves(report, &times.rings, screen));
         text.push_str(&describe_times(report, times, now, screen));
     }
+    if let Some(watch) = report.plan.watch.and_then(describe_watch) {
+        let _ = writeln!(text, "\n{}\n  {watch}", screen.strong("once it is done"));
+    }
     if let Some(tried) = &report.tried {
         text.push_str(&describe_runs(tried, screen));
     }
@@ -140,6 +148,9 @@ fn describe_waves(report: &PlanReport, rings: &[RingWaves], screen: Screen) -> S
         write_time(report.plan.trial_s),
         write_time(report.plan.bake_s)
     );
+    if let Some(later) = describe_later(&report.plan) {
+        let _ = write!(note, "; {later}");
+    }
     if report.steps != report.targets {
         note.push_str("; waves are split so that a quorum of jurors stays off trial");
     }
@@ -165,10 +176,11 @@ fn describe_times(report: &PlanReport, times: &Estimate, now: u64, screen: Scree
     let mut assumed =
         format!("likeliest assumes {fetch_s} s for the first fetch, {switch_s} s for each switch");
     let goes_by_rings = times.rings.iter().any(|waves| waves.ring.is_some());
-    if goes_by_rings && report.plan.rings.iter().any(|ring| ring.check.is_some()) {
+    let Plan { rings, canary, .. } = &report.plan;
+    if canary.check.is_some() || goes_by_rings && rings.iter().any(|ring| ring.check.is_some()) {
         let _ = write!(assumed, ", {} for a check", write_time(check_s));
     }
-    if goes_by_rings && report.plan.rings.iter().any(|ring| ring.approve) {
+    if canary.approve || goes_by_rings && rings.iter().any(|ring| ring.approve) {
         let _ = write!(assumed, ", {} for an approval", write_time(approval_s));
     }
     let _ = writeln!(text, "  {}", screen.faint(&format!("{assumed}, and no other rollout")));

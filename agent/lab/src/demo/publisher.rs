@@ -82,6 +82,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         plan: draft.plan.clone(),
         needs_agent: draft.needs_agent,
         left_out: &[],
+        with_clients: &[],
         placement: None,
         definition: None,
         expires: valid_until(),

@@ -210,13 +210,45 @@ impl<'a> Surroundings<'a> {
         ))
     }
 
-    /// Returns the definitions of the services that read these settings on some machine of the audience.
+    /// Returns the definitions that machines of the audience run, or are on their way to.
+    fn running_definitions(
+        &self,
+        component: &ComponentName,
+        audience: &Select,
+    ) -> Vec<(PastRelease, Definition)> {
+        let Some(Agent { node, .. }) = self.agent else { return Vec::new() };
+        let mut running = audiences::present(node, component, audience);
+        running.extend(audiences::done(node, component, audience));
+
+        let mut found = Vec::new();
+        for release in self.archived(component) {
+            if running.iter().any(|rollout| rollout.rollout == release.rollout)
+                && let Some(definition) = definition_of(&release.manifest)
+            {
+                found.push((release, definition));
+            }
+        }
+        found
+    }
+
+    /// Returns the definitions that a new release replaces. Without an agent, that is the newest one at hand.
+    pub(crate) fn definitions_before(&self, component: &ComponentName, audience: &Select) -> Vec<Definition> {
+        if self.knows_fleet() {
+            let running = self.running_definitions(component, audience);
+            return running.into_iter().map(|(_, definition)| definition).collect();
+        }
+        let manifests = self.local.iter().map(ReleaseDirectory::manifest);
+        let own = manifests.filter(|one| one.component == *component && one.select.overlaps(audience));
+        own.max_by_key(|one| one.order).and_then(|newest| definition_of(newest)).into_iter().collect()
+    }
+
+    /// Returns the definitions of the services that read these settings, or use this component, on some machine of the
+    /// audience.
     pub(crate) fn readers_of(
         &self,
         settings: &ComponentName,
         audience: &Select,
     ) -> Vec<(ComponentName, Definition)> {
-        let Some(Agent { node, .. }) = self.agent else { return Vec::new() };
         let services: BTreeSet<_> = self
             .rollouts()
             .filter(|rollout| rollout.kind != ComponentKind::Config)
@@ -225,14 +257,7 @@ impl<'a> Surroundings<'a> {
 
         let mut readers = Vec::new();
         for service in services {
-            let mut running = audiences::present(node, service, audience);
-            running.extend(audiences::done(node, service, audience));
-            for release in self.archived(service) {
-                let is_running = running.iter().any(|rollout| rollout.rollout == release.rollout);
-                if !is_running {
-                    continue;
-                }
-                let Some(definition) = definition_of(&release.manifest) else { continue };
+            for (release, definition) in self.running_definitions(service, audience) {
                 let are_its_variables = read_by(service, &definition).as_ref() == Some(settings);
                 if are_its_variables || release.manifest.uses.contains(settings) {
                     readers.push((service.clone(), definition));

@@ -208,6 +208,7 @@ impl<'a> Parts<'a> {
             smallest_delta_seconds: Some(SMALLEST_DELTA_SECONDS),
             force: self.options.force,
             allow_refusals: self.options.allow_refusals,
+            is_final: self.contents.takeover.involves(component),
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
             secrets_key: self.contents.secrets_key.clone(),
             purpose: Purpose::Deploy { is_first: self.runs_nowhere(component, before) },

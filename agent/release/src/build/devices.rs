@@ -1,6 +1,6 @@
 //! Refuses a release that asks of devices what only always-on members can do.
 //!
-//! A device is a member that only checks in now and then. No juror can call one, so it runs neither a ring's check nor
+//! A device is a member that only checks in now and then. No juror can call one, so it runs neither a check nor
 //! a migration.
 
 use groundswell_protocol::trust::census::Census;
@@ -25,6 +25,12 @@ pub(super) fn check(manifest: &Manifest, census: &Census) -> Result<(), Problem>
                 "make it a probe, or give the environment an always-on member",
             ));
         }
+    }
+
+    let last_ring = manifest.plan.rings.len().saturating_sub(1);
+    if manifest.plan.canary.check.is_some() && has_only_devices(manifest, census, last_ring) {
+        let why = "the canary has a check and would be a device, on which none is run";
+        return Err(Problem::refused(CANNOT_BUILD, why, "make it a probe, or add an always-on member"));
     }
 
     if manifest.migrates {

@@ -41,7 +41,7 @@ pub(crate) use self::source::{
 pub use self::source::{reject_release_as_tree, scan_tree};
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
-use crate::definition::{Definition, DefinitionSource, check_ring_programs, text_for_new_release};
+use crate::definition::{Definition, DefinitionSource, check_gate_programs, text_for_new_release};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::plan_file::Fleet;
@@ -95,6 +95,8 @@ pub struct BuildRequest<'a> {
     pub needs_agent: AgentVersion,
     /// Members excluded because their agents are too old.
     pub left_out: &'a [NodeId],
+    /// See [`Manifest::with_clients`]. It is only for a plan that weighs evidence.
+    pub with_clients: &'a [NodeId],
     /// After this time the rollout can no longer be opened.
     pub expires: UnixSeconds,
     /// Free text.
@@ -121,7 +123,8 @@ impl BuildRequest<'_> {
 
     fn min_agent(&self) -> AgentVersion {
         let of_definition = self.parsed_definition().map(min_agent::for_definition);
-        min_agent::for_release([self.needs_agent, self.fleet.needs_agent()].into_iter().chain(of_definition))
+        let floors = [self.needs_agent, self.fleet.needs_agent(), min_agent::for_plan(&self.plan)];
+        min_agent::for_release(floors.into_iter().chain(of_definition))
     }
 
     /// Returns the definition for the manifest, with the defaults that only new releases get.
@@ -262,7 +265,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         devices: Default::default(),
         large_fleet: false,
         confines_to: Vec::new(),
-        with_clients: Default::default(),
+        with_clients: request.with_clients.iter().filter_map(|node| census.index_of(node)).collect(),
     };
     let manifest = manifest.for_fleet(census);
     devices::check(&manifest, census)?;
@@ -300,7 +303,7 @@ fn check_request(request: &BuildRequest<'_>, census: &Census, left_out: &LeftOut
     rules::check_controls(&request.plan, &chosen, CANNOT_BUILD)?;
 
     for tree in request.other_trees.iter().map(|tree| tree.path.as_path()).chain([request.tree]) {
-        check_ring_programs(&request.plan, tree)?;
+        check_gate_programs(&request.plan, tree)?;
         reject_release_as_tree(tree)?;
     }
     Ok(())

@@ -124,8 +124,8 @@ pub(crate) fn plan_commands(plan: &Plan) -> Vec<&[String]> {
         Metric::Command { command, .. } => Some(&command[..]),
         _ => None,
     });
-    let checks = plan.rings.iter().filter_map(|ring| Some(&ring.check.as_ref()?.command[..]));
-    probes.chain(rules).chain(checks).collect()
+    let checks = plan.rings.iter().filter_map(|ring| ring.check.as_ref()).chain(&plan.canary.check);
+    probes.chain(rules).chain(checks.map(|check| &check.command[..])).collect()
 }
 
 /// Lists the executable files in the tree's own folder and in `bin`.

@@ -46,7 +46,7 @@ pub mod values;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use self::rules::check_ring_programs;
+pub(crate) use self::rules::check_gate_programs;
 pub(crate) use self::state::insert_key;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use bad_value::BadValue;

@@ -347,13 +347,13 @@ fn bad_command_line(words: &[String]) -> Option<String> {
     None
 }
 
-/// Checks that each ring's `check` can run. Otherwise the mistake would show only after the whole ring has the
-/// release.
-pub(crate) fn check_ring_programs(plan: &Plan, tree: &Path) -> Result<(), Problem> {
-    for ring in &plan.rings {
-        let Some(program) = ring.check.as_ref().and_then(|check| check.command.first()) else { continue };
+/// Checks that each `check` of the plan can run. Otherwise the mistake would show only after machines have the release.
+pub(crate) fn check_gate_programs(plan: &Plan, tree: &Path) -> Result<(), Problem> {
+    let of_rings = plan.rings.iter().map(|ring| (format!("environment {}", ring.name), &ring.check));
+    for (whose, check) in of_rings.chain([("the canary".to_owned(), &plan.canary.check)]) {
+        let Some(program) = check.as_ref().and_then(|check| check.command.first()) else { continue };
         check_program(tree, program).map_err(|why| {
-            let what = format!("the check of environment {} cannot run", ring.name);
+            let what = format!("the check of {whose} cannot run");
             Problem::bad_input(what, why, "correct `check` in the plan, or the file in the tree")
         })?;
     }

@@ -200,7 +200,7 @@ fn a_new_definition_fits_its_tree_and_wrong_files_are_named() {
         assert!(found[0].what.contains(why), "{found:?}");
         let check = Some(Check { command: vec![program.to_owned()], timeout_s: 1 });
         let plan = Plan { rings: vec![Ring { check, ..Ring::default() }], ..Plan::default() };
-        assert!(check_ring_programs(&plan, tree).unwrap_err().why.contains(why), "as a ring's check");
+        assert!(check_gate_programs(&plan, tree).unwrap_err().why.contains(why), "as a ring's check");
     }
 }
 

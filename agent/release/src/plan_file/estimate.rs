@@ -3,12 +3,13 @@
 //! This is arithmetic on the plan, quick enough for any fleet. The simulator plays the real protocol.
 //!
 //! In each ring, a machine is *closed* until a wave opens it, and *ready* until its window and the budgets of
-//! unavailable machines let it begin. It is then on trial, bakes, and at last counts as *good*.
+//! unavailable machines let it begin. It is then on trial, bakes, and at last counts as *good*. Once one is good,
+//! the others have the plan's times for later machines.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use groundswell_protocol::time::UnixSeconds;
-use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::plan::{Later, Plan, Rung};
 use groundswell_protocol::trust::rings::Ring;
 use groundswell_protocol::trust::schedule::{DAY, Schedule};
 use groundswell_protocol::trust::{rings, unavailable};
@@ -179,8 +180,10 @@ impl Rollout<'_> {
             let approval_s = if ring.is_some_and(|ring| ring.approve) { delays.approval_s } else { 0 };
             let only_start = ring.filter(|ring| ring.any_time).map(|_| self.schedule.only_start());
             let in_ring = Rollout { schedule: only_start.as_ref().unwrap_or(self.schedule), ..*self };
+            let is_last = index + 1 >= self.plan.rings.len() || !self.fleet.has_census();
+            let gate_s = if is_last { self.canary_gate_s(delays) } else { 0 };
             let (first, end) =
-                in_ring.play_ring(zones, at + u64::from(pause_s + approval_s), delays, order)?;
+                in_ring.play_ring(zones, at + u64::from(pause_s + approval_s), gate_s, delays, order)?;
             at = end;
             begins = begins.or(Some(first));
             let check_s =
@@ -189,6 +192,13 @@ impl Rollout<'_> {
             pause_s = ring.map_or(0, |ring| ring.soak_s).max(check_s.unwrap_or(0));
         }
         Some((begins?, at))
+    }
+
+    /// Returns how long the machines after the canary wait for its check and its approval.
+    fn canary_gate_s(&self, delays: Delays) -> u32 {
+        let gate = &self.plan.canary;
+        let check_s = gate.check.as_ref().map_or(0, |check| check.timeout_s.min(delays.check_s));
+        check_s + if gate.approve { delays.approval_s } else { 0 }
     }
 
     /// Groups a ring's zones into regions, and queues each region's machines in `order`.
@@ -217,11 +227,13 @@ impl Rollout<'_> {
         (zones, regions)
     }
 
-    /// Plays one ring from event to event. Returns the same times as [`Self::play`].
+    /// Plays one ring from event to event. Returns the same times as [`Self::play`]. It pauses for `gate_s` after its
+    /// first wave.
     fn play_ring(
         &self,
         machines: &BTreeMap<&str, u32>,
         mut now: UnixSeconds,
+        mut gate_s: u32,
         delays: Delays,
         order: Order<'_>,
     ) -> Option<(UnixSeconds, UnixSeconds)> {
@@ -231,15 +243,22 @@ impl Rollout<'_> {
         let targets = self.plan.targets(machines.values().sum());
         let unproven_max = self.fleet.unproven_max(self.plan);
         let trial_s = if delays.is_idle { self.plan.trial_s } else { self.plan.shortest_trial_s() };
+        let full = Later { trial_s, bake_s: self.plan.bake_s };
+        let brief =
+            self.plan.later.map_or(full, |later| Later { trial_s: later.trial_s.min(trial_s), ..later });
 
         while now <= self.horizon {
-            ring.end_trials_and_bakes(now, self.plan.bake_s);
+            ring.end_trials_and_bakes(now);
+            if ring.good >= targets[0] {
+                now += u64::from(std::mem::take(&mut gate_s));
+            }
             let Some(target) = targets.iter().find(|target| **target > ring.good) else {
                 return Some((ring.first_trial?, now));
             };
             ring.update_windows(now, self.schedule);
             ring.open_up_to(ring.good.saturating_add(unproven_max).min(*target));
-            ring.begin_trials(now, trial_s + delays.switch_s);
+            let times = if ring.good > 0 { brief } else { full };
+            ring.begin_trials(now, times.trial_s + delays.switch_s, times.bake_s);
             now = ring.next_event()?;
         }
         None
@@ -253,8 +272,8 @@ struct RingProgress<'a> {
     regions: Vec<Region<'a>>,
     /// How many more machines the fleet's budget lets begin.
     free: u32,
-    /// When each running trial ends, and in which zone, the earliest first.
-    trials: VecDeque<(UnixSeconds, usize)>,
+    /// When each running trial ends, in which zone, and the seconds of its bake, the earliest first.
+    trials: VecDeque<(UnixSeconds, usize, u32)>,
     /// When each running bake ends, the earliest first.
     bakes: VecDeque<UnixSeconds>,
     /// How many machines have been opened, the good ones included.
@@ -265,15 +284,16 @@ struct RingProgress<'a> {
 
 impl RingProgress<'_> {
     /// Moves machines on whose time is up. The end of a trial frees a place in both budgets.
-    fn end_trials_and_bakes(&mut self, now: UnixSeconds, bake_s: u32) {
-        while let Some((end, number)) = self.trials.pop_front_if(|(end, _)| *end <= now) {
+    fn end_trials_and_bakes(&mut self, now: UnixSeconds) {
+        while let Some((end, number, bake_s)) = self.trials.pop_front_if(|(end, ..)| *end <= now) {
             let zone = &mut self.zones[number];
             if zone.free == 0 && zone.ready > 0 {
                 self.regions[zone.region].startable.push_back(number);
             }
             zone.free += 1;
             self.free += 1;
-            self.bakes.push_back(end + u64::from(bake_s));
+            let baked = end + u64::from(bake_s);
+            self.bakes.insert(self.bakes.partition_point(|other| *other <= baked), baked);
         }
         while self.bakes.pop_front_if(|end| *end <= now).is_some() {
             self.good += 1;
@@ -306,7 +326,8 @@ impl RingProgress<'_> {
     }
 
     /// Begins as many trials as windows and budgets allow.
-    fn begin_trials(&mut self, now: UnixSeconds, length_s: u32) {
+    fn begin_trials(&mut self, now: UnixSeconds, length_s: u32, bake_s: u32) {
+        let end = now + u64::from(length_s);
         for region in self.regions.iter_mut().filter(|region| region.is_in_window) {
             while self.free > 0
                 && let Some(number) = region.startable.pop_front()
@@ -318,7 +339,8 @@ impl RingProgress<'_> {
                 if zone.ready > 0 && zone.free > 0 {
                     region.startable.push_back(number);
                 }
-                self.trials.push_back((now + u64::from(length_s), number));
+                let position = self.trials.partition_point(|(other, ..)| *other <= end);
+                self.trials.insert(position, (end, number, bake_s));
                 self.first_trial.get_or_insert(now);
             }
         }
@@ -328,7 +350,7 @@ impl RingProgress<'_> {
     fn next_event(&self) -> Option<UnixSeconds> {
         let openings =
             self.regions.iter().filter(|region| !region.is_in_window).map(|region| region.changes_at);
-        let trial_end = self.trials.front().map(|(end, _)| *end);
+        let trial_end = self.trials.front().map(|(end, ..)| *end);
         let bake_end = self.bakes.front().copied();
         openings.chain(trial_end).chain(bake_end).min()
     }

@@ -6,13 +6,16 @@ use super::place::{Mistake, Place, tables};
 use crate::fields::{UnknownField, check_fields, unknown_field};
 use crate::nearest::nearest;
 
-pub(super) const PLAN_FIELDS: [&str; 33] = [
+pub(super) const PLAN_FIELDS: [&str; 36] = [
     "preset",
     "waves",
     "trial",
     "enough",
     "whole_waves",
     "bake",
+    "later",
+    "watch",
+    "canary",
     "stage",
     "hold",
     "busy",
@@ -55,6 +58,7 @@ pub(super) const SERIALISED_FIELDS: [&str; 10] = [
     "schedule",
 ];
 const RING_FIELDS: [&str; 5] = ["soak", "check", "check_timeout", "approve", "window"];
+const CANARY_FIELDS: [&str; 3] = ["check", "check_timeout", "approve"];
 const BUDGET_FIELDS: [&str; 2] = ["zone", "fleet"];
 const RUNG_FIELDS: [&str; 2] = ["nodes", "permille"];
 const ACTION_FIELDS: [&str; 4] = ["http", "tcp", "exec", "process"];
@@ -92,6 +96,10 @@ pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
         check_not_misplaced(place, ring, &RING_FIELDS).map_err(|mistake| Mistake(place, mistake.1))?;
         check_fields(ring, "an environment", &RING_FIELDS).map_err(|why| Mistake(place, why.to_string()))?;
     }
+    if let Some(gate) = table.get("canary").and_then(Value::as_table) {
+        check_not_misplaced(Place::of("canary"), gate, &CANARY_FIELDS)?;
+        Place::of("canary").check_fields(gate, "[canary]", &CANARY_FIELDS)?;
+    }
     if let Some(budgets) = table.get("unavailable").and_then(Value::as_table) {
         check_not_misplaced(Place::of("unavailable"), budgets, &BUDGET_FIELDS)?;
         Place::of("unavailable").check_fields(budgets, "`unavailable`", &BUDGET_FIELDS)?;
@@ -124,7 +132,8 @@ fn is_plan_field(name: &str) -> bool {
 /// Says where an unknown field belongs, or which one was probably meant.
 fn field_hint(name: &str) -> String {
     if RING_FIELDS.contains(&name) {
-        return "it belongs under an environment's heading, like [ring.staging]".to_owned();
+        return "it belongs under [canary], or under an environment's heading, like [ring.staging]"
+            .to_owned();
     }
     if matches!(name, "scaling" | "metrics" | "instances") {
         return "it belongs at the top level of component.toml".to_owned();

@@ -11,6 +11,7 @@ use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::schedule::written::format_time;
 
+use super::defaults::*;
 use super::*;
 
 /// Friday, 2027-01-08 12:00 UTC.
@@ -49,7 +50,7 @@ fn fleet(machines: u32) -> Fleet {
 }
 
 fn check(text: &str, fleet: &Fleet) -> Result<Vec<String>, Box<dyn std::error::Error>> {
-    let file = PlanFile { plan: parse(text)?, path: "plan.toml".into(), text: text.to_owned() };
+    let file = PlanFile::of(Path::new("plan.toml"), text.to_owned(), &Plan::default())?;
     Ok(file.check(fleet, NOW, NOW + 30 * DAY)?)
 }
 
@@ -74,7 +75,7 @@ fn a_plan_with_time_zones_survives_json_and_toml() {
     let plan = parse(&format!("{EXAMPLE}blackout = 2027-05-01\n[ring.staging]\ncheck = './smoke'")).unwrap();
     assert_eq!(serde_json::from_str::<Plan>(&serde_json::to_string(&plan).unwrap()).unwrap(), plan);
     assert_eq!(parse(&toml::to_string(&plan).unwrap()).as_ref(), Ok(&plan));
-    let half = parse("unavailable.zone = 1").unwrap();
+    let half = parse("unavailable.zone = 1\ncanary.approve = true\nlater.trial = '1s'").unwrap();
     assert_eq!(serde_json::from_value::<Plan>(serde_json::to_value(&half).unwrap()).unwrap(), half);
     let mut forged = plan.clone();
     forged.schedule.time_zones[0].offsets = vec![(0, -3600)];
@@ -185,33 +186,70 @@ fn expiry_grows_with_the_plan() {
     assert_eq!((days("start = '2027-04-18 12:00 UTC'"), days("bake = '10d'")), (130, 80));
 }
 
-#[test]
-fn small_fleets_are_done_in_ten_minutes_and_large_ones_keep_their_plan() {
-    let wave_s = |plan: &Plan| plan.trial_s + plan.bake_s;
-    for machines in 1..=defaults::SMALL_FLEET {
-        let plan = default_plan(&fleet(machines), true);
-        plan.check().unwrap();
-        assert!(estimate(&plan, &fleet(machines), NOW).unwrap().likeliest_end - NOW <= 600, "{machines}");
-        assert!(wave_s(&plan) >= 60, "{machines}");
-    }
-    assert!((240..900).contains(&wave_s(&default_plan(&fleet(40), true))));
-    assert_eq!(default_plan(&fleet(64), false), Plan::default());
-    assert_eq!(default_plan(&fleet(1000), true), measured_plan());
+fn least_s(plan: &Plan, fleet: &Fleet) -> u64 {
+    estimate(plan, fleet, NOW).unwrap().earliest_end - NOW
 }
 
 #[test]
-fn the_default_plan_stays_within_the_policy() {
+fn only_the_canary_has_a_full_trial() {
+    let three = fleet(3);
+    let mut plan = default_plan(&three);
+    assert_eq!(least_s(&plan, &three), 10 + 5 + 3 + 3);
+    switch_together(&mut plan, &three);
+    assert_eq!(least_s(&plan, &three), 10 + 5 + 3);
+    assert_eq!(least_s(&first_release_plan(&three), &three), 10);
+
+    let likeliest = |plan: &Plan| estimate(plan, &three, NOW).unwrap().likeliest_end;
+    let ungated = likeliest(&plan);
+    plan.canary.approve = true;
+    assert_eq!(likeliest(&plan), ungated + u64::from(estimate::LIKELY.approval_s));
+}
+
+#[test]
+fn a_hundred_busy_machines_take_five_minutes_at_most_with_any_jury() {
+    for electors in 3..=100 {
+        let fleet = Fleet { electors, chosen_electors: electors, ..Fleet::of_size(100) };
+        assert!(least_s(&default_plan(&fleet), &fleet) <= 300, "{electors}");
+    }
+}
+
+#[test]
+fn no_whole_wave_takes_most_of_a_large_fleet_or_goes_without_a_canarys_evidence() {
+    let is_whole = |machines, change: fn(Plan) -> Plan| {
+        let fleet = Fleet::of_size(machines);
+        let mut plan = change(default_plan(&fleet));
+        switch_together(&mut plan, &fleet);
+        plan.whole_waves
+    };
+    assert_eq!([3, 20, 22, 40].map(|machines| is_whole(machines, |plan| plan)), [true, true, false, true]);
+    assert!(!is_whole(3, without_evidence));
+}
+
+#[test]
+fn every_default_is_valid_and_within_the_policy() {
     let ladder = vec![Rung::Nodes(1), Rung::Nodes(2), Rung::Permille(100)];
-    let limits = ReleaseLimits { ladder, trial_s: 95, bake_s: 7200, ..ReleaseLimits::default() };
-    for machines in [1, 5, 30, 200] {
-        let plan = default_plan(&limited(machines, &limits), false);
-        assert_eq!((plan.check(), limits.check(ComponentKind::Service, &plan, machines)), (Ok(()), Ok(())));
+    let strict = ReleaseLimits { ladder, trial_s: 95, bake_s: 7200, ..ReleaseLimits::default() };
+    let for_any_agent = [removal_plan, unread_settings_plan, boot_plan, upgrade_plan];
+    let others = [default_plan, first_release_plan, readerless_settings_plan];
+    for limits in [ReleaseLimits::default(), strict] {
+        for machines in [1, 5, 30, 200, 2_000] {
+            let fleet = limited(machines, &limits);
+            for plan in for_any_agent.iter().chain(&others).map(|make| make(&fleet)) {
+                assert_eq!(plan.check(), Ok(()));
+                assert_eq!(limits.check(ComponentKind::Service, &plan, machines), Ok(()));
+            }
+            for make in for_any_agent {
+                assert_eq!(min_agent::for_plan(&make(&fleet)), AgentVersion::PREVIOUS);
+            }
+        }
     }
 }
 
 #[test]
 fn signers_see_every_gate() {
-    let plan = parse(&format!("{EXAMPLE}lane = 'low'\nring.staging.check = ['sh', \"a\\nb\"]")).unwrap();
+    let canary = "canary = { check = ['./smoke'], approve = true }";
+    let plan =
+        parse(&format!("{EXAMPLE}lane = 'low'\nring.staging.check = ['sh', \"a\\nb\"]\n{canary}")).unwrap();
     assert_eq!(
         gates::describe(&plan),
         [
@@ -220,6 +258,8 @@ fn signers_see_every_gate() {
             "environments: staging, then production",
             "check: a machine of staging runs [\"sh\", \"a\\nb\"], which must succeed within 10 min",
             "approval: production opens only after `swell rollout approve`",
+            "check: the canary runs [\"./smoke\"], which must succeed within 10 min",
+            "approval: the machines after the canary wait for `swell rollout approve`",
             "budget: at most 1 of each zone and 10% of the fleet down or on trial, over all rollouts",
         ]
     );

@@ -1,8 +1,9 @@
-//! Describes a plan's gates in words: the lane, schedule, rings and budgets that can make its rollout wait.
+//! Describes a plan's gates in words: the lane, schedule, rings, checks and budgets that can make its rollout wait.
 
 use groundswell_protocol::measure::Action;
 use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::rings::Check;
 use groundswell_protocol::trust::schedule::Schedule;
 use groundswell_protocol::trust::schedule::written::format_time;
 use groundswell_protocol::trust::unavailable::machines;
@@ -24,6 +25,7 @@ pub fn describe(plan: &Plan) -> Vec<String> {
         lines.push(format!("environments: {}", joined(plan.rings.iter().map(|ring| &ring.name), ", then ")));
     }
     lines.extend(describe_rings(plan));
+    lines.extend(describe_canary(plan));
     lines.extend(describe_budgets(plan, None));
     lines
 }
@@ -33,6 +35,7 @@ pub fn holds(plan: &Plan, fleet: Option<&Fleet>) -> Vec<String> {
     let mut lines =
         describe_schedule(&fleet.map_or_else(|| plan.schedule.clone(), |fleet| fleet.schedule(plan)));
     lines.extend(describe_rings(plan));
+    lines.extend(describe_canary(plan));
     lines.extend(describe_budgets(plan, fleet));
     lines.push(format!(
         "failures: {} of the open machines hold it and {} stop it; with four or more jurors, two machines at least",
@@ -98,14 +101,28 @@ fn describe_rings(plan: &Plan) -> Vec<String> {
             ));
         }
         if let Some(check) = &ring.check {
-            let command = &check.command;
-            let timeout = write_time(check.timeout_s);
-            lines.push(format!(
-                "check: a machine of {name} runs {command:?}, which must succeed within {timeout}"
-            ));
+            lines.push(describe_check(&format!("a machine of {name}"), check));
         }
     }
     lines
+}
+
+/// Describes what the machines after the canary wait for.
+pub fn describe_canary(plan: &Plan) -> Vec<String> {
+    let mut lines =
+        Vec::from_iter(plan.canary.check.as_ref().map(|check| describe_check("the canary", check)));
+    if plan.canary.approve {
+        lines.push("approval: the machines after the canary wait for `swell rollout approve`".to_owned());
+    }
+    lines
+}
+
+fn describe_check(who: &str, check: &Check) -> String {
+    format!(
+        "check: {who} runs {:?}, which must succeed within {}",
+        check.command,
+        write_time(check.timeout_s)
+    )
 }
 
 /// Says how many machines may be unavailable at once, if the plan limits that.

@@ -14,8 +14,8 @@ const REBOOT_S: u32 = 120;
 /// How long after its trial a machine may still be silent.
 const SILENCE_S: u64 = SILENCE.0 / 1_000;
 
-/// Lengthens a trial that would end before a delayed `[live]` probe has answered, and says so. `reader` is the service
-/// that has the probe, if the plan is of its settings.
+/// Lengthens the canary's trial if it would end before a delayed `[live]` probe has answered, and says so. `reader` is
+/// the service that has the probe, if the plan is of its settings.
 pub fn lengthen_trial_for_probe(
     plan: &mut Plan,
     live: &Probe,
@@ -36,7 +36,7 @@ pub fn lengthen_trial_for_probe(
     }
 
     plan.hold_s = plan.hold_s.saturating_add(needed.saturating_sub(plan.trial_s));
-    plan.lengthen_trial(needed);
+    plan.lengthen_canary_trial(needed);
     let whose = reader.map_or_else(|| "its".to_owned(), |name| format!("{name}'s"));
     Some(format!(
         "its trial lasts {needed} s instead of {before} s, to outlast the `delay` of {whose} [live] probe"
@@ -52,10 +52,16 @@ pub fn fit_to_process(plan: &mut Plan, process: &Definition) {
     plan.traffic.clear();
     plan.traffic_by = Plan::default().traffic_by;
     plan.keep_old_s = None;
+    drop_checks(plan);
+    allow_for_grace(plan, process.grace());
+}
+
+/// Drops the checks of the rings and of the canary, from a release that they are not written for.
+pub fn drop_checks(plan: &mut Plan) {
+    plan.canary.check = None;
     for ring in &mut plan.rings {
         ring.check = None;
     }
-    allow_for_grace(plan, process.grace());
 }
 
 /// Lengthens a plan whose switch may wait so long for a process to end.

@@ -1,42 +1,47 @@
 //! A plan file to start from, with its fields explained.
 
-use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::preset::Preset;
 use groundswell_protocol::trust::plan::written::write_time;
+use groundswell_protocol::trust::plan::{Enough, Later, Plan};
 
-/// Spells out the pace of `plan`, which is a default plan. `note` says what it was chosen for.
+/// Shows the pace of `plan`, which is a default plan. `note` says what it was chosen for.
 pub fn of_default(plan: &Plan, note: &str) -> String {
     let presets = Preset::ALL.map(Preset::as_str).join(", ");
-    let head =
-        format!("# {note}\n\n# A preset ({presets}) gives what is not written here.\n# preset = \"canary\"");
-    template(&head, plan, "")
+    let head = format!("# {note}\n\n# A preset ({presets}) has another pace.\n# preset = \"canary\"");
+    template(&head, plan)
 }
 
-/// Writes a plan that names `preset`. Its values stand in comments, so that another preset changes them.
+/// Writes a plan that names `preset`.
 pub fn of_preset(preset: Preset) -> String {
     let head = format!(
-        "\n# The values in the comments of the next two paragraphs are the preset's. A field that you write overrides it.\n\
-         preset = \"{}\"",
+        "\n# The values in the comments of the next two paragraphs are the preset's.\npreset = \"{}\"",
         preset.as_str()
     );
-    template(&head, &preset.plan(), "# ")
+    template(&head, &preset.plan())
 }
 
-/// Writes the whole file. `mark` goes before `waves`, `trial`, `bake` and `judge`: nothing, or `# ` to comment them
-/// out.
-fn template(head: &str, plan: &Plan, mark: &str) -> String {
+/// Writes the whole file. The values of `plan` stand in comments, so that the file goes on following the default.
+fn template(head: &str, plan: &Plan) -> String {
     let time = |field: &str, seconds| format!("{field} = \"{}\"", write_time(seconds));
-    let lines = |mark: &str, lines: &[(String, &str)]| -> String {
-        lines.iter().map(|(field, about)| format!("{:<26} # {about}\n", format!("{mark}{field}"))).collect()
+    let lines = |lines: &[(String, &str)]| -> String {
+        lines.iter().map(|(field, about)| format!("# {field:<24} # {about}\n")).collect()
     };
     let waves: Vec<String> = plan.ladder.iter().map(ToString::to_string).collect();
-    let pace = [
+    let mut pace = vec![
         (
             time("trial", plan.trial_s),
-            "how long a machine's probes must pass before it reports itself healthy",
+            "how long a machine is tried; if you write it, it holds for all machines",
         ),
-        (time("bake", plan.bake_s), "how long a healthy machine must stay healthy before it counts"),
+        (time("bake", plan.bake_s), "how long it must then stay healthy before it counts; likewise"),
     ];
+    if let Some(Enough { requests, after_s }) = plan.enough {
+        let field = format!("enough = {{ requests = {requests}, {} }}", time("after", after_s));
+        pace.push((field, "so many good requests end a trial early"));
+    }
+    if let Some(Later { trial_s, bake_s }) = plan.later {
+        let field = format!("later = {{ {}, {} }}", time("trial", trial_s), time("bake", bake_s));
+        pace.push((field, "for the machines after the canary"));
+    }
     let more = [
         (time("stage", plan.stage_s), "how long an open machine may take to begin before another is opened"),
         (time("hold", plan.hold_s), "how long the rollout may stall; if left out, it grows to fit a wave"),
@@ -49,28 +54,29 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
             "critical, high, normal or low: which release goes first on a machine",
         ),
     ];
-    let pace = lines(mark, &pace);
-    let more = lines("# ", &more);
+    let pace = lines(&pace);
+    let more = lines(&more);
     let judge = plan.judge;
     format!(
-        "# How a release goes live. Check it with `swell release plan --check plan.toml`.
+        "# How a release goes live. It changes only what it names. Check it with `swell release plan --check plan.toml`.
 {head}
 
 # How many machines run the release after each wave: numbers, or shares rounded up. The rest follows at the end.
-{mark}waves = {waves:?}
+# waves = {waves:?}
 {pace}
 {more}{GATES}
 # 1 judges by probes alone, 2 also by fixed limits, and 3 against the old version. Without this line it is 3
-# for a release with a component.toml, and for a plan with `preset`, `rules`, `without` or `objective`.
-{mark}judge = {judge}
+# for a release with a component.toml, and for a plan with `preset`, `rules`, `without`, `objective` or `watch`.
+# judge = {judge}
 
 {REST}"
     )
 }
 
 const GATES: &str = r#"
-# Requests end a trial early if they are within the rules, and fail it in seconds if a tenth are errors.
-# enough = { requests = 300, after = "10 s" }
+# A finished release is watched until it has served enough requests, at most this long, and is rolled back if it
+# is clearly worse. "0 s" turns that off, and { rolls_back = false } only raises an alarm.
+# watch = "1 d"
 
 # When trials may begin. One that has begun is completed.
 # window = "Mon-Fri 09:00-16:00 Europe/Paris"   # or a list, like ["Mon,Wed 22:00-06:00", "Sat"]
@@ -103,7 +109,15 @@ const REST: &str = r#"# The usual rules of judge 2. Each applies on the machines
 # traffic_by = "random"    # or "client": by address
 # keep_old = "0 s"         # how long the old version runs on after the trial; 5 min with blue-green
 
-# What must happen after an environment, before the next one opens. Keep this and all later blocks below the fields above.
+# What must happen after the canary, before the other machines follow. Keep this and all later blocks below the
+# fields above.
+#
+# [canary]
+# check = ["./bin/smoke", "--quick"]   # the canary runs it, in the release's tree
+# check_timeout = "10 min"
+# approve = true                       # wait for `swell rollout approve`
+
+# What must happen after an environment, before the next one opens.
 #
 # [ring.staging]
 # soak = "2 h"

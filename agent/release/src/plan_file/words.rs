@@ -1,9 +1,10 @@
 //! Describes a release's plan to its signers, one line for each thing that it says.
 
 use groundswell_protocol::bounds::NAME_MAX;
+use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::write_time;
+use groundswell_protocol::trust::plan::{Plan, Watch};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
 use super::{gates, rules};
@@ -24,6 +25,11 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
     }
     lines.extend(gates::describe(plan));
     lines.extend(describe_trial(plan));
+    lines.extend(describe_later(plan));
+    let watch = plan.watch.filter(|_| manifest.watch_time() > Span(0));
+    lines.extend(
+        watch.and_then(|watch| describe_watch(Watch { rolls_back: manifest.may_be_recalled(), ..watch })),
+    );
     if plan.whole_waves {
         lines.push("a wave may put all jurors on trial together".to_owned());
     }
@@ -67,6 +73,22 @@ fn describe_trial(plan: &Plan) -> Vec<String> {
         ));
     }
     lines
+}
+
+/// Says how long the machines after the canary try the release, if the plan has other times for them.
+pub fn describe_later(plan: &Plan) -> Option<String> {
+    let later = plan.later?;
+    let (trial, bake) = (write_time(later.trial_s), write_time(later.bake_s));
+    Some(format!("after the canary, the trial is {trial} and the bake {bake}"))
+}
+
+/// Says for how long a release is watched once it is done, and whether it may be rolled back then.
+pub fn describe_watch(watch: Watch) -> Option<String> {
+    if watch.for_s == 0 {
+        return None;
+    }
+    let then = if watch.rolls_back { "it is rolled back" } else { "only an alarm is raised" };
+    Some(format!("it is watched for up to {}; if it is clearly worse, {then}", write_time(watch.for_s)))
 }
 
 /// Says how many failures and how much delay the rollout tolerates.
@@ -130,7 +152,6 @@ mod tests {
     use groundswell_protocol::trust::manifest::ComponentKind;
 
     use super::*;
-    use crate::plan_file::measured_plan;
     use crate::testing::{released, small_fleet};
 
     /// Returns a rollback with the usual rules and no bake.
@@ -140,7 +161,11 @@ mod tests {
         let Ok((_, Statement::Manifest(release))) = Fact::read_body(&signed.body, None) else {
             panic!("a manifest")
         };
-        Manifest { rolls_back: true, plan: Plan { bake_s: 0, ..measured_plan() }, ..(*release).clone() }
+        Manifest {
+            rolls_back: true,
+            plan: Plan { bake_s: 0, judge: 3, ..Plan::default() },
+            ..(*release).clone()
+        }
     }
 
     /// Returns the lines after the one that says that the probes alone decide, if there is one.
@@ -161,7 +186,7 @@ mod tests {
         let forward = Manifest { rolls_back: false, ..urgent.clone() };
         assert_eq!(rules_that_only_report(&forward, &[3]), None);
 
-        let baking = Manifest { plan: Plan { bake_s: 1, ..measured_plan() }, ..urgent.clone() };
+        let baking = Manifest { plan: Plan { bake_s: 1, ..urgent.plan.clone() }, ..urgent.clone() };
         assert_eq!(rules_that_only_report(&baking, &[3]), None);
 
         let definition = Some("boot.kernel = 'vmlinuz'".to_owned());
@@ -170,6 +195,19 @@ mod tests {
 
         let without_rules = Manifest { plan: Plan { bake_s: 0, judge: 1, ..Plan::default() }, ..urgent };
         assert_eq!(rules_that_only_report(&without_rules, &[3]), None);
+    }
+
+    #[test]
+    fn signers_see_whether_the_watch_may_roll_back() {
+        let watched = Manifest { rolls_back: false, plan: Plan::usual(3), ..urgent_rollback() };
+        let said = |manifest: &Manifest| {
+            describe_plan(manifest, None, &[]).into_iter().find(|line| line.starts_with("it is watched"))
+        };
+        assert!(said(&watched).unwrap().ends_with("1 d; if it is clearly worse, it is rolled back"));
+        assert!(
+            said(&Manifest { migrates: true, ..watched.clone() }).unwrap().ends_with("an alarm is raised")
+        );
+        assert_eq!(said(&Manifest { removes: true, ..watched }), None);
     }
 
     #[test]

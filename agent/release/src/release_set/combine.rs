@@ -7,13 +7,15 @@ use groundswell_protocol::bounds::{MANIFEST_LIST_MAX, MANIFEST_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::Rule;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
-use groundswell_protocol::trust::left_out::LeftOut;
-use groundswell_protocol::trust::manifest::{Manifest, Requirement};
+use groundswell_protocol::trust::left_out::{LeftOut, MemberSet};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Requirement};
 use groundswell_protocol::trust::schedule::DAY;
 
 use super::order::{order_by_needs, settings_first};
 use super::{CANNOT_COMBINE, ReleaseSet, mismatch, name_of, part_path};
+use crate::definition::Definition;
 use crate::directory::ReleaseDirectory;
 use crate::disk::NewDirectory;
 use crate::problem::Problem;
@@ -36,6 +38,9 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
     let needs_agent = min_agent::for_release(given.iter().map(|release| release.manifest().needs_agent));
     let expires = latest_expiry(given, &mut notes);
     let left_out = all_left_out(given, left_out)?;
+    let with_clients = all_with_clients(given);
+    let has_main_approval =
+        given.iter().any(|release| release.manifest().plan.canary.approve && is_main(release.manifest()));
 
     let pending = NewDirectory::begin(out)?;
     for (index, release) in releases.iter().enumerate() {
@@ -44,8 +49,13 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
             needs_agent,
             expires,
             left_out: left_out.clone(),
+            with_clients: with_clients.clone(),
             ..release.manifest().as_ref().clone()
         };
+        if has_main_approval && !is_main(&manifest) {
+            // There is one thing to look at, and so one approval to give.
+            manifest.plan.canary.approve = false;
+        }
         notes.extend(drop_requirements_on(&bundle.parts[..index], &mut manifest));
         write_part(release, manifest, pending.path())?;
     }
@@ -83,6 +93,22 @@ fn new_bundle(releases: &[&ReleaseDirectory]) -> Result<Bundle, Problem> {
         .map(|manifest| Part { component: manifest.component.clone(), order: manifest.order })
         .collect();
     Ok(Bundle { id: Bundle::id_for(id, &manifests), parts })
+}
+
+/// Whether a part is more than the settings, a further process or a removal that go with a service.
+fn is_main(manifest: &Manifest) -> bool {
+    let is_further_process = Definition::of(manifest).is_some_and(|one| one.application.is_some());
+    manifest.kind != ComponentKind::Config && !manifest.removes && !is_further_process
+}
+
+/// Returns the members that go first in all parts, so that the parts have the same canary. A comparison needs its
+/// canaries drawn at random, and a rollback has none.
+fn all_with_clients(given: &[ReleaseDirectory]) -> MemberSet {
+    let manifests = || given.iter().map(ReleaseDirectory::manifest);
+    if manifests().any(|one| one.rolls_back || one.plan.rules.iter().any(Rule::is_comparison)) {
+        return MemberSet::default();
+    }
+    manifests().flat_map(|manifest| manifest.with_clients.indexes()).collect()
 }
 
 /// Returns the expiry for all parts. An earlier one could revert the whole bundle while a part still waits to start.

@@ -3,9 +3,10 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_protocol::trust::manifest::Requirement;
+use groundswell_protocol::trust::manifest::{ComponentKind, Requirement};
 use groundswell_protocol::trust::plan::Plan;
-use groundswell_protocol::trust::rings::Ring;
+use groundswell_protocol::trust::rings::{CanaryGate, Ring};
+use groundswell_protocol::version::AgentVersion;
 
 use super::*;
 use crate::build::{BuildRequest, build};
@@ -179,5 +180,32 @@ fn publishing_can_be_cut_off_anywhere_and_repeated() {
         agent.calls_left = usize::MAX;
         publish_set(&ReleaseSet::open(set.path()).unwrap(), &mut agent, None, &|_, _| {}).unwrap();
         assert_eq!((agent.facts.len(), agent.blobs.len()), (2, 4), "nothing is sent twice");
+    }
+}
+
+#[test]
+fn only_the_service_of_a_bundle_waits_for_an_approval_and_all_parts_share_their_canaries() {
+    let fixture = Fixture::new();
+    let member = fixture.fleet.census().unwrap().members[1].node;
+    let part = |name: &str, kind, with_clients| {
+        let tree = tempfile::tempdir_in(fixture.path("")).unwrap().keep();
+        fs::write(tree.join("file"), name).unwrap();
+        let out = tree.with_extension("release");
+        let plan = Plan { canary: CanaryGate { check: None, approve: true }, ..Plan::usual(3) };
+        let component = ComponentName::new(name).unwrap();
+        let request =
+            BuildRequest { component, kind, plan, with_clients, ..fixture.request(&tree, &[], &out) };
+        build(&request, &|_| {}).unwrap().release
+    };
+    let busy = [member];
+    let parts =
+        [part("site", ComponentKind::Config, &[][..]), part("web", ComponentKind::Service, &busy[..])];
+    let set = combine(&parts, &[], &fixture.path("both")).unwrap().bundle;
+    for manifest in set.manifests() {
+        assert_eq!(manifest.plan.canary.approve, manifest.kind == ComponentKind::Service);
+        assert_eq!(
+            (manifest.with_clients.contains(1), manifest.needs_agent),
+            (true, AgentVersion::UNRELEASED)
+        );
     }
 }

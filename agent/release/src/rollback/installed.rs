@@ -27,7 +27,7 @@ use crate::problem::Problem;
 /// Signed releases hold these bytes, and are recognised by them. They must not change, and must keep working.
 pub const STAND_IN: &str = "#!/proc/self/exe --passphrase-file\n";
 /// The component that updates the agent.
-pub(super) const COMPONENT: &str = "swell";
+pub const COMPONENT: &str = "swell";
 /// The version that such a release shows.
 pub const VERSION: &str = "installed";
 

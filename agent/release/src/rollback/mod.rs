@@ -11,6 +11,7 @@ mod reissue;
 #[cfg(test)]
 mod tests;
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,12 +22,12 @@ use groundswell_protocol::measure::Metric;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::audience::Labelled;
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::left_out::{LeftOut, MemberSet};
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::plan::{Plan, Rung};
-use groundswell_protocol::trust::rings::Ring;
+use groundswell_protocol::trust::rings::{CanaryGate, Ring};
 use groundswell_protocol::trust::schedule::Schedule;
 use groundswell_protocol::trust::traffic::TrafficBy;
 use groundswell_protocol::trust::unavailable::Unavailable;
@@ -40,6 +41,7 @@ use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
 use crate::lanes::short_trial_s;
 use crate::plan_file::allow_for_grace;
+use crate::plan_file::defaults::without_evidence;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use crate::{limits, min_agent};
@@ -48,7 +50,8 @@ pub use note::{is_rollback_note, without_sequence};
 pub use past::{ArchivedRelease, Past, PastRelease};
 pub use reissue::{Reissue, ReissueNote, Renaming};
 
-const SHORT_TRIAL_S: u32 = 10;
+/// The trial of a version that has been confirmed before: the least, and the most that its definition can ask for.
+const SHORT_TRIAL_S: RangeInclusive<u32> = 3..=10;
 /// How far an agent's sequence may be ahead of the signed ones. Signing the highest would leave none for later.
 const SEQUENCE_GAP_MAX: u64 = 1_000_000;
 const WHAT: &str = "cannot make the rollback";
@@ -162,6 +165,7 @@ impl Rollback<'_> {
             bundle: None,
             migrates: false,
             confines_to: Vec::new(),
+            with_clients: MemberSet::default(),
             select: self.audience.clone(),
             labelled: Labelled::of(self.audience, census),
             placement: self.placement.clone().map(Into::into),
@@ -177,9 +181,9 @@ impl Rollback<'_> {
     fn plan(&self) -> Plan {
         let old = &self.target.manifest;
         let goes_at_once = self.target.completed && !self.waves && !old.reboots();
-        let plan = if goes_at_once { at_once(&old.plan) } else { old.plan.clone() };
+        let plan = if goes_at_once { at_once(&old.plan, time_to_answer_s(old)) } else { old.plan.clone() };
 
-        let mut plan = without_waits(without_comparisons(plan));
+        let mut plan = without_evidence(without_waits(without_comparisons(plan)));
         plan.lane = Lane::High;
         if self.for_bundle {
             plan.rings.clear();
@@ -217,11 +221,29 @@ impl Rollback<'_> {
     }
 }
 
-/// Returns the plan as one wave, with a trial that is just long enough for the probes to give their verdict.
-fn at_once(own: &Plan) -> Plan {
+/// Returns how long a trial must be for the probes outside a release's plan. They have twice that time to answer.
+fn time_to_answer_s(release: &Manifest) -> u32 {
+    let (least_s, most_s) = SHORT_TRIAL_S.into_inner();
+    // Without a definition, only the machines know what runs.
+    let Some(definition) = Definition::of(release) else { return most_s };
+    let needed_s = if definition.is_settings() {
+        // This was fitted to the probes of the readers.
+        release.plan.later.map_or(most_s, |later| later.trial_s)
+    } else if definition.model().is_some() {
+        most_s
+    } else {
+        let probes = definition.own_probe().into_iter().chain(&definition.live);
+        let answer_ms = probes.map(|probe| probe.initial_delay_ms.saturating_add(probe.timeout_ms)).max();
+        answer_ms.unwrap_or(0).div_ceil(1_000)
+    };
+    needed_s.clamp(least_s, most_s)
+}
+
+/// Returns the plan as one wave, with a trial of `trial_s`, or just long enough for its probes to give their verdict.
+fn at_once(own: &Plan, trial_s: u32) -> Plan {
     Plan {
         ladder: vec![Rung::Permille(1_000)],
-        trial_s: short_trial_s(own, SHORT_TRIAL_S),
+        trial_s: short_trial_s(own, trial_s),
         rings: Vec::new(),
         // The version that is being left may have taken down the machines that would use it up.
         unavailable: Unavailable::default(),
@@ -243,25 +265,26 @@ fn without_comparisons(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Drops the schedule, and whatever the rings wait for. The order of the rings stays, and so does the budget of
-/// machines that may be down.
+/// Drops the schedule, and whatever the rings and the canary wait for. The order of the rings stays, and so does the
+/// budget of machines that may be down.
 fn without_waits(plan: Plan) -> Plan {
     let rings = plan.rings.into_iter().map(|ring| Ring { name: ring.name, ..Ring::default() }).collect();
-    Plan { schedule: Schedule::default(), rings, whole_waves: false, ..plan }
+    Plan { schedule: Schedule::default(), rings, canary: CanaryGate::default(), whole_waves: false, ..plan }
 }
 
-/// Whether `new` has only metrics of `old`, and no check in a ring. Rules and rings can run commands, so a rollback
+/// Whether `new` has only metrics of `old`, and no check. Rules and checks can run commands, so a rollback
 /// must bring none of its own.
 fn measures_no_more(new: &Plan, old: &Plan) -> bool {
     let known: Vec<Metric> = old.all_rules().into_iter().map(|rule| rule.metric).collect();
     new.all_rules().iter().all(|rule| known.contains(&rule.metric))
         && new.rings.iter().all(|ring| ring.check.is_none())
+        && new.canary.check.is_none()
 }
 
 /// Slows a plan down as far as the policy asks.
 fn slowed_to_limits(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
     plan.lengthen_trial(limits.trial_s);
-    plan.bake_s = plan.bake_s.max(limits.bake_s);
+    plan.lengthen_bake(limits.bake_s);
     plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
     if limits.check(old.kind, &plan, members).is_err() {
         plan.ladder.clone_from(&limits.ladder);

@@ -105,6 +105,32 @@ fn only_a_completed_release_goes_back_at_once() {
 }
 
 #[test]
+fn the_trial_is_as_short_as_the_definition_allows() {
+    let trial_s = |definition: &str| {
+        let definition = Some(format!("run = 's'\nports.http = 80\n{definition}"));
+        time_to_answer_s(&Manifest { definition, ..Fleet::with(&[]).draft("1") })
+    };
+    assert_eq!(trial_s("live.http = '/'"), 3);
+    assert_eq!(trial_s("live = { http = '/', delay = '5s' }"), 6);
+    assert_eq!(trial_s("live = { http = '/', delay = '5m' }"), 10);
+}
+
+#[test]
+fn a_rollback_has_no_watch_no_canary_gate_and_no_brief_trials() {
+    let check = Some(Check { command: vec!["./smoke".to_owned()], timeout_s: 9 });
+    let plan = Plan { canary: CanaryGate { check, approve: true }, ..Plan::usual(3) };
+    let mut fleet = Fleet::with(&[]);
+    let needs_agent = AgentVersion::UNRELEASED;
+    fleet.add(Manifest { plan: plan.clone(), needs_agent, with_clients: vec![1].into(), ..fleet.draft("1") });
+    fleet.add(fleet.draft("2"));
+    for waves in [false, true] {
+        let back = fleet.back_to("1", waves);
+        assert_eq!(min_agent::for_plan(&back.plan), AgentVersion::PREVIOUS);
+        assert!(back.with_clients.is_empty() && !measures_no_more(&plan, &back.plan));
+    }
+}
+
+#[test]
 fn a_kernel_never_goes_back_on_all_machines_at_once() {
     let mut fleet = Fleet::with(&[]);
     let kind = ComponentKind::Kernel;
@@ -137,7 +163,7 @@ fn measurements_are_kept_on_show_and_hold_no_rollback() {
 #[test]
 fn the_quick_plan_respects_slow_probes_and_the_policy() {
     let probe = Probe { initial_delay_ms: 60_000, ..Probe::new(ProbeAction::Process) };
-    let quick = at_once(&Plan { probes: vec![probe], traffic: vec![5, 100], ..Plan::default() });
+    let quick = at_once(&Plan { probes: vec![probe], traffic: vec![5, 100], ..Plan::default() }, 3);
     assert_eq!((quick.trial_s, quick.traffic.len()), (90, 0));
     let limits = ReleaseLimits { ladder: vec![Rung::Nodes(2)], bake_s: 9_000, ..ReleaseLimits::default() };
     let slowed = slowed_to_limits(&limits, &Fleet::with(&[]).draft("1"), quick, 5);

@@ -493,19 +493,49 @@ fn trying_a_plan_takes_the_simulator_and_says_how_to_get_it() {
 }
 
 #[test]
-fn rules_need_no_newer_agent_and_are_shown_to_signers() {
+fn only_the_agents_own_release_is_for_the_previous_agent() {
+    let workspace = Workspace::ready();
+    for (component, needs) in [("web", AgentVersion::UNRELEASED), ("swell", AgentVersion::PREVIOUS)] {
+        let built =
+            workspace.json(&format!("release build --component {component} --tree one --release-version 1"));
+        assert_eq!(built["needs_agent"], needs.to_string());
+    }
+}
+
+#[test]
+fn a_plan_file_changes_only_what_it_names() {
+    let workspace = Workspace::ready();
+    write(&workspace.path("web.toml"), "run = ['/bin/true']");
+    let build = |version: &str, plan: &str| {
+        write(&workspace.path("plan.toml"), plan);
+        let options = "--component web --tree one --definition web.toml --plan plan.toml";
+        workspace.json(&format!("release build {options} --release-version {version}"));
+        workspace.json(&format!("release show web-{version}.release"))["manifest"]["plan"].clone()
+    };
+    let usual = build("1", "");
+    assert_eq!((&usual["trial_s"], &usual["watch"]["rolls_back"]), (&30.into(), &true.into()));
+    let ruled = build("2", "rules = [{ metric = 'error_ratio', above = '1%', for = '2m' }]");
+    assert_eq!((&ruled["trial_s"], &ruled["later"]), (&120.into(), &usual["later"]));
+
+    build("3", "[canary]\ncheck = ['/bin/true', 'smoke']");
+    let shown = String::from_utf8(workspace.run("release show web-3.release").stdout).expect("text");
+    assert!(shown.contains("the canary runs [\"/bin/true\", \"smoke\"]"), "{shown}");
+}
+
+#[test]
+fn rules_are_shown_to_signers() {
     let workspace = Workspace::ready();
     let build = "release build --component web --tree one --release-version";
-    let judge_and_agent = |version: &str, more: &str| {
-        let built = workspace.json(&format!("{build} {version} {more}"));
+    let judge = |version: &str, more: &str| {
+        workspace.json(&format!("{build} {version} {more}"));
         let shown = workspace.json(&format!("release show web-{version}.release"));
-        (shown["manifest"]["plan"]["judge"].as_u64(), text(&built["needs_agent"]).to_owned())
+        shown["manifest"]["plan"]["judge"].as_u64()
     };
-    assert_eq!(judge_and_agent("1", ""), (Some(1), AgentVersion::PREVIOUS.to_string()));
+    assert_eq!(judge("1", ""), Some(1));
     write(&workspace.path("web.toml"), "run = ['/bin/true']");
-    assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(3), AgentVersion::PREVIOUS.to_string()));
+    assert_eq!(judge("2", "--definition web.toml"), Some(3));
     write(&workspace.path("plan.toml"), "rules = [{ metric = 'backlog', command = ['./count'], above = 9 }]");
-    assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(3), AgentVersion::PREVIOUS.to_string()));
+    assert_eq!(judge("3", "--plan plan.toml"), Some(3));
     let shown = String::from_utf8(workspace.run("release show web-3.release").stdout).expect("text");
     assert!(shown.contains("runs [\"./count\"]") && shown.contains("error_ratio above 1 %"), "{shown}");
 

@@ -10,7 +10,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_protocol::version::AgentVersion;
-use groundswell_release::plan_file::{self, default_plan};
+use groundswell_release::plan_file::{self, defaults};
 
 use crate::support::{Fleet, Machine, block_on, component};
 
@@ -117,7 +117,9 @@ fn a_hundred_components_roll_out_in_ten_minutes_and_only_the_bad_one_is_stopped(
     let at_once = Plan { ladder: vec![Rung::Permille(1_000)], trial_s: 1, bake_s: 0, ..Plan::default() };
     let first = release_all(&fleet, count, 1, &at_once);
     println!("installed {count} components on {agents} agents in {first:.0?}");
-    let plan = default_plan(&plan_file::Fleet::of_size(agents.try_into().expect("a small fleet")), false);
+    let mut plan =
+        defaults::default_plan(&plan_file::Fleet::of_size(agents.try_into().expect("a small fleet")));
+    plan.judge_by(defaults::JUDGE_BY_PROBES);
     let took = release_all(&fleet, count, 2, &plan);
     let counters: Vec<_> =
         fleet.machines().iter().filter_map(Machine::status).map(|status| status.counters).collect();

@@ -1,9 +1,11 @@
 //! Plans as people write them. Every reader of plans uses this, so all agree on what a file means.
 //!
-//! A plan is serialised with the fields of [`Plan`], which are read here too.
+//! A file changes only what it names in a default plan: see [`WrittenPlan::over`]. A plan is serialised with the fields
+//! of [`Plan`], which are read here too, and then nothing is added: see [`WrittenPlan::into_plan`].
 
 mod gates;
 mod mistake;
+mod pace;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +17,7 @@ pub use self::mistake::{BadField, Mistake};
 use self::mistake::{SIZE_EXAMPLE, at};
 use super::item::Item;
 use super::preset::Preset;
-use super::{Enough, JUDGE_BY_OLD, Plan, Rung};
+use super::{JUDGE_BY_OLD, Plan, Rung};
 use crate::bounds::{LADDER_MAX, PLAN_SECONDS_MAX};
 use crate::measure::{Objective, Rule, Unit, read_amount, read_seconds};
 use crate::trust::lane::Lane;
@@ -44,7 +46,7 @@ fn each<T>(
 }
 
 /// A plan file's fields, before its preset is applied and its time zones are looked up.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenPlan {
     /// The preset that gives the values which the file leaves out: `"immediate"`, `"rolling"`, `"canary"`,
@@ -54,17 +56,21 @@ pub struct WrittenPlan {
     /// the earlier ones, and the remaining machines follow at the end. At most 32 waves.
     /// Default: `["1", "4", "16", "5%", "25%", "50%", "100%"]`.
     waves: Option<Item>,
-    /// How long a machine's probes must pass before it reports itself healthy. Default: 5 min.
+    /// How long a machine must pass its checks before it reports itself healthy. It holds for every machine, unless you
+    /// also write `enough` or `later`. Default: [by the fleet's size](../plans.md#how-long-a-rollout-takes).
     trial: Option<Item>,
-    /// How long a healthy machine must then stay healthy before it counts towards the next wave. Default: 10 min.
+    /// How long a healthy machine must then stay healthy before it counts towards the next wave. It holds for every
+    /// machine, unless you also write `later`. Default: by the fleet's size.
     bake: Option<Item>,
     /// How long a machine whose turn has come may take to fetch the release and begin, before another takes its place.
-    /// One that has not been heard from during the rollout gets 30 s. Default: 10 min.
+    /// One that has not been heard from during the rollout gets 30 s. Default: 90 s up to 20 machines, rising to 10 min
+    /// at 100.
     stage: Option<Item>,
     /// How long the rollout may stall before it is stopped. It must be at least `trial` and `bake` together.
     /// Default: 1 h, or 2 × (`trial` + `bake`) + `stage` if that is more.
     hold: Option<Item>,
-    /// After a stop, the rollbacks of the healthy machines are spread over this time. Default: 30 s.
+    /// After a stop, the rollbacks of the healthy machines are spread over this time. Default: 5 s up to 20
+    /// machines, rising to 30 s at 100.
     revert_spread: Option<Item>,
     /// With `traffic`: how long the old version keeps running after the trial, so that rolling back is immediate.
     /// Default: 0, and 5 min with `"blue-green"`.
@@ -101,9 +107,16 @@ pub struct WrittenPlan {
     lane: Option<Item>,
     /// Finishes a machine's trial early once it has served enough requests.
     enough: Option<Item>,
-    /// Waves are normally split so that enough of the machines that judge the rollout stay off trial. `true` prevents
-    /// this splitting. Default: `false`.
-    whole_waves: bool,
+    /// The trial and bake of the machines that follow the canary.
+    later: Option<Item>,
+    /// How long a finished release is [watched](../health.md#after-the-rollout) at most, up to a day. `"0 s"` turns that
+    /// off, and a [table](#watch) can ask for only an alarm. It needs `judge = 3`. Default: 1 d.
+    watch: Option<Item>,
+    /// A check or an approval between the canary and the other machines.
+    canary: Option<Item>,
+    /// With `false`, waves are split so that enough of the machines that judge the rollout stay off trial. Default: `true`
+    /// if the versions overlap and the plan has no `waves`, `preset`, `traffic` or comparison.
+    whole_waves: Option<bool>,
     ladder: Option<Vec<Rung>>,
     trial_s: Option<u32>,
     bake_s: Option<u32>,
@@ -126,7 +139,7 @@ pub struct WrittenPlan {
     order: Option<u8>,
     /// 1 judges the release by probes alone, and 2 also by rules with fixed limits. 3 compares its requests with the old
     /// version's, which keeps running through the trial. Default: 3 for a release with a `component.toml` and for a plan
-    /// with `preset`, otherwise 1. With `rules`, `without`, `objective` or `enough`, 1 counts as 3.
+    /// with `preset` or `watch`, otherwise 1. With `rules`, `without`, `objective` or `enough`, 1 counts as 3.
     judge: Option<u8>,
     /// With `true`, paths that used to succeed may now be refused or gone, as with `--allow-refusals`. Default: `false`.
     allow_refusals: bool,
@@ -146,10 +159,10 @@ pub struct WrittenPlan {
     schedule: Option<Schedule>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 struct Shares(#[serde(deserialize_with = "read_shares")] Vec<u8>);
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 enum Rings {
     Serialised(Vec<Ring>),
@@ -164,12 +177,60 @@ impl<'de> Deserialize<'de> for Plan {
 }
 
 impl WrittenPlan {
-    /// The preset, or else the default plan, with the written fields over it. [`Plan::check`] is left to the caller.
+    /// Returns `default` with the written fields over it. A preset takes its place, but keeps its watch.
+    /// [`Plan::check`] is left to the caller.
+    pub fn over(self, default: &Plan, find: FindTimeZone<'_>) -> Result<Plan, Mistake> {
+        let mut plan = if let Some(preset) = self.preset()? {
+            Plan { watch: default.watch, ..preset.plan() }
+        } else {
+            self.adapt_pace(default.clone())
+        };
+        plan.judge_by(self.judge_over(&plan));
+        self.write_over(plan, find)
+    }
+
+    /// Reads a plan that is complete, such as a serialised one. What it leaves out is as in its preset, or else in
+    /// [`Plan::default`]. [`Plan::check`] is left to the caller.
     pub fn into_plan(self, find: FindTimeZone<'_>) -> Result<Plan, Mistake> {
-        let preset = self.preset.as_ref().map(read_preset).transpose().map_err(at(&["preset"]))?;
-        let mut plan = preset.map_or_else(Plan::default, Preset::plan);
+        let plan = self.preset()?.map_or_else(Plan::default, Preset::plan);
+        self.write_over(plan, find)
+    }
+
+    /// Whether nothing in it says if the usual rules apply.
+    pub fn leaves_rules_open(&self) -> bool {
+        self.judge.is_none() && self.preset.is_none() && self.watch.is_none() && !self.has_measured_fields()
+    }
+
+    /// For a release that they are not meant for, so that they do not slow it down either.
+    pub fn drop_rules(&mut self) {
+        self.rules.clear();
+    }
+
+    fn preset(&self) -> Result<Option<Preset>, Mistake> {
+        self.preset.as_ref().map(read_preset).transpose().map_err(at(&["preset"]))
+    }
+
+    fn has_measured_fields(&self) -> bool {
+        !self.rules.is_empty()
+            || !self.without.is_empty()
+            || self.objective.is_some()
+            || self.enough.is_some()
+    }
+
+    fn judge_over(&self, plan: &Plan) -> u8 {
+        match self.judge.unwrap_or(plan.judge) {
+            // Whoever writes rules means them to judge, even below the `judge = 1` of an older template.
+            1 if self.has_measured_fields() => JUDGE_BY_OLD,
+            judge => judge,
+        }
+    }
+
+    fn write_over(self, mut plan: Plan, find: FindTimeZone<'_>) -> Result<Plan, Mistake> {
         plan.schedule = self.read_schedule(find)?;
         plan.rings = self.read_rings()?;
+        if let Some(gate) = &self.canary {
+            plan.canary = gates::read_canary(gate)?;
+        }
         if let Some(budgets) = &self.unavailable {
             plan.unavailable = gates::read_unavailable(budgets)?;
         }
@@ -177,72 +238,22 @@ impl WrittenPlan {
             plan.lane = read_lane(lane).map_err(at(&["lane"]))?;
         }
         self.set_pace(&mut plan)?;
-        let mut plan = Plan {
+        Ok(Plan {
             hold_permille: self.hold_permille.unwrap_or(plan.hold_permille),
             stop_permille: self.stop_permille.unwrap_or(plan.stop_permille),
             beacon_ms: self.beacon_ms.unwrap_or(plan.beacon_ms),
             order: self.order.unwrap_or(plan.order),
-            judge: self.judge.unwrap_or(plan.judge),
+            judge: self.judge_over(&plan),
             traffic: self.traffic.map_or(plan.traffic, |shares| shares.0),
             traffic_by: self.traffic_by,
             probes: self.probes,
             without: self.without.iter().map(|name| name.trim().to_lowercase()).collect(),
             objective: self.objective,
             rules: self.rules,
-            enough: self.enough.as_ref().map(read_enough).transpose()?,
-            whole_waves: self.whole_waves,
+            whole_waves: self.whole_waves.unwrap_or(plan.whole_waves),
             allow_refusals: self.allow_refusals,
             ..plan
-        };
-        // Whoever writes rules means them to judge, even below the `judge = 1` of an older template.
-        if plan.judge == 1 && plan.has_measured_fields() {
-            plan.judge = JUDGE_BY_OLD;
-        }
-        Ok(plan)
-    }
-
-    fn set_pace(&self, plan: &mut Plan) -> Result<(), Mistake> {
-        match (&self.waves, &self.ladder) {
-            (Some(_), Some(_)) => return Err(written_twice("waves", "ladder")),
-            (Some(waves), None) => plan.ladder = read_waves(waves)?,
-            (None, Some(ladder)) => plan.ladder.clone_from(ladder),
-            (None, None) => {}
-        }
-        let time = |field: &str, new: &Option<Item>, old: Option<u32>, least| match (new, old) {
-            (Some(_), Some(_)) => Err(written_twice(field, &format!("{field}_s"))),
-            (Some(time), None) => read_time(time, least).map(Some).map_err(at(&[field])),
-            (None, old) => Ok(old),
-        };
-        plan.trial_s = time("trial", &self.trial, self.trial_s, 1)?.unwrap_or(plan.trial_s);
-        plan.bake_s = time("bake", &self.bake, self.bake_s, 0)?.unwrap_or(plan.bake_s);
-        plan.stage_s = time("stage", &self.stage, self.stage_s, 1)?.unwrap_or(plan.stage_s);
-        plan.revert_spread_s = time("revert_spread", &self.revert_spread, self.revert_spread_s, 0)?
-            .unwrap_or(plan.revert_spread_s);
-        plan.keep_old_s = time("keep_old", &self.keep_old, self.keep_old_s, 0)?;
-        plan.busy_s = time("busy", &self.busy, self.busy_s, 0)?;
-        let has_new_words = [&self.preset, &self.waves, &self.trial, &self.bake, &self.stage]
-            .iter()
-            .any(|field| field.is_some())
-            || !plan.rings.is_empty();
-        match time("hold", &self.hold, self.hold_s, 1)? {
-            Some(hold_s) => plan.hold_s = hold_s,
-            None if has_new_words => plan.fit_hold(),
-            None => {}
-        }
-        if !has_new_words && self.hold.is_none() {
-            return Ok(());
-        }
-        let wave_s = plan.trial_s.saturating_add(plan.bake_s);
-
-        if wave_s > PLAN_SECONDS_MAX {
-            let why = BadField::WaveTooLong { wave_s };
-            return Err(at(&[if self.bake_s.is_some() { "bake_s" } else { "bake" }])(why));
-        }
-        if plan.hold_s < wave_s {
-            let why = BadField::HoldTooShort { wave_s };
-            return Err(at(&[if self.hold.is_some() { "hold" } else { "hold_s" }])(why));
-        }
-        Ok(())
+        })
     }
 }
 
@@ -341,21 +352,6 @@ fn read_waves(item: &Item) -> Result<Vec<Rung>, Mistake> {
         return Err(at(&["waves"])(BadField::NoWaves));
     }
     Ok(waves)
-}
-
-fn read_enough(item: &Item) -> Result<Enough, Mistake> {
-    let mut enough = Enough::default();
-    for (key, value) in item.fields("{ requests = 300, after = \"10 s\" }").map_err(at(&["enough"]))? {
-        let number = || value.text("300")?.parse().map_err(|_| BadField::WholeNumber);
-        let read = match key.as_str() {
-            "requests" => number().map(|requests| enough.requests = requests),
-            "after_s" => number().map(|seconds| enough.after_s = seconds),
-            "after" => read_time(value, 1).map(|seconds| enough.after_s = seconds),
-            _ => Err(BadField::EnoughKey),
-        };
-        read.map_err(at(&["enough", key]))?;
-    }
-    Ok(enough)
 }
 
 fn read_lane(item: &Item) -> Result<Lane, BadField> {

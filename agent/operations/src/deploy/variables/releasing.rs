@@ -209,6 +209,7 @@ impl<'a> Releaser<'a> {
             out: Some(tree.with_extension("release")),
             force: self.options.force,
             allow_refusals: self.options.allow_refusals,
+            is_final: step.is_final(&situation.values),
             purpose,
             ..Draft::new(situation.target.component.clone(), sequence.unwrap_or(0).to_string(), tree)
         })

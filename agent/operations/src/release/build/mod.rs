@@ -3,6 +3,7 @@
 //! [`Draft::build`] decides all that goes into the manifest, with a file for each step. The crate `release` then writes
 //! the chunks and deltas.
 
+mod clients;
 mod inputs;
 pub(super) mod participants;
 mod precautions;
@@ -10,6 +11,7 @@ mod progress;
 mod rollout_plan;
 mod sealed;
 mod state;
+mod watch;
 pub(crate) mod withheld;
 
 use std::collections::BTreeSet;
@@ -26,7 +28,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::build::{
     BuildRequest, BuiltRelease, PlatformTree, ScratchTree, build, reject_release_as_tree,
 };
-use groundswell_release::definition::Need;
+use groundswell_release::definition::{Definition, Need};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::{losses, plan_file};
@@ -47,6 +49,9 @@ use crate::secrets_key::SecretsKey;
 
 pub const DELTA_SECONDS: u32 = 120;
 const UNBUILT: &str = "the release was not built";
+
+/// The running services that read a release of settings.
+type Readers = [(ComponentName, Definition)];
 
 /// What a release is to be made of. Every command that builds one fills this in.
 #[derive(Clone, Debug)]
@@ -89,6 +94,8 @@ pub struct Draft {
     pub smallest_delta_seconds: Option<u32>,
     pub force: bool,
     pub allow_refusals: bool,
+    /// Going back from it is not safe once it is done, so its watch only raises an alarm.
+    pub is_final: bool,
     pub encrypt: bool,
     pub secrets_key: SecretsKey,
     pub purpose: Purpose,
@@ -113,6 +120,10 @@ pub enum Purpose {
 impl Purpose {
     fn is_deploy(self) -> bool {
         matches!(self, Self::Deploy { .. })
+    }
+
+    fn is_first(self) -> bool {
+        matches!(self, Self::Deploy { is_first: true })
     }
 
     /// Says how this command's user ends a service on purpose.
@@ -178,6 +189,7 @@ impl Draft {
             leave_out: Vec::new(),
             force: false,
             allow_refusals: false,
+            is_final: false,
             encrypt: false,
             secrets_key: SecretsKey::default(),
             purpose: Purpose::Release,
@@ -209,8 +221,15 @@ impl Draft {
         // Decide who takes part, and at what pace.
         let Participants { needs_agent, left_out } = participants::choose(&inputs, &requires)?;
         let placement = place_replicas(&inputs, &left_out, &mut warnings)?;
-        let ChosenPlan { plan, expires } =
-            rollout_plan::choose(&inputs, &surroundings, &left_out, placement.as_ref(), &mut warnings)?;
+        let readers = if inputs.is_settings() {
+            surroundings.readers_of(&self.component, &inputs.select)
+        } else {
+            Vec::new()
+        };
+        let ChosenPlan { mut plan, expires } =
+            rollout_plan::choose(&inputs, &readers, &left_out, placement.as_ref(), &mut warnings)?;
+        watch::limit(&mut plan, &inputs, &surroundings, &readers);
+        let with_clients = clients::find(&inputs, &plan, &surroundings, &readers, placement.as_ref());
         warnings.extend(plan_file::rules::warnings(&plan));
         if !inputs.is_settings() {
             warnings.extend(plan_file::rules::unmeasurable(&plan, self.tree(), inputs.definition()));
@@ -243,6 +262,7 @@ impl Draft {
             placement,
             needs_agent,
             left_out: &left_out,
+            with_clients: &with_clients,
             expires,
             note: self.note.clone(),
             delta_times: [first_delta_seconds, self.delta_seconds]

@@ -7,6 +7,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::min_agent;
+use groundswell_release::plan_file::PlanFile;
 use groundswell_release::problem::Problem;
 
 use super::inputs::Inputs;
@@ -24,6 +25,8 @@ pub(super) fn choose(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<Pa
     let mut floors = vec![fleet.needs_agent()];
     floors.extend(draft.needs_agent);
     floors.extend(inputs.definition().map(min_agent::for_definition));
+    // The default plan adds nothing: it asks for no newer agent than the members are known to have.
+    floors.extend(inputs.plan_file.as_ref().map(PlanFile::needs_agent));
     if let Some(node) = &inputs.node {
         floors.extend(requires.iter().filter_map(|required| needed_by(required, node)));
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::plan_file::defaults::default_plan;
 use groundswell_release::plan_file::estimate::{Delays, Estimate, LIKELY, RingWaves};
 use groundswell_release::plan_file::{Fleet, PlanFile, estimate, fitting_expiry, gates, rules};
 use groundswell_release::problem::Problem;
@@ -31,13 +32,14 @@ impl PlanCheck {
     /// Refuses a plan that a build would refuse, and otherwise says how it would go.
     pub fn run(
         &self,
-        file: &PlanFile,
+        file: &mut PlanFile,
         known: Option<&KnownFleet>,
         context: &Context,
     ) -> Result<PlanReport, Problem> {
         let now = self.now;
-        let plan = &file.plan;
         let fleet = known.map(|known| &known.fleet);
+        file.apply(&default_plan(fleet.unwrap_or(&Fleet::of_size(1))))?;
+        let plan = &file.plan;
         let expires = match self.expires_days {
             Some(days) => clock::in_days(days),
             None => fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now),

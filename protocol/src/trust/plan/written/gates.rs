@@ -1,12 +1,14 @@
-//! The written fields that say when, where first and how many at a time: schedule, rings and budgets.
+//! The written fields that say when, where first and how many at a time: schedule, rings, the canary's gate and
+//! budgets.
 
 use super::mistake::ZONE_EXAMPLE;
+use super::pace::read_number;
 use super::{
     BadField, FindTimeZone, Item, Mistake, Rings, WrittenPlan, at, each, read_size, read_time, written_twice,
 };
 use crate::bounds::{BLACKOUTS_MAX, CHECK_BYTES_MAX, RINGS_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX};
 use crate::trust::names::is_label;
-use crate::trust::rings::{Check, Ring};
+use crate::trust::rings::{CanaryGate, Check, Ring};
 use crate::trust::schedule::written::{Start, read_days, read_fixed_zone, read_windows};
 use crate::trust::schedule::{BadTimeZone, Days, Schedule, TimeZone};
 use crate::trust::unavailable::Unavailable;
@@ -218,7 +220,7 @@ fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake
     let mut timeout_s = None;
     for (key, value) in block.fields("{ soak = \"1h\" }").map_err(at(&["ring", &name]))? {
         let read = match key.as_str() {
-            "approve" => read_flag(value).map(|approve| ring.approve = approve),
+            "approve" => read_approval(value).map(|approve| ring.approve = approve),
             "window" => read_always(value).map(|()| ring.any_time = true),
             "soak" => read_time(value, 0).map(|soak_s| ring.soak_s = soak_s),
             "check" => read_check(value).map(|check| ring.check = Some(check)),
@@ -231,12 +233,32 @@ fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake
             return Err(at(&["ring", &name, key])(why));
         }
     }
-    match (&mut ring.check, timeout_s) {
-        (Some(check), Some(seconds)) => check.timeout_s = seconds,
-        (None, Some(_)) => {
-            return Err(at(&["ring", &name, "check_timeout"])(BadField::TimeoutWithoutCheck));
-        }
-        (_, None) => {}
+    set_timeout(ring.check.as_mut(), timeout_s).map_err(at(&["ring", &name, "check_timeout"]))
+}
+
+pub(super) fn read_canary(block: &Item) -> Result<CanaryGate, Mistake> {
+    let mut gate = CanaryGate::default();
+    let mut timeout_s = None;
+    for (key, value) in block.fields("{ approve = true }").map_err(at(&["canary"]))? {
+        let read = match (key.as_str(), value) {
+            ("approve", _) => read_approval(value).map(|approve| gate.approve = approve),
+            ("check", Item::Nothing) => Ok(()),
+            ("check", Item::Table(fields)) => {
+                read_serialised_check(fields).map(|check| gate.check = Some(check))
+            }
+            ("check", _) => read_check(value).map(|check| gate.check = Some(check)),
+            ("check_timeout", _) => read_time(value, 1).map(|seconds| timeout_s = Some(seconds)),
+            _ => Err(BadField::CanaryKey),
+        };
+        read.map_err(at(&["canary", key]))?;
+    }
+    set_timeout(gate.check.as_mut(), timeout_s).map_err(at(&["canary", "check_timeout"]))?;
+    Ok(gate)
+}
+
+fn set_timeout(check: Option<&mut Check>, timeout_s: Option<u32>) -> Result<(), BadField> {
+    if let Some(seconds) = timeout_s {
+        check.ok_or(BadField::TimeoutWithoutCheck)?.timeout_s = seconds;
     }
     Ok(())
 }
@@ -246,7 +268,11 @@ fn read_always(item: &Item) -> Result<(), BadField> {
     is_always.then_some(()).ok_or(BadField::RingWindow)
 }
 
-fn read_flag(item: &Item) -> Result<bool, BadField> {
+fn read_approval(item: &Item) -> Result<bool, BadField> {
+    read_flag(item).map_err(|_| BadField::Approval)
+}
+
+pub(super) fn read_flag(item: &Item) -> Result<bool, BadField> {
     let flag = item.text("true").ok().and_then(|text| text.to_lowercase().parse().ok());
     flag.ok_or(BadField::Flag)
 }
@@ -269,6 +295,14 @@ fn read_check(item: &Item) -> Result<Check, BadField> {
         return Err(BadField::Check);
     }
     Ok(Check { command, timeout_s: CHECK_TIMEOUT_S })
+}
+
+fn read_serialised_check(fields: &[(String, Item)]) -> Result<Check, BadField> {
+    let field = |name: &str| fields.iter().find(|(key, _)| key == name).map(|(_, value)| value);
+    let (Some(command), Some(timeout_s), 2) = (field("command"), field("timeout_s"), fields.len()) else {
+        return Err(BadField::Check);
+    };
+    Ok(Check { timeout_s: read_number(timeout_s)?, ..read_check(command)? })
 }
 
 pub(super) fn read_unavailable(item: &Item) -> Result<Unavailable, Mistake> {

@@ -66,6 +66,16 @@ pub enum BadField {
     WholeNumber,
     #[error("it has only `requests` and `after`")]
     EnoughKey,
+    #[error("it has only `trial` and `bake`")]
+    LaterKey,
+    #[error("with `traffic` or a rule with `compare`, every machine needs the whole trial: take it out")]
+    LaterWithWholeTrials,
+    #[error("it has only `for` and `rolls_back`")]
+    WatchKey,
+    #[error("write a time of at most a day, like \"6 h\", or \"0 s\" for no watch")]
+    WatchTime,
+    #[error("it has only `check`, `check_timeout` and `approve`")]
+    CanaryKey,
     #[error("{text:?} is no lane: write one of {}", Lane::ALL.map(Lane::as_str).join(", "))]
     Lane { text: String },
     #[error("a plan may name {TIME_ZONES_MAX} time zones, and {0} is one more")]
@@ -104,14 +114,16 @@ pub enum BadField {
         "a {key} decides when the next ring opens, and {name} is the last: move it to the ring before, or take it out"
     )]
     GateOfLastRing { key: String, name: String },
-    #[error("the ring has no check: add one, like check = [\"./bin/smoke\"]")]
+    #[error("it has no check: add one, like check = [\"./bin/smoke\"]")]
     TimeoutWithoutCheck,
     #[error(
         "a ring's window can only be \"always\": days and hours stand above the first heading in brackets"
     )]
     RingWindow,
-    #[error("write true or false; a list of rings stands above the first heading in brackets")]
+    #[error("write true or false")]
     Flag,
+    #[error("write true or false; a list of rings stands above the first heading in brackets")]
+    Approval,
     #[error("write a program and its arguments, like [\"./bin/smoke\", \"--quick\"]")]
     Check,
     #[error("no shell runs it, so write its words as a list: {0:?}")]

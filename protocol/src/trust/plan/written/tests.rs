@@ -1,5 +1,6 @@
 use super::*;
-use crate::trust::rings::Check;
+use crate::trust::plan::{Enough, Later, Watch};
+use crate::trust::rings::{CanaryGate, Check};
 use crate::trust::schedule::written::format_time;
 
 fn read(text: &str) -> Result<Plan, Mistake> {
@@ -12,6 +13,14 @@ fn read(text: &str) -> Result<Plan, Mistake> {
 
 fn plan(text: &str) -> Plan {
     let plan = read(text).expect(text);
+    plan.check().expect(text);
+    plan
+}
+
+fn over_usual(text: &str) -> Plan {
+    let default = Plan { whole_waves: true, ..Plan::usual(3) };
+    let find = |name: &str| Err(BadTimeZone::Unknown(name.to_owned()));
+    let plan = toml::from_str::<WrittenPlan>(text).expect(text).over(&default, &find).expect(text);
     plan.check().expect(text);
     plan
 }
@@ -62,8 +71,9 @@ fn every_new_field_reaches_the_plan() {
 #[test]
 fn a_serialised_plan_reads_back() {
     let zones = "window = 'Sat'\nzone_times = { a = 'UTC+9' }\nunavailable.zone = 2\ntraffic = [5, 100]\nkeep_old = '1m'";
-    let plans = [plan(FULL), plan(zones), Plan::default()].into_iter().chain(Preset::ALL.map(Preset::plan));
-    for plan in plans {
+    let gated = over_usual("watch = '0s'\n[canary]\ncheck = ['./smoke', '1']\ncheck_timeout = '9s'");
+    let plans = [plan(FULL), plan(zones), Plan::default(), Plan::usual(3), Plan::usual(500), gated];
+    for plan in plans.into_iter().chain(Preset::ALL.map(Preset::plan)) {
         plan.check().unwrap();
         assert_eq!(toml::from_str::<Plan>(&toml::to_string(&plan).unwrap()).as_ref(), Ok(&plan));
     }
@@ -136,6 +146,13 @@ fn mistakes_name_their_field_and_the_way_out() {
         ("unavailable = 1", "write a table"),
         ("unavailable = { zone = 0 }", "`unavailable.zone`: \"0\" is no machine at all"),
         ("unavailable = { rack = 1 }", "`zone` (for each zone)"),
+        ("later = { trail = '1s' }", "`later.trail`: it has only `trial` and `bake`"),
+        ("later.trial = '1s'\ntraffic = [5, 100]", "needs the whole trial"),
+        ("watch = '2d'", "`watch`: write a time of at most a day"),
+        ("watch = false", "\"0 s\" for no watch"),
+        ("watch.rolls_back = 'no'", "`watch.rolls_back`: write true or false"),
+        ("canary.soak = '1m'", "`canary.soak`: it has only `check`"),
+        ("canary.check_timeout = '1m'", "has no check"),
         ("lane = 'urgent'", "critical, high, normal, low"),
     ] {
         let why = read(text).expect_err(text).to_string();
@@ -147,5 +164,68 @@ fn mistakes_name_their_field_and_the_way_out() {
 fn written_times_read_back() {
     for seconds in [0, 1, 60, 90, 150, 3600, 8100, 90_061] {
         assert_eq!(read_seconds(&write_time(seconds)), Some(seconds));
+    }
+}
+
+#[test]
+fn a_file_changes_only_what_it_names() {
+    let usual = Plan { whole_waves: true, ..Plan::usual(3) };
+    assert_eq!(over_usual(""), usual);
+    assert_eq!(over_usual("lane = 'high'"), Plan { lane: Lane::High, ..usual.clone() });
+    let enough = Some(Enough { requests: 50, after_s: 10 });
+    assert_eq!(over_usual("enough.requests = 50"), Plan { enough, ..usual.clone() });
+    let canary = CanaryGate { check: None, approve: true };
+    assert_eq!(over_usual("canary.approve = true"), Plan { canary, ..usual });
+}
+
+#[test]
+fn a_written_trial_or_bake_holds_for_every_machine() {
+    let times = |text: &str| {
+        let plan = over_usual(text);
+        let Later { trial_s, bake_s } = plan.briefest();
+        [plan.trial_s, plan.shortest_trial_s(), plan.bake_s, trial_s, bake_s]
+    };
+    assert_eq!(times(""), [30, 10, 5, 3, 0]);
+    assert_eq!(times("trial = '2m'"), [120, 120, 5, 120, 5]);
+    assert_eq!(times("bake = '1m'"), [30, 10, 60, 3, 60]);
+    assert_eq!(times("trial = '2m'\nenough = {}\nlater.trial = '4s'"), [120, 10, 5, 4, 0]);
+    assert_eq!(times("later = { trial = '1m', bake = '9s' }"), [60, 60, 9, 60, 9]);
+    assert_eq!(times("ladder = [{ permille = 1000 }]\ntrial_s = 1\nbake_s = 0\nhold_s = 9"), [1, 1, 0, 1, 0]);
+    assert!(!over_usual("waves = 'all'").whole_waves);
+}
+
+#[test]
+fn a_rule_lengthens_only_the_canarys_trial_and_only_as_far_as_it_needs() {
+    let ruled = |more: &str, then: &str| {
+        over_usual(&format!(
+            "{more}\nrules = [{{ metric = 'cpu', above = '9%', for = '2m', then = '{then}' }}]"
+        ))
+    };
+    let plan = ruled("", "stop");
+    assert_eq!((plan.trial_s, plan.shortest_trial_s(), plan.later), (120, 120, Plan::usual(3).later));
+    assert_eq!((ruled("", "warn").trial_s, ruled("trial = '9s'", "stop").trial_s), (30, 9));
+}
+
+#[test]
+fn comparisons_and_traffic_keep_whole_trials_and_steps() {
+    for text in ["rules = [{ metric = 'cpu', compare = true }]", "traffic = [5, 100]"] {
+        let plan = over_usual(text);
+        assert_eq!((plan.enough, plan.later, plan.whole_waves), (None, None, false), "{text}");
+    }
+}
+
+#[test]
+fn the_watch_follows_the_judge_and_outlives_a_preset() {
+    let day = Watch::default();
+    assert_eq!(over_usual("preset = 'canary'"), Plan { watch: Some(day), ..Preset::Canary.plan() });
+    for (text, expected) in [
+        ("judge = 1", None),
+        ("judge = 2", None),
+        ("judge = 1\nwatch = '0 s'", None),
+        ("judge = 1\nwithout = ['cpu']", Some(day)),
+        ("watch = '0 s'", Some(Watch { for_s: 0, ..day })),
+        ("watch = { for = '1h', rolls_back = false }", Some(Watch { for_s: 3600, rolls_back: false })),
+    ] {
+        assert_eq!(over_usual(text).watch, expected, "{text}");
     }
 }
