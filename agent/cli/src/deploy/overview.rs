@@ -1,6 +1,5 @@
 //! Renders the plan of a deployment, for whoever is to confirm it.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use groundswell_operations::catalog::{definition_of, title_of};
@@ -72,9 +71,9 @@ pub(super) fn describe(plan: &Plan, is_dry_run: bool, screen: Screen) -> String 
 fn describe_judging(plan: &Plan) -> String {
     let mut text = String::new();
     let manifests = || plan.releases.iter().map(PlannedRelease::manifest);
-    let gates: BTreeSet<String> = manifests().flat_map(|one| gates::describe_canary(&one.plan)).collect();
-    // A check comes before the approval.
-    for gate in gates.iter().rev() {
+    // The parts have one plan file, of whose gate some keep less.
+    let gates = manifests().map(|one| gates::describe_canary(&one.plan)).max_by_key(Vec::len);
+    for gate in gates.unwrap_or_default() {
         let _ = writeln!(text, "gate    {gate}");
     }
 

@@ -2,7 +2,7 @@
 //! itself.
 
 use groundswell_protocol::trust::plan::Plan;
-use groundswell_release::definition::{Completes, Definition};
+use groundswell_release::definition::{Completes, Definition, Hook};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::secrets;
 
@@ -51,6 +51,11 @@ fn may_replace_secret(inputs: &Inputs<'_>, surroundings: &Surroundings<'_>) -> b
 
 /// Whether machines may go back from `new` to any of the definitions `before`, which is empty if they are not known.
 fn is_reversible(new: &Definition, before: &[Definition]) -> bool {
+    let is_for_rollback = |hook: &Hook| matches!(hook, Hook::BeforeRollback | Hook::AfterRollback);
+    // Such a hook may undo what a day of requests has written.
+    if new.hooks.commands.keys().any(is_for_rollback) {
+        return false;
+    }
     if before.is_empty() {
         return new.state.is_none() && may_switch_unasked(new);
     }
@@ -82,6 +87,7 @@ mod tests {
             (Some("state.folders = ['a']"), "state.folders = ['b']", false),
             (Some(restoring), restoring, false),
             (Some(database), database, false),
+            (Some(""), "hooks.before_rollback = ['undo']", false),
         ] {
             let known = Vec::from_iter(before.map(parse));
             assert_eq!(is_reversible(&parse(new), &known), expected, "{before:?} to {new:?}");
