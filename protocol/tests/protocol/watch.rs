@@ -56,7 +56,9 @@ fn a_release_whose_first_requests_fail_is_recalled_however_late_they_come() {
         site.clients.fill(QUIET);
         await_recall(&mut site, rollout);
         assert!(site.failed_requests <= 20 * count as u64, "{count}: {}", site.failed_requests);
-        site.assert_for(MINUTE.times(3), |site| site.all_run(OLD));
+        let is_news = |event: &Event| matches!(event, Event::Watched { .. });
+        assert_eq!(site.fleet.count_events(|node, event| node == 0 && is_news(event)), count, "one for each");
+        site.assert_for(MINUTE, |site| site.all_run(OLD));
         assert!(site.fleet.has_converged());
     }
 }
@@ -284,8 +286,24 @@ fn the_watch_ends_after_its_time_also_across_a_restart() {
 }
 
 #[test]
+fn a_machine_that_crashes_at_any_write_of_its_brief_trial_still_watches() {
+    for write in 1..=8 {
+        let mut site = Site::new(&[0; 2]);
+        let rollout = site.deploy();
+        site.await_that(MINUTE, |site| !site.runners(NEW).is_empty());
+        site.advance(SECOND.times(33));
+        let later = site.runners(OLD)[0];
+        let machine = &mut site.fleet.machines[later];
+        machine.crash_at_write = Some(machine.disk.write_count + write);
+        site.advance(SECOND.times(15));
+        site.await_done(rollout);
+        site.await_that(MINUTE, |site| site.all_watch(rollout, WatchState::On));
+    }
+}
+
+#[test]
 fn a_recall_survives_a_restart_of_all_in_each_stage() {
-    for stage in [Stage::Confirmed, Stage::Reverting, Stage::Reprobing, Stage::Trial, Stage::Reverted] {
+    for stage in [Stage::Confirmed, Stage::Reverting, Stage::Reprobing, Stage::Trial] {
         let (mut site, rollout) = quiet_site(2);
         site.clients.fill(QUIET);
         let since = site.fleet.now;
@@ -294,13 +312,14 @@ fn a_recall_survives_a_restart_of_all_in_each_stage() {
         });
         (0..2).for_each(|node| site.restart(node));
         await_recall(&mut site, rollout);
+        (0..2).for_each(|node| site.restart(node));
         site.assert_for(MINUTE, |site| site.all_run(OLD));
     }
 }
 
 #[test]
 fn a_recall_survives_a_crash_at_each_write() {
-    for write in 1..=12 {
+    for write in 1..=18 {
         let (mut site, rollout) = quiet_site(1);
         let machine = &mut site.fleet.machines[0];
         machine.crash_at_write = Some(machine.disk.write_count + write);

@@ -45,6 +45,10 @@ fn they_need_agent_0_6() {
     let (_, plain) = all.iter().find(|(name, _)| *name == "vote").unwrap();
     let Statement::Vote(vote) = &plain.statement else { unreachable!() };
     for (name, fact) in statements(&fixtures, vote) {
+        // A ballot has no extensions. It reaches only the agents that understand its release.
+        if matches!(fact.statement, Statement::Ballot(_)) {
+            continue;
+        }
         assert_eq!(fact.statement.needs(), AgentVersion::new(0, 6, 0), "{name}");
     }
 }
