@@ -317,7 +317,7 @@ async fn until_restarted(service: Option<&mut watch::Receiver<ServiceStatus>>, r
     {
         return;
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 fn next_refresh(is_resting: bool) -> Instant {
