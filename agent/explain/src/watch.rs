@@ -40,7 +40,7 @@ impl Finding {
             (WatchState::Alarm, _) => Some(Self::Alarm),
             (WatchState::WentBack, VoteState::Failed(Failure::Recovered)) => Some(Self::StaysBack),
             (WatchState::WentBack, VoteState::Failed(_)) => Some(Self::Comparing),
-            (WatchState::WentBack, VoteState::Trying) => Some(Self::SecondTrial),
+            (WatchState::WentBack, VoteState::Staged | VoteState::Trying) => Some(Self::SecondTrial),
             _ => None,
         }
     }

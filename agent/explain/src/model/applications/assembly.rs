@@ -225,7 +225,7 @@ impl Assembly<'_> {
                     TroubleKind::Unenforced | TroubleKind::Rejected => problems.push("network"),
                     TroubleKind::Host => problems.push("host"),
                     TroubleKind::RolloutHeld | TroubleKind::Behind | TroubleKind::Worse => {
-                        problems.push("rollout")
+                        problems.push("rollout");
                     }
                     _ if !process.has_problem() => problems.push("warning"),
                     _ => {}
