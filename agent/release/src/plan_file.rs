@@ -295,6 +295,7 @@ mod tests {
             ("check = ['x']", "like [ring.staging]"),
             ("[canary]\naprove = true", "line 2: [canary] has no field \"aprove\"; did you mean `approve`?"),
             ("[canary]\napprove = true\ntrial = '1m'", "line 3: `trial` is a field of the plan"),
+            ("later.trial = '1s'\ntraffic = [5, 100]", "needs the whole trial"),
             ("trial = '5s'\nlater.trial = '9s'", "no longer times than the plan's own"),
             ("trial = 5 min", "stand in quotes"),
             ("rings = ['a', 'b']\n[rings.a]", "without the s"),

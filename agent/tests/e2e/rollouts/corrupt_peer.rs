@@ -81,6 +81,7 @@ impl CorruptPeer {
             readings: None,
             note: String::new(),
             check: None,
+            trial: None,
         };
         let fact = Fact::sign(release.fleet(), Statement::Vote(vote), &[&machine.key()]);
         client.submit(&fact.signed).await.expect("a member may vote");

@@ -185,6 +185,9 @@ impl WrittenPlan {
         } else {
             self.adapt_pace(default.clone())
         };
+        if self.later.is_some() && (self.needs_whole_trials() || !plan.traffic.is_empty()) {
+            return Err(at(&["later"])(BadField::LaterWithWholeTrials));
+        }
         plan.judge_by(self.judge_over(&plan));
         self.write_over(plan, find)
     }

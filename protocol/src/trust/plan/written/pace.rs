@@ -29,7 +29,7 @@ impl WrittenPlan {
     }
 
     /// Each machine's share of traffic rises over its trial, and a comparison needs machines that wait meanwhile.
-    fn needs_whole_trials(&self) -> bool {
+    pub(super) fn needs_whole_trials(&self) -> bool {
         self.traffic.as_ref().is_some_and(|shares| !shares.0.is_empty())
             || self.rules.iter().any(Rule::is_comparison)
     }
@@ -79,9 +79,6 @@ impl WrittenPlan {
             plan.enough = Some(read_enough(written, enough)?);
         }
         let Some(written) = &self.later else { return Ok(()) };
-        if self.needs_whole_trials() || !plan.traffic.is_empty() {
-            return Err(at(&["later"])(BadField::LaterWithWholeTrials));
-        }
         let later = read_later(written, later)?;
         // No machine waits longer than the canary.
         if trial_s.is_none() {

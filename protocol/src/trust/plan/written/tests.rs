@@ -147,7 +147,6 @@ fn mistakes_name_their_field_and_the_way_out() {
         ("unavailable = { zone = 0 }", "`unavailable.zone`: \"0\" is no machine at all"),
         ("unavailable = { rack = 1 }", "`zone` (for each zone)"),
         ("later = { trail = '1s' }", "`later.trail`: it has only `trial` and `bake`"),
-        ("later.trial = '1s'\ntraffic = [5, 100]", "needs the whole trial"),
         ("watch = '2d'", "`watch`: write a time of at most a day"),
         ("watch = false", "\"0 s\" for no watch"),
         ("watch.rolls_back = 'no'", "`watch.rolls_back`: write true or false"),
