@@ -115,7 +115,7 @@ pub use route::{
     CHAIN_MEMORY_BYTES, CHAIN_STEPS_MAX, ChainStep, Offer, Route, RouteLimits, Way, apply_chain,
     chain_target, cheapest,
 };
-pub use scan::{ScanError, VerifyError, scan, verify};
+pub use scan::{ScanError, VerifyError, index_file, scan, verify};
 pub use tree::{
     ChunkRef, Entry, EntryKind, PathError, Private, TREE_MAGIC, TREE_VERSION, TREE_VERSION_PRIVATE, Tree,
     TreeError, TreePath,

@@ -37,7 +37,14 @@ pub fn scan(files: &impl ReadTree) -> Result<Tree, ScanError> {
 }
 
 fn scan_file(files: &impl ReadTree, path: &TreePath, executable: bool) -> io::Result<EntryKind> {
-    let file = files.open(path)?;
+    match files.indexed(path) {
+        Some(known) => Ok(known),
+        None => index_file(files.open(path)?, executable),
+    }
+}
+
+/// Reads one file, and returns what a tree says of it.
+pub fn index_file(file: impl ReadAt, executable: bool) -> io::Result<EntryKind> {
     // Most files of packages are too short to be cut. They need neither the chunker's buffer nor a second digest.
     if let Ok(bytes) = u32::try_from(file.size())
         && (1..=CHUNK_BYTES_MIN).contains(&(bytes as usize))
@@ -51,10 +58,6 @@ fn scan_file(files: &impl ReadTree, path: &TreePath, executable: bool) -> io::Re
             digest,
             chunks: vec![ChunkRef { digest, bytes }],
         });
-    }
-
-    if let Some(known) = files.indexed(path) {
-        return Ok(known);
     }
 
     let mut hasher = Hasher::new();

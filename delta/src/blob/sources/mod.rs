@@ -26,7 +26,7 @@ const CHUNK_COVER_DIVISOR: u64 = 2;
 /// Add a similarly named file if content covers less than 1/N of the new file.
 const NAME_FALLBACK_DIVISOR: u64 = 8;
 /// In a tree with this many entries, unchanged files are sampled only if at least 1/N of the bytes are new.
-const MANY_ENTRIES: usize = 10_000;
+const MANY_ENTRIES: usize = 1_000;
 const SMALL_CHANGE_DIVISOR: u64 = 64;
 
 /// A new or changed file and its sources.
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn unchanged_files_are_skipped_only_for_a_small_change_among_many() {
         for (count, changed, sampled) in
-            [(MANY_ENTRIES, 1, 1), (MANY_ENTRIES, 1_000, MANY_ENTRIES), (500, 1, 500)]
+            [(MANY_ENTRIES, 1, 1), (MANY_ENTRIES, 100, MANY_ENTRIES), (500, 1, 500)]
         {
             let old = tree(count, 0);
             let new = tree(count, changed);

@@ -1,5 +1,6 @@
 //! Finds an old file with a similar name, as a fallback when little content matches.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use crate::tree::{Entry, Tree};
@@ -12,18 +13,25 @@ const SIZE_RATIO_MAX: u64 = 4;
 /// The old tree's files, indexed by [`name_keys`].
 pub(super) struct NameIndex<'a> {
     tree: &'a Tree,
-    by_key: BTreeMap<String, Vec<u32>>,
+    /// It is made when a file is not at its old path, which most changes never ask for.
+    by_key: OnceCell<BTreeMap<String, Vec<u32>>>,
 }
 
 impl<'a> NameIndex<'a> {
     pub(super) fn new(tree: &'a Tree) -> Self {
-        let mut by_key = BTreeMap::<_, Vec<_>>::new();
-        for file in files(tree) {
-            for key in name_keys(file.entry) {
-                by_key.entry(key).or_default().push(file.at);
+        Self { tree, by_key: OnceCell::new() }
+    }
+
+    fn by_key(&self) -> &BTreeMap<String, Vec<u32>> {
+        self.by_key.get_or_init(|| {
+            let mut by_key = BTreeMap::<_, Vec<_>>::new();
+            for file in files(self.tree) {
+                for key in name_keys(file.entry) {
+                    by_key.entry(key).or_default().push(file.at);
+                }
             }
-        }
-        Self { tree, by_key }
+            by_key
+        })
     }
 
     /// The file at the same path, or else one of similar size whose path differs only in version or directory.
@@ -32,7 +40,7 @@ impl<'a> NameIndex<'a> {
         let same_path = same_path.filter(|at| bytes(*at) > 0);
         same_path.or_else(|| {
             name_keys(new).find_map(|key| {
-                let found = self.by_key.get(&key)?.iter().copied();
+                let found = self.by_key().get(&key)?.iter().copied();
                 let near = found.filter(|at| is_similar_size(bytes(*at), new.bytes()));
                 near.min_by_key(|at| (bytes(*at).abs_diff(new.bytes()), *at))
             })
