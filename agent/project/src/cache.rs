@@ -1,4 +1,4 @@
-//! Keeps what builds have installed, in `~/.cache/groundswell/builds`. Each entry is a folder, named after all that
+//! Keeps what builds have installed, copied and searched, in `~/.cache/groundswell/builds`. Each entry is a folder, named after all that
 //! decides its contents.
 
 use std::fs::{self, File};
@@ -52,6 +52,17 @@ pub(crate) fn folder(
 ) -> Result<PathBuf, Problem> {
     let cache = crate::image::cache::folder()?.join("builds");
     entry_in(&cache, &format!("{kind}-{}", key.hex()), fill)
+}
+
+/// Returns the file that remembers which of a component's files have been searched, if there can be one.
+pub fn scan_cache(component: &str, platform: &str) -> Option<PathBuf> {
+    // Another program may search for other things.
+    let program = std::env::current_exe().ok()?.metadata().ok()?;
+    let mut key = Key::default();
+    key.add(format!("{} {} {:?}", env!("CARGO_PKG_VERSION"), program.len(), program.modified().ok()?));
+    key.add(component);
+    key.add(platform);
+    Some(folder("searched", &key, |_| Ok(())).ok()?.join("passed"))
 }
 
 fn entry_in(

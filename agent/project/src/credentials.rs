@@ -1,9 +1,8 @@
 //! Applies the rule on credentials, which is in [`groundswell_release::contents::credentials`], to a project's files.
 
-use std::fs;
 use std::path::Path;
 
-use groundswell_release::build::PlatformTree;
+use groundswell_release::build::{PlatformTree, ScratchTree};
 use groundswell_release::contents::credentials::{Found, Wishes, screen, screen_image};
 use groundswell_release::definition::{Definition, Dependencies, Source};
 use groundswell_release::image::{self, Image};
@@ -28,12 +27,12 @@ pub fn wishes(folder: &Path, definition: &Definition) -> Wishes {
 
 /// Deletes from finished trees the credentials that no program needs, and refuses any other that was not asked for.
 /// Returns those of the deleted files that the project has not excluded itself.
-pub fn withhold(trees: &[PlatformTree], wishes: &Wishes) -> Result<Vec<Found>, Problem> {
+pub fn withhold(trees: &mut [ScratchTree], wishes: &Wishes) -> Result<Vec<Found>, Problem> {
     let mut withheld = Vec::new();
     for tree in trees {
-        for found in screen(&tree.path, wishes)? {
-            let file = tree.path.join(&found.path);
-            fs::remove_file(&file).map_err(|error| Problem::writing(&file, &error))?;
+        let needless = screen(tree.to_search(), wishes)?;
+        tree.remove(&needless.iter().map(|found| found.path.as_str()).collect::<Vec<_>>())?;
+        for found in needless {
             if !wishes.exclude(&found.path) && !withheld.contains(&found) {
                 withheld.push(found);
             }

@@ -128,6 +128,6 @@ fn is_private_on_purpose(project: &Path, file: &Path) -> bool {
     is_world_readable(&definition) && original.is_file() && !is_world_readable(&original)
 }
 
-fn is_world_readable(metadata: &fs::Metadata) -> bool {
+pub(super) fn is_world_readable(metadata: &fs::Metadata) -> bool {
     metadata.permissions().mode() & 0o004 != 0
 }

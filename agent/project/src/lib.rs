@@ -67,7 +67,8 @@ use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
-use self::contents::Sources;
+pub use self::cache::scan_cache;
+use self::contents::{KeptCopies, Sources};
 use self::context::{Context, Variables};
 use self::image::{CachedImage, Images, WantedPlatforms};
 use self::runtime::{HOW_TO_SHIP, Runtime};
@@ -273,10 +274,12 @@ impl Project {
         }
 
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
+        // It is opened first, so that it keeps nothing that the command writes anew each time.
+        let kept = KeptCopies::open(&self.folder, build);
         let mut sources = self.build_sources(&context, tree, platform)?;
         sources.leave_out_runtimes(runtime::all_folders(&self.folder, build));
         let progress = tools.spinner("reading the files");
-        contents::copy(&sources, &self.folder, build, tree)?;
+        contents::copy(&sources, &self.folder, build, tree, kept)?;
         drop(progress);
         files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
         match for_machines {

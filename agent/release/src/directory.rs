@@ -10,7 +10,7 @@
 //! | `blobs/` and 64 hexadecimal digits | the tree's index, the deltas, the chunks, each named by its BLAKE3 |
 //! | `original` | in a rollback, instead of blobs: the signed manifest that it repeats |
 //!
-//! The short-lived release of a deployment lacks the chunks of [`lent`] files.
+//! The short-lived release of a deployment has no chunks, and reads them from its [`lent`] trees.
 //!
 //! Opening an untrusted directory is safe: the manifest is read within size limits, and is not trusted until its
 //! signatures are checked. Whoever reads a blob must verify its digest.
@@ -32,7 +32,7 @@ use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::codec;
 
 use crate::disk::{open_regular, read_bounded, write_atomic};
-use crate::lent;
+use crate::lent::{self, LentTree};
 use crate::problem::Problem;
 
 /// In the folder of a bundle, it holds a release for each component.
@@ -55,6 +55,7 @@ pub struct ReleaseDirectory {
     signed: SignedFact,
     fleet: FleetId,
     manifest: Arc<Manifest>,
+    lent: Vec<Arc<LentTree>>,
 }
 
 /// A blob that a release needs.
@@ -134,7 +135,8 @@ impl ReleaseDirectory {
         let Statement::Manifest(manifest) = statement else {
             return Err(bad("it is the wrong type of document".to_owned()));
         };
-        Ok(Self { path: path.to_owned(), signed, fleet, manifest })
+        let lent = manifest.all_builds().iter().filter_map(|build| lent::tree(build.tree)).collect();
+        Ok(Self { path: path.to_owned(), signed, fleet, manifest, lent })
     }
 
     pub fn path(&self) -> &Path {
@@ -189,7 +191,7 @@ impl ReleaseDirectory {
         fs::create_dir_all(&folder).map_err(|error| Problem::writing(&folder, &error))?;
         let documents = [CENSUS_FILE, CENSUS_BEFORE_FILE, MANIFEST_BEFORE_FILE, ORIGINAL_FILE, LOSSES_FILE];
         let documents = documents.map(|name| (self.path.join(name), out.join(name)));
-        let blobs = self.blobs()?.into_iter().filter(|blob| !lent::has_chunk(&blob.digest));
+        let blobs = self.blobs()?.into_iter().filter(|blob| !self.is_lent(&blob.digest));
         let blobs = blobs.map(|blob| (self.blob_path(&blob.digest), paths.blob(&blob.digest)));
         for (from, to) in documents.into_iter().filter(|(from, _)| from.exists()).chain(blobs) {
             link_or_copy(&from, &to)?;
@@ -200,16 +202,26 @@ impl ReleaseDirectory {
     /// Completes a copy in `out` that must outlive this process.
     pub(super) fn write_lent_chunks(&self, out: &Path) -> Result<(), Problem> {
         for blob in self.blobs()? {
-            let Some(content) = lent::read_chunk(&blob.digest)? else { continue };
+            let Some(content) = self.read_lent(&blob.digest)? else { continue };
             let path = ReleasePaths(out).blob(&blob.digest);
             fs::write(&path, content).map_err(|error| Problem::writing(&path, &error))?;
         }
         Ok(())
     }
 
+    /// Whether the blob is a chunk that this directory need not have.
+    pub(crate) fn is_lent(&self, digest: &Digest) -> bool {
+        self.lent.iter().any(|tree| tree.has_chunk(digest))
+    }
+
+    fn read_lent(&self, digest: &Digest) -> Result<Option<Vec<u8>>, Problem> {
+        let holder = self.lent.iter().find(|tree| tree.has_chunk(digest));
+        holder.map_or(Ok(None), |tree| tree.read_chunk(digest))
+    }
+
     /// Reads a blob of at most `bytes_max`, without verifying it.
     pub fn read_blob(&self, digest: &Digest, bytes_max: usize) -> Result<Vec<u8>, Problem> {
-        match lent::read_chunk(digest)? {
+        match self.read_lent(digest)? {
             Some(content) => Ok(content),
             None => read_bounded(&self.blob_path(digest), bytes_max),
         }

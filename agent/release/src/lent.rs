@@ -1,19 +1,20 @@
-//! Large files that a deployment reads where they are, instead of copying them.
+//! What a deployment reads where it is, instead of copying it.
 //!
-//! A scratch tree holds a symbolic link to such a file. [`Directory`](crate::tree_files::Directory) shows it as the file,
-//! and a release of the tree reads its chunks from there. A hard link would not cross file systems, and would change the
-//! ctime by which the file's index is cached.
+//! A scratch tree holds only a symbolic link to a large file. [`Directory`](crate::tree_files::Directory) shows it as the
+//! file. A hard link would not cross file systems, and would change the ctime by which the file's index is cached.
 //!
-//! The list of lent files belongs to the process and is never on disk, so no link in a user's folder or in a slot can
-//! pass for one.
+//! The scratch tree in turn is lent to its release, which has no chunks of its own, and reads those that an agent lacks.
+//!
+//! Both lists belong to the process and are never on disk, so no link in a user's folder or in a slot can pass for a lent
+//! file, and no release from elsewhere can have a local file uploaded.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use groundswell_delta::{ChunkRef, Entry, EntryKind, TREE_ENCODING_BYTES_MAX, Tree, TreePath, chunks};
 use groundswell_protocol::digest::Digest;
@@ -28,6 +29,7 @@ const FINE_TICK: Duration = Duration::from_millis(20);
 const COARSE_TICK: Duration = Duration::from_secs(2);
 
 static LENT: Mutex<Vec<Arc<LentFile>>> = Mutex::new(Vec::new());
+static LENT_TREES: Mutex<Vec<Arc<LentTree>>> = Mutex::new(Vec::new());
 
 /// One state of a file. Unlike the mtime, a program cannot set the ctime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +52,26 @@ impl Stamp {
         }
     }
 
+    pub fn to_bytes(self) -> Vec<u8> {
+        let numbers = [self.device, self.inode, self.bytes].map(u64::to_le_bytes);
+        let times = [self.mtime[0], self.mtime[1], self.ctime[0], self.ctime[1]].map(i64::to_le_bytes);
+        [numbers.as_flattened(), times.as_flattened()].concat()
+    }
+
+    /// Whether any write after `moment` gives the file another stamp.
+    pub fn is_settled_at(self, moment: SystemTime) -> bool {
+        let (Ok(seconds), Ok(nanoseconds)) = (self.ctime[0].try_into(), self.ctime[1].try_into()) else {
+            return false;
+        };
+        let changed_at = Duration::new(seconds, nanoseconds);
+        moment.duration_since(UNIX_EPOCH).is_ok_and(|moment| changed_at + self.tick() < moment)
+    }
+
+    /// A write in the same tick as the last one would leave the stamp as it is.
+    fn tick(self) -> Duration {
+        if self.ctime[1] == 0 { COARSE_TICK } else { FINE_TICK }
+    }
+
     fn check(self, path: &Path) -> Result<(), Problem> {
         if path.metadata().is_ok_and(|now| Self::of(&now) == self) {
             return Ok(());
@@ -66,8 +88,6 @@ pub(crate) struct LentFile {
     path: PathBuf,
     stamp: Stamp,
     pub(crate) entry: EntryKind,
-    /// The offset and size of each chunk.
-    places: BTreeMap<Digest, (u64, u32)>,
 }
 
 /// Whether a file is large, readable by all, and has no other mode that a release would have to keep or refuse.
@@ -96,16 +116,9 @@ pub fn lend(
     };
 
     for entry in index.entries() {
-        let EntryKind::File { chunks, .. } = &entry.kind else { continue };
-        let mut places = BTreeMap::new();
-        let mut offset = 0;
-        for chunk in chunks {
-            places.insert(Digest(*chunk.digest.as_bytes()), (offset, chunk.bytes));
-            offset += u64::from(chunk.bytes);
-        }
         let mut files = lent_files();
         files.retain(|file| file.path != path);
-        files.push(Arc::new(LentFile { path: path.to_owned(), stamp, entry: entry.kind.clone(), places }));
+        files.push(Arc::new(LentFile { path: path.to_owned(), stamp, entry: entry.kind.clone() }));
     }
     Ok(())
 }
@@ -116,8 +129,7 @@ fn index_and_check(
     stamp: Stamp,
     check: impl FnOnce() -> Result<(), Problem> + Send,
 ) -> Result<Tree, Problem> {
-    // A write in the same tick as the last one would leave the stamp as it is.
-    std::thread::sleep(if stamp.ctime[1] == 0 { COARSE_TICK } else { FINE_TICK });
+    std::thread::sleep(stamp.tick());
     let (chunks, digest, checked) = std::thread::scope(|scope| {
         let hashing = scope.spawn(|| hash(path));
         let checking = scope.spawn(check);
@@ -174,22 +186,6 @@ pub fn is_stand_in(path: &Path) -> bool {
     behind(path).is_some()
 }
 
-pub(crate) fn has_chunk(digest: &Digest) -> bool {
-    lent_files().iter().any(|file| file.places.contains_key(digest))
-}
-
-/// Reads a chunk, if a lent file has it. Whoever receives the chunk verifies its digest.
-pub(crate) fn read_chunk(digest: &Digest) -> Result<Option<Vec<u8>>, Problem> {
-    let holder = lent_files().iter().find(|file| file.places.contains_key(digest)).cloned();
-    let Some(holder) = holder else { return Ok(None) };
-    let (offset, bytes) = holder.places[digest];
-    let mut content = vec![0; bytes as usize];
-    let read = holder.open().and_then(|file| file.read_exact_at(&mut content, offset));
-    holder.check_unchanged()?;
-    read.map_err(|error| Problem::reading(&holder.path, &error))?;
-    Ok(Some(content))
-}
-
 impl LentFile {
     pub(crate) fn open(&self) -> io::Result<File> {
         File::open(&self.path)
@@ -197,5 +193,72 @@ impl LentFile {
 
     pub(crate) fn check_unchanged(&self) -> Result<(), Problem> {
         self.stamp.check(&self.path)
+    }
+}
+
+/// A scratch tree that supplies the chunks of its releases.
+#[derive(Debug)]
+pub(crate) struct LentTree {
+    digest: Digest,
+    folder: PathBuf,
+    files: Vec<TreePath>,
+    places: HashMap<Digest, Place>,
+}
+
+/// Where a chunk lies.
+#[derive(Debug)]
+struct Place {
+    /// The position in [`LentTree::files`].
+    file: usize,
+    offset: u64,
+    bytes: u32,
+}
+
+/// Lets releases of the tree `digest` read from `folder`, for as long as that exists. Returns the number of distinct chunks.
+pub(crate) fn lend_tree(digest: Digest, folder: &Path, index: &Tree) -> usize {
+    let mut tree = LentTree { digest, folder: folder.to_owned(), files: Vec::new(), places: HashMap::new() };
+    for entry in index.entries() {
+        let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+        let mut offset = 0;
+        for chunk in chunks {
+            let place = Place { file: tree.files.len(), offset, bytes: chunk.bytes };
+            tree.places.insert(Digest(*chunk.digest.as_bytes()), place);
+            offset += u64::from(chunk.bytes);
+        }
+        tree.files.push(entry.path.clone());
+    }
+    let chunks = tree.places.len();
+    let mut trees = lent_trees();
+    trees.retain(|other| other.digest != digest);
+    trees.push(Arc::new(tree));
+    chunks
+}
+
+pub(crate) fn tree(digest: Digest) -> Option<Arc<LentTree>> {
+    let mut trees = lent_trees();
+    trees.retain(|tree| tree.folder.exists());
+    trees.iter().find(|tree| tree.digest == digest).cloned()
+}
+
+fn lent_trees() -> MutexGuard<'static, Vec<Arc<LentTree>>> {
+    LENT_TREES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl LentTree {
+    pub(crate) fn has_chunk(&self, digest: &Digest) -> bool {
+        self.places.contains_key(digest)
+    }
+
+    /// Reads a chunk, if the tree has it. Whoever receives the chunk verifies its digest.
+    pub(crate) fn read_chunk(&self, digest: &Digest) -> Result<Option<Vec<u8>>, Problem> {
+        let Some(place) = self.places.get(digest) else { return Ok(None) };
+        let path = self.folder.join(&self.files[place.file]);
+        let mut content = vec![0; place.bytes as usize];
+        let read = File::open(&path).and_then(|file| file.read_exact_at(&mut content, place.offset));
+        if let Some(original) = behind(&path) {
+            original.check_unchanged()?;
+        }
+        read.map_err(|error| Problem::reading(&path, &error))?;
+        Ok(Some(content))
     }
 }

@@ -11,7 +11,7 @@
 //! | who may sign | [`keys`], [`roles`], [`signers`], [`policy`], [`limits`] |
 //! | who is a member | [`fleet`], [`bundle`], [`census`], [`joining`], [`signed`], [`restores`] |
 //! | what people write | [`definition`], [`plan_file`], [`placeholders`], [`diagnostics`], [`nearest`] |
-//! | a release's files | [`tree_files`], [`lent`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
+//! | a release's files | [`tree_files`], [`lent`], [`parallel`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
 //! | making a release | [`build`], [`forecast`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`], [`min_agent`] |
 //! | checking one | [`review`], [`changes`], [`dependencies`], [`exposure`], [`losses`], [`verified`] |
 //! | sending one | [`sign`], [`publish`], [`export`] |
@@ -19,12 +19,13 @@
 //! "Bundle" has two meanings. The fleet bundle ([`bundle`]) is the file with a fleet's policies and census. A bundle of
 //! releases ([`release_set`]) rolls several components out together.
 //!
-//! The crate is offline and blocking, prints nothing and reads no environment variable but `TZDIR`. It starts threads for deltas
-//! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
+//! The crate is offline and blocking, prints nothing and reads no environment variable but `TZDIR`. It starts threads for files and
+//! deltas, and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
 //!
 //! # Invariants
-//! - **No release is built with a fleet's key in it.** Every file of a tree is scanned before encryption, and no option
-//!   skips that. Other programs' keys and credentials must be asked for by name ([`contents::credentials`]).
+//! - **No release is built with a fleet's key in it.** Every file of a tree is searched before encryption, unless the same
+//!   bytes have passed before, and no option skips that. Other programs' keys and credentials must be asked for by name
+//!   ([`contents::credentials`]).
 //! - **An application's processes are releases of one tree, in one bundle, with the main process first.** Only the
 //!   definitions in their manifests differ (`definition/processes.rs`). A rollback finds a version's processes through
 //!   that bundle.
@@ -69,6 +70,7 @@ pub mod min_agent;
 pub mod nearest;
 pub mod notes;
 pub mod observer;
+pub mod parallel;
 pub mod placeholders;
 pub mod plan_file;
 pub mod platforms;

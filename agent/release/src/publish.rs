@@ -12,7 +12,6 @@ use groundswell_protocol::trust::policy::Policy;
 
 use crate::bundle::FleetBundle;
 use crate::directory::{NamedBlob, ReleaseDirectory};
-use crate::lent;
 use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::review::{SignatureReview, policy_of};
@@ -273,7 +272,7 @@ fn check_signatures(
 
 /// Checks that the release directory has each blob, with the right size.
 fn check_present(release: &ReleaseDirectory, blobs: &[NamedBlob]) -> Result<(), Problem> {
-    for blob in blobs.iter().filter(|blob| !lent::has_chunk(&blob.digest)) {
+    for blob in blobs.iter().filter(|blob| !release.is_lent(&blob.digest)) {
         let path = release.blob_path(&blob.digest);
         let why = match path.metadata() {
             Ok(meta) if meta.is_file() && meta.len() == blob.bytes => continue,

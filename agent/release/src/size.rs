@@ -6,7 +6,6 @@ use std::path::Path;
 use groundswell_delta::{CHUNK_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree};
 
 use crate::directory::chunks_of;
-use crate::lent;
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 
@@ -40,8 +39,7 @@ pub fn free_bytes(folder: &Path) -> Option<u64> {
 /// Checks that the tree's chunks fit in `folder`. Passes if the file system does not report its size.
 pub(super) fn check_free_space(tree: &Tree, folder: &Path) -> Result<(), Problem> {
     let Some(free) = free_bytes(folder) else { return Ok(()) };
-    let written = chunks_of(tree).into_iter().filter(|(digest, _)| !lent::has_chunk(digest));
-    let needed: u64 = written.map(|(_, bytes)| bytes).sum();
+    let needed: u64 = chunks_of(tree).values().sum();
     if needed <= free {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
-use crate::build::{BuildRequest, BuiltRelease, ScratchTree, build, scan_tree};
+use crate::build::{BuildRequest, BuiltRelease, ScratchTree, build};
 use crate::bundle::FleetBundle;
 use crate::census::enrol;
 use crate::directory::{NamedBlob, ReleaseDirectory};
@@ -441,7 +441,7 @@ fn scratch_trees_give_the_same_release_without_the_unchanged_old_files() {
     }
     let usual = fixture.build("new", &trees[..1]).release;
 
-    let scratch = trees.clone().map(|path| ScratchTree { index: scan_tree(&path, &|_| {}).unwrap(), path });
+    let scratch = trees.each_ref().map(|path| ScratchTree::scan(path, None, &|_| {}).unwrap());
     fs::remove_file(trees[0].join("same")).unwrap();
     let out = fixture.path("quick");
     let request = BuildRequest { scratch_trees: &scratch, ..fixture.request(&trees[1], &trees[..1], &out) };
@@ -449,7 +449,7 @@ fn scratch_trees_give_the_same_release_without_the_unchanged_old_files() {
     assert_eq!(quick.manifest().tree, usual.manifest().tree);
     assert_eq!(quick.manifest().deltas[0].blob, usual.manifest().deltas[0].blob);
     for blob in quick.blobs().unwrap() {
-        assert_eq!(Digest::of(&fs::read(quick.blob_path(&blob.digest)).unwrap()), blob.digest);
+        assert_eq!(Digest::of(&quick.read_blob(&blob.digest, 1 << 20).unwrap()), blob.digest);
     }
 }
 
@@ -460,19 +460,20 @@ fn a_lent_file_is_released_without_a_copy_and_refused_once_it_changes() {
     let mut content = vec![0; 300_000];
     blake3::Hasher::new().update(b"lent").finalize_xof().fill(&mut content);
     fs::write(tree.join("weights"), &content).unwrap();
-    let index = scan_tree(&tree, &|_| {}).unwrap();
+    let scan = || ScratchTree::scan(&tree, None, &|_| {});
+    let index = scan().unwrap().index;
 
     let original = fixture.path("weights");
     fs::rename(tree.join("weights"), &original).unwrap();
     std::os::unix::fs::symlink(&original, tree.join("weights")).unwrap();
-    assert!(scan_tree(&tree, &|_| {}).is_err(), "it is not lent yet");
+    assert!(scan().is_err(), "it is not lent yet");
     let stamp = Stamp::of(&original.metadata().unwrap());
     let cache = tempfile::tempdir().unwrap();
     lend(&original, stamp, cache.path(), || Ok(())).unwrap();
     lend(&original, stamp, cache.path(), || panic!("it was read again")).unwrap();
-    assert_eq!(scan_tree(&tree, &|_| {}).unwrap(), index);
+    let scratch = [scan().unwrap()];
+    assert_eq!(scratch[0].index, index);
 
-    let scratch = [ScratchTree { path: tree.clone(), index: index.clone() }];
     let out = fixture.path("out");
     let request = BuildRequest { scratch_trees: &scratch, ..fixture.request(&tree, &[], &out) };
     let release = build(&request, &|_| {}).unwrap().release;

@@ -69,6 +69,44 @@ pub struct Directory {
     is_source: bool,
     /// These files are not listed.
     withheld: Vec<String>,
+    /// If given, these entries stand for all.
+    only: Option<Vec<Listed>>,
+}
+
+/// A folder that a release is made of, as it is handed to a search.
+#[derive(Clone, Copy)]
+pub struct SourceFolder<'a> {
+    pub path: &'a Path,
+    /// If given, the search would find nothing in any other entry.
+    pub(crate) notable: Option<&'a [Listed]>,
+}
+
+impl<'a, P: AsRef<Path> + ?Sized> From<&'a P> for SourceFolder<'a> {
+    fn from(path: &'a P) -> Self {
+        Self { path: path.as_ref(), notable: None }
+    }
+}
+
+impl SourceFolder<'_> {
+    pub(crate) fn open(self) -> io::Result<Directory> {
+        Ok(Directory { only: self.notable.map(<[Listed]>::to_vec), ..Directory::open_source(self.path)? })
+    }
+}
+
+/// Keeps the folder of the last entry open, since the next one is usually in it too. It serves one [`Directory`].
+#[derive(Default)]
+pub struct LastFolder(Option<(Option<String>, OwnedFd)>);
+
+impl LastFolder {
+    /// Returns the folder that holds `path`.
+    pub fn above(&mut self, files: &Directory, path: &TreePath) -> io::Result<&OwnedFd> {
+        let wanted = path.parent();
+        let last = match self.0.take() {
+            Some(last) if last.0.as_deref() == wanted => last,
+            _ => (wanted.map(str::to_owned), files.directory(wanted)?),
+        };
+        Ok(&self.0.insert(last).1)
+    }
 }
 
 /// The entries of a [`Directory`].
@@ -83,7 +121,14 @@ impl Directory {
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OPEN_DIRECTORY.difference(OFlags::NOFOLLOW);
         let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| with_path(path, error.into()))?;
-        Ok(Self { path: path.to_owned(), root, definition: None, is_source: false, withheld: Vec::new() })
+        Ok(Self {
+            path: path.to_owned(),
+            root,
+            definition: None,
+            is_source: false,
+            withheld: Vec::new(),
+            only: None,
+        })
     }
 
     /// Opens a directory that a release is made of, without what stays out of that.
@@ -117,16 +162,22 @@ impl Directory {
             if !matches!(kind, ListedKind::File { .. }) || lent::is_stand_in(&self.path.join(&path)) {
                 continue;
             }
-            let directory = self.directory(path.parent())?;
-            let mode = mode_of(&statat(directory, path.name(), AtFlags::SYMLINK_NOFOLLOW)?);
-            let by_group = mode & (SET_GROUP | GROUP_MAY_EXECUTE) == SET_GROUP | GROUP_MAY_EXECUTE;
-            if mode & SET_USER != 0 || by_group {
-                found.push((path, Privilege::OtherUser));
-            } else if is_executable(mode) && has_capabilities(&self.path.join(&path)) {
-                found.push((path, Privilege::Capabilities));
+            if let Some(privilege) = self.privilege_of(&path)? {
+                found.push((path, privilege));
             }
         }
         Ok(found)
+    }
+
+    pub(crate) fn privilege_of(&self, path: &TreePath) -> io::Result<Option<Privilege>> {
+        let directory = self.directory(path.parent())?;
+        let mode = mode_of(&statat(directory, path.name(), AtFlags::SYMLINK_NOFOLLOW)?);
+        let by_group = mode & (SET_GROUP | GROUP_MAY_EXECUTE) == SET_GROUP | GROUP_MAY_EXECUTE;
+        if mode & SET_USER != 0 || by_group {
+            return Ok(Some(Privilege::OtherUser));
+        }
+        let is_capable = is_executable(mode) && has_capabilities(&self.path.join(path));
+        Ok(is_capable.then_some(Privilege::Capabilities))
     }
 
     /// Total size of all files, from their metadata.
@@ -143,11 +194,22 @@ impl Directory {
 
     /// Walks the whole tree, and returns its entries along with those that were left out.
     pub(crate) fn listing(&self) -> io::Result<Listing> {
+        match &self.only {
+            Some(only) => Ok(Listing { found: only.clone(), left_out: Vec::new(), ignoring: None }),
+            None => self.listing_within(|_| true),
+        }
+    }
+
+    /// Like [`Self::listing`], but reads only the top and the folders that `enters` accepts.
+    pub(crate) fn listing_within(&self, enters: impl Fn(&TreePath) -> bool) -> io::Result<Listing> {
         let ignoring = self.is_source.then(|| Ignoring::new(&self.path));
         let mut listing = Listing { found: Vec::new(), left_out: Vec::new(), ignoring };
         let mut unread = Vec::new();
         self.list_folder(None, &mut listing, &mut unread).map_err(|error| with_path(&self.path, error))?;
         while let Some(path) = unread.pop() {
+            if !enters(&path) {
+                continue;
+            }
             self.list_folder(Some(&path), &mut listing, &mut unread)
                 .map_err(|error| with_path(&self.path.join(&path), error))?;
         }
@@ -229,17 +291,21 @@ impl ReadTree for Directory {
         if let Some(file) = lent::behind(&self.path.join(path)) {
             return OpenFile::new(file.open()?);
         }
-        let directory = self.directory(path.parent())?;
-        let file = File::from(openat(directory, path.name(), OPEN_FILE, Mode::empty())?);
-        if !file.metadata()?.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        OpenFile::new(file)
+        open_in(&self.directory(path.parent())?, path.name())
     }
 
     fn indexed(&self, path: &TreePath) -> Option<EntryKind> {
         Some(lent::behind(&self.path.join(path))?.entry.clone())
     }
+}
+
+/// Opens a regular file of an open folder.
+pub fn open_in(folder: &OwnedFd, name: &str) -> io::Result<OpenFile> {
+    let file = File::from(openat(folder, name, OPEN_FILE, Mode::empty())?);
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    OpenFile::new(file)
 }
 
 fn tree_path(within: Option<&TreePath>, name: &[u8]) -> io::Result<TreePath> {

@@ -9,13 +9,13 @@ use groundswell_delta::Tree;
 use groundswell_project::django::WantedKey;
 use groundswell_project::image::CachedImage;
 use groundswell_project::image::cache::Cache;
-use groundswell_project::{BuildOutput, Project, Targets, credentials, git};
+use groundswell_project::{BuildOutput, Project, Targets, credentials, git, scan_cache};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::trust::scope::Subject;
-use groundswell_release::build::{PlatformTree, ScratchTree, scan_tree};
+use groundswell_release::build::{PlatformTree, ScratchTree};
 use groundswell_release::definition::{Definition, read_text};
 use groundswell_release::forecast::{ChangedBytes, NoDelta};
 use groundswell_release::image::{CONFIG_FILE, FOLDER, ImageConfig};
@@ -50,7 +50,7 @@ pub(super) struct ChangedCode<'a> {
     /// The version is still to be set in it.
     pub(super) draft: Draft,
     /// Each of `draft.trees` has its index here.
-    indexes: Vec<Tree>,
+    scanned: Vec<ScratchTree>,
     before: Predecessors<'a>,
     processes: Processes,
     process_changes: ProcessChanges,
@@ -59,7 +59,7 @@ pub(super) struct ChangedCode<'a> {
 impl ChangedCode<'_> {
     /// Returns the digest of the first tree.
     pub(super) fn digest(&self) -> Digest {
-        tree_digest(&self.indexes[0])
+        tree_digest(&self.scanned[0].index)
     }
 }
 
@@ -167,11 +167,12 @@ impl<'a> Parts<'a> {
         if image.as_ref().is_some_and(CachedImage::is_unpublished) {
             credentials::screen_images(&trees, &wishes)?;
         }
-        let found = credentials::withhold(&trees, &wishes)?;
+        let mut scanned = self.scan(component, &trees)?;
+        let found = credentials::withhold(&mut scanned, &wishes)?;
         let before = self.session.predecessors(component, &self.audience);
         warnings.extend(withheld::review(&found, &wishes, &before)?);
 
-        let Some(mut code) = self.scan_code(component, &definition, trees)? else {
+        let Some(mut code) = self.changed_code(component, &definition, trees, scanned)? else {
             // A file that was left out may be the reason that nothing has changed.
             if image.is_none() {
                 self.contents.warnings.extend(warnings);
@@ -246,25 +247,35 @@ impl<'a> Parts<'a> {
         deploy::check(&self.session.model, self.request(name, definition))
     }
 
-    /// Indexes the trees. If the fleet has them already, marks the component as unchanged and returns `None`.
-    pub(super) fn scan_code(
+    pub(super) fn scan(
+        &self,
+        component: &ComponentName,
+        trees: &[PlatformTree],
+    ) -> Result<Vec<ScratchTree>, Problem> {
+        let progress = self.session.context.observer.meter();
+        let mut scanned = Vec::new();
+        for tree in trees {
+            let cache = scan_cache(component.as_str(), &tree.platform);
+            let result =
+                ScratchTree::scan(&tree.path, cache.as_deref(), &|at| report_progress(&*progress, at));
+            scanned.push(result.map_err(|problem| self.session.error_with_project_paths(problem))?);
+        }
+        Ok(scanned)
+    }
+
+    /// Drafts a release of the trees. If the fleet has them already, marks the component as unchanged and returns `None`.
+    pub(super) fn changed_code(
         &mut self,
         component: &ComponentName,
         definition: &Definition,
         mut trees: Vec<PlatformTree>,
+        mut scanned: Vec<ScratchTree>,
     ) -> Result<Option<ChangedCode<'a>>, Problem> {
         let session = self.session;
-        let progress = session.context.observer.meter();
-        let mut indexes = Vec::new();
-        for tree in &trees {
-            let index = scan_tree(&tree.path, &|at| report_progress(&*progress, at));
-            indexes.push(index.map_err(|problem| session.error_with_project_paths(problem))?);
-        }
-
         // Builds that are the same on every platform become one build for all machines.
-        let are_identical = indexes.len() > 1 && indexes.iter().all(|index| *index == indexes[0]);
+        let are_identical = scanned.len() > 1 && scanned.iter().all(|tree| tree.index == scanned[0].index);
         if are_identical && !is_image(&trees[0]) {
-            indexes.truncate(1);
+            scanned.truncate(1);
             trees.truncate(1);
             trees[0].platform.clear();
         }
@@ -278,7 +289,7 @@ impl<'a> Parts<'a> {
             due.insert(component);
         }
         let mut builds = Vec::new();
-        for (tree, index) in trees.iter().zip(&indexes) {
+        for (tree, ScratchTree { index, .. }) in trees.iter().zip(&scanned) {
             builds.push(deploy::Build { platform: &tree.platform, tree: tree_digest(index) });
         }
 
@@ -300,24 +311,22 @@ impl<'a> Parts<'a> {
         let mut draft = self.draft(component, String::new(), &trees[0].path, &before);
         draft.trees = trees;
         draft.home = home;
-        Ok(Some(ChangedCode { draft, indexes, before, processes, process_changes: plan.processes }))
+        Ok(Some(ChangedCode { draft, scanned, before, processes, process_changes: plan.processes }))
     }
 
     /// Fetches the version before as the base of a delta, where that pays, and builds the release.
     pub(super) fn build_code(&mut self, code: ChangedCode<'_>) -> Result<&mut Part, Problem> {
-        let ChangedCode { mut draft, indexes, before, processes, process_changes } = code;
+        let ChangedCode { mut draft, scanned, before, processes, process_changes } = code;
         // An encrypted release is built from other files than those that were indexed.
         if !draft.encrypt {
-            for (tree, index) in draft.trees.iter().zip(&indexes) {
-                draft.scratch_trees.push(ScratchTree { path: tree.path.clone(), index: index.clone() });
-            }
+            draft.scratch_trees.clone_from(&scanned);
         }
 
         // The overview shows these for one build, the first that has them.
         let mut changes = None;
         let mut new_bytes = None;
 
-        for (tree, index) in draft.trees.iter().zip(&indexes) {
+        for (tree, ScratchTree { index, .. }) in draft.trees.iter().zip(&scanned) {
             let old =
                 before.in_force.first().and_then(|release| before.holders.open_for(release, &tree.platform));
             let old = old.filter(|old| !old.is_encrypted());
@@ -352,7 +361,7 @@ impl<'a> Parts<'a> {
             match self.fetch_delta_base(&old, tree, index) {
                 Ok(base) => {
                     if let Some(index) = whole {
-                        draft.scratch_trees.push(ScratchTree { path: base.path.clone(), index });
+                        draft.scratch_trees.push(ScratchTree::of_earlier_version(base.path.clone(), index));
                     }
                     draft.from_by_platform.push(base);
                 }

@@ -91,7 +91,10 @@ impl<'a> Parts<'a> {
         self.add_project_settings(&definition, request)?;
         self.name_lacking_variables(component, &definition, environment)?;
 
-        let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };
+        let scanned = self.scan(component, &trees)?;
+        let Some(mut code) = self.changed_code(component, &definition, trees, scanned)? else {
+            return Ok(());
+        };
         if code.digest() != manifest.tree {
             let why = "this disk does not keep its files as they were";
             let todo = "set $TMPDIR to a case-sensitive file system";

@@ -13,18 +13,33 @@ use groundswell_release::lent::{self, Stamp};
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
+use super::kept_copies::{KeptCopies, WantedCopy};
 use super::{Sources, conventions};
 use crate::files::is_virtual_environment;
 use crate::{UNBUILT, cache, credential_files, git};
 
 /// Copies what `files` in `[build]` names, or else the whole project.
-pub(crate) fn copy(sources: &Sources, project: &Path, build: &Build, tree: &Path) -> Result<(), Problem> {
+pub(crate) fn copy(
+    sources: &Sources,
+    project: &Path,
+    build: &Build,
+    tree: &Path,
+    mut kept: Option<KeptCopies>,
+) -> Result<(), Problem> {
     let rules = Rules { drops_modules: build.dependencies == Some(Dependencies::Node), mends_links: true };
     let mut copier = Copier::new(sources, project, tree, rules);
     // The command for the next platform may overwrite a file, and the layout of Node packages rewrites links.
     copier.lends = build.command.is_none() && !rules.drops_modules;
     for path in build.files.clone().unwrap_or_else(|| vec![".".into()]) {
+        copier.postponed = kept.is_some().then(Vec::new);
         copier.copy_named(&path)?;
+        if let Some(kept) = &mut kept {
+            kept.copy(&copier.postponed.take().unwrap_or_default())?;
+        }
+    }
+    if let Some(kept) = kept {
+        // The next deployment copies again what was not kept.
+        let _ = kept.finish();
     }
     Ok(())
 }
@@ -77,6 +92,8 @@ pub(super) struct Copier<'a> {
     followed: Vec<PathBuf>,
     /// Whether large files stay where they are.
     lends: bool,
+    /// If given, regular files are only listed here, for the caller to copy.
+    postponed: Option<Vec<WantedCopy>>,
 }
 
 impl<'a> Copier<'a> {
@@ -89,6 +106,7 @@ impl<'a> Copier<'a> {
             swellignore: Ignoring::new(folder),
             followed: Vec::new(),
             lends: false,
+            postponed: None,
         }
     }
 
@@ -122,6 +140,14 @@ impl<'a> Copier<'a> {
             fs::create_dir_all(to).map_err(|error| Problem::writing(to, &error))?;
             return self.copy_entries(from, to, selection);
         }
+        let is_lent = self.lends && lent::can_lend(&metadata);
+        if let Some(postponed) = &mut self.postponed
+            && kind.is_file()
+            && !is_lent
+        {
+            postponed.push(WantedCopy { from: from.to_owned(), metadata, to: to.to_owned() });
+            return Ok(());
+        }
         if to.symlink_metadata().is_ok() {
             return Ok(());
         }
@@ -129,7 +155,7 @@ impl<'a> Copier<'a> {
         // Any other kind is left out, such as a development server's socket.
         if kind.is_symlink() {
             self.copy_link(from, to)?;
-        } else if self.lends && lent::can_lend(&metadata) {
+        } else if is_lent {
             self.lend(from, Stamp::of(&metadata), to)?;
         } else if kind.is_file() {
             fs::copy(from, to).map_err(failed)?;
@@ -140,7 +166,7 @@ impl<'a> Copier<'a> {
     fn lend(&self, from: &Path, stamp: Stamp, to: &Path) -> Result<(), Problem> {
         let mut key = cache::Key::default();
         key.add(from.as_os_str().as_encoded_bytes());
-        key.add(format!("{stamp:?}"));
+        key.add(stamp.to_bytes());
         let cache = cache::folder("index", &key, |_| Ok(()))
             .map_err(|error| Problem::local(error.what, error.why, error.todo))?;
         let project = self.sources.root();
@@ -155,7 +181,8 @@ impl<'a> Copier<'a> {
             let entry = entry.map_err(failed)?;
             let path = entry.path();
             let copy = to.join(entry.file_name());
-            let is_folder = entry.file_type().map_err(failed)?.is_dir();
+            let kind = entry.file_type().map_err(failed)?;
+            let is_folder = kind.is_dir();
             let is_ignored = selection == Selection::SourceAndOutput && self.sources.leaves_out(&path);
 
             if self.swellignore.is_wanted(&path, is_folder) {
@@ -166,7 +193,9 @@ impl<'a> Copier<'a> {
                 if !self.swellignore.leaves_out(&path, is_folder) {
                     self.sources.account.borrow_mut().ignored.insert(path);
                 }
-            } else if self.swellignore.leaves_out(&path, is_folder) || self.is_left_out_by_default(&path) {
+            } else if self.swellignore.leaves_out(&path, is_folder)
+                || self.is_left_out_by_default(&path, kind)
+            {
                 // The command may have put it into $SWELL_OUTPUT, and then it does not stay here.
                 if is_folder || copy.symlink_metadata().is_err() {
                     self.sources.account.borrow_mut().set_aside.insert(path);
@@ -179,12 +208,13 @@ impl<'a> Copier<'a> {
     }
 
     /// Returns whether `path` is no part of the program, even if no ignore file names it.
-    fn is_left_out_by_default(&self, path: &Path) -> bool {
+    fn is_left_out_by_default(&self, path: &Path, kind: fs::FileType) -> bool {
         let is_installed_anew = self.rules.drops_modules
             && conventions::is_installed_modules(path)
             && !self.sources.is_inside_output(path);
         let is_runtime = self.sources.runtimes.iter().any(|folder| folder == path);
-        is_installed_anew || is_runtime || conventions::is_leftover(path) || is_private(path)
+        let is_private = if kind.is_file() { credential_files::stays_here(path) } else { is_private(path) };
+        is_installed_anew || is_runtime || conventions::is_leftover(path) || is_private
     }
 
     /// Copies a link. One that leaves the tree and cannot be mended stays as it is, and the release's build refuses it.

@@ -8,6 +8,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use groundswell_release::parallel;
 use groundswell_release::problem::Problem;
 
 use super::package::{MANIFEST, Package};
@@ -47,8 +48,8 @@ impl<'a> Layout<'a> {
     pub(super) fn redirect_links(&self) -> Result<Vec<PathBuf>, Problem> {
         let workspace = self.stage.installer.workspace;
         let mut linked = Vec::new();
-        for path in paths::files_below(self.tree, &|_| false)? {
-            if !path.is_symlink() {
+        for (path, kind) in paths::files_with_kinds(self.tree, &|_| false)? {
+            if !kind.is_symlink() {
                 continue;
             }
             let Ok(target) = paths::moved(&path, self.tree, &workspace.application.folder).canonicalize()
@@ -72,14 +73,16 @@ impl<'a> Layout<'a> {
     /// `written` has the files that the project's scripts wrote among the source.
     pub(super) fn fill(&self, selection: &Selection, written: &[PathBuf]) -> Result<(), Problem> {
         let mut searched = BTreeSet::new();
+        let mut files = Vec::new();
         for folder in selection.packages.keys() {
             searched.extend(self.stage.search_path(folder));
             if !self.stage.is_source(folder) {
-                self.copy_installed(folder)?;
+                files.extend(self.lay_out_installed(folder)?);
             } else if self.lacks_source(folder, selection) {
                 self.stage.copy_source(&self.stage.original(folder), &self.place(folder))?;
             }
         }
+        parallel::map_small(&files, |(from, to)| paths::link_or_copy(from, to))?;
         for file in written {
             if file.ancestors().any(|above| selection.packages.contains_key(above)) && !stays_here(file) {
                 paths::copy(file, &self.place(file))?;
@@ -117,7 +120,8 @@ impl<'a> Layout<'a> {
         })
     }
 
-    fn copy_installed(&self, folder: &Path) -> Result<(), Problem> {
+    /// Makes a package's symbolic links. Returns its other files, each with its place in the tree.
+    fn lay_out_installed(&self, folder: &Path) -> Result<Vec<(PathBuf, PathBuf)>, Problem> {
         let modules = folder.join(MODULES);
         let build = folder.join("build");
         let was_compiled = build.join("config.gypi").exists();
@@ -127,9 +131,10 @@ impl<'a> Layout<'a> {
                 || (was_compiled && path.starts_with(&build) && is_left_by_compiler(path))
         };
         let place = self.place(folder);
-        for file in paths::files_below(folder, &skips)? {
-            let to = paths::moved(&file, folder, &place);
-            if file.is_symlink() {
+        let mut files = Vec::new();
+        for (file, kind) in paths::files_with_kinds(folder, &skips)? {
+            let to = place.join(file.trim_prefix(folder));
+            if kind.is_symlink() {
                 // Only its own package is sure to be in the release.
                 match file.canonicalize() {
                     Ok(target) if target.starts_with(folder) => paths::link(&to, &self.place(&target))?,
@@ -138,12 +143,11 @@ impl<'a> Layout<'a> {
                     }
                     _ => paths::copy(&file, &to)?,
                 }
-            } else if fs::hard_link(&file, &to).is_err() {
-                // This makes the folder too, so that the next file can be linked.
-                paths::copy(&file, &to)?;
+            } else {
+                files.push((file, to));
             }
         }
-        Ok(())
+        Ok(files)
     }
 
     /// Copies folders such as `.prisma`. What the build has generated is newer than what the stage has.

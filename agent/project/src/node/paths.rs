@@ -40,28 +40,42 @@ pub(super) fn is_store(path: &Path) -> bool {
 
 /// Returns the entries of a folder in order, and none if it is no folder.
 pub(super) fn entries(folder: &Path) -> Result<Vec<PathBuf>, Problem> {
+    Ok(entries_with_kinds(folder)?.into_iter().map(|(path, _)| path).collect())
+}
+
+fn entries_with_kinds(folder: &Path) -> Result<Vec<(PathBuf, fs::FileType)>, Problem> {
     let mut found = Vec::new();
     if !folder.is_dir() {
         return Ok(found);
     }
-    for entry in fs::read_dir(folder).map_err(|error| Problem::reading(folder, &error))? {
-        found.push(entry.map_err(|error| Problem::reading(folder, &error))?.path());
+    let failed = |error| Problem::reading(folder, &error);
+    for entry in fs::read_dir(folder).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        found.push((entry.path(), entry.file_type().map_err(failed)?));
     }
-    found.sort();
+    found.sort_by(|(left, _), (right, _)| left.as_os_str().cmp(right.as_os_str()));
     Ok(found)
 }
 
 /// Returns the files and links below `folder` in order, without what `skips` names.
 pub(super) fn files_below(folder: &Path, skips: &dyn Fn(&Path) -> bool) -> Result<Vec<PathBuf>, Problem> {
+    Ok(files_with_kinds(folder, skips)?.into_iter().map(|(path, _)| path).collect())
+}
+
+/// Like [`files_below`], and tells files from links without a system call for each.
+pub(super) fn files_with_kinds(
+    folder: &Path,
+    skips: &dyn Fn(&Path) -> bool,
+) -> Result<Vec<(PathBuf, fs::FileType)>, Problem> {
     let mut found = Vec::new();
-    for path in entries(folder)? {
+    for (path, kind) in entries_with_kinds(folder)? {
         if skips(&path) {
             continue;
         }
-        if is_plain_folder(&path) {
-            found.extend(files_below(&path, skips)?);
+        if kind.is_dir() {
+            found.extend(files_with_kinds(&path, skips)?);
         } else {
-            found.push(path);
+            found.push((path, kind));
         }
     }
     Ok(found)
@@ -107,6 +121,15 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), Problem> {
         Err(_) => fs::copy(from, to).map(drop),
     };
     copied.map_err(|error| Problem::writing(to, &error))
+}
+
+/// Like [`copy`], but makes a hard link if it can.
+pub(super) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Problem> {
+    if fs::hard_link(from, to).is_ok() {
+        return Ok(());
+    }
+    make_folder(to.parent().unwrap_or(to))?;
+    fs::hard_link(from, to).or_else(|_| copy(from, to))
 }
 
 pub(super) fn copy_folder(from: &Path, to: &Path) -> Result<(), Problem> {

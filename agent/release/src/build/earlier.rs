@@ -80,8 +80,8 @@ pub(super) fn open_earlier(
     let mut earlier = Vec::new();
     for ((path, release), number) in sources.into_iter().zip(1..) {
         let Some(release) = release else {
-            let tree = match request.known_index(path) {
-                Some(index) => index.clone(),
+            let tree = match request.scratch_tree(path) {
+                Some(scratch) => scratch.index.clone(),
                 None => {
                     let files = open_directory(path)?.without(request.withheld);
                     scan_with_progress(&files, BuildStep::ScanFrom, number, report)?

@@ -7,6 +7,7 @@
 
 mod devices;
 mod earlier;
+mod scratch_tree;
 mod source;
 
 use std::collections::BTreeSet;
@@ -34,11 +35,11 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use self::earlier::{copy_deltas, open_earlier, open_releases, write_deltas};
-use self::source::link_chunks;
+pub use self::scratch_tree::ScratchTree;
+pub use self::source::reject_release_as_tree;
 pub(crate) use self::source::{
     check_privileges, files_changed_problem, open_directory, scan_with_progress, write_chunks,
 };
-pub use self::source::{reject_release_as_tree, scan_tree};
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_gate_programs, text_for_new_release};
@@ -49,7 +50,7 @@ use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use crate::tree_files::Directory;
-use crate::{contents, limits, min_agent, size, users};
+use crate::{contents, lent, limits, min_agent, size, users};
 
 const CANNOT_BUILD: &str = "cannot build the release";
 
@@ -76,7 +77,7 @@ pub struct BuildRequest<'a> {
     /// Earlier trees, each for one platform alone.
     pub from_by_platform: &'a [PlatformTree],
     /// Those of the new and earlier trees that are the caller's own copies. A release of such files is as short-lived
-    /// as they are, and is not synced to disk.
+    /// as they are: it reads its chunks from them, and is not synced to disk.
     pub scratch_trees: &'a [ScratchTree],
     /// A release that was just built of the same files. This one offers its deltas too.
     pub same_files: Option<&'a ReleaseDirectory>,
@@ -107,18 +108,9 @@ pub struct BuildRequest<'a> {
     pub out: &'a Path,
 }
 
-/// A temporary folder that is indexed already, and that nothing writes to any more.
-///
-/// That of an earlier version may lack the files whose entries are the same in the new one.
-#[derive(Clone, Debug)]
-pub struct ScratchTree {
-    pub path: PathBuf,
-    pub index: Tree,
-}
-
 impl BuildRequest<'_> {
-    fn known_index(&self, path: &Path) -> Option<&Tree> {
-        self.scratch_trees.iter().find(|tree| tree.path == path).map(|tree| &tree.index)
+    fn scratch_tree(&self, path: &Path) -> Option<&ScratchTree> {
+        self.scratch_trees.iter().find(|tree| tree.path == path)
     }
 
     fn min_agent(&self) -> AgentVersion {
@@ -328,13 +320,15 @@ fn write_build(
 ) -> Result<Build, Problem> {
     let PlatformTree { platform, path } = source;
     let mut files = open_directory(path)?.without(request.withheld);
-    let known = request.known_index(path);
+    let scratch = request.scratch_tree(path);
     let definition = request.definition.map(|source| source.path.clone());
-    let new = match known {
-        Some(index) => index.clone(),
+    let new = match scratch {
+        Some(scratch) => {
+            scratch.check()?;
+            scratch.index.clone()
+        }
         None => check_and_scan(&mut files, definition, report)?,
     };
-    size::check_free_space(&new, paths.0)?;
     if new.bytes() == 0 {
         return Err(Problem::bad_input(
             format!("cannot build a release of {}", path.display()),
@@ -347,9 +341,10 @@ fn write_build(
     let index = new.encode();
     let tree = Digest::of(&index);
     write_file(&paths.blob(&tree), &index)?;
-    totals.chunks += if known.is_some() {
-        check_and_link(paths, &new, &files, report)?
+    totals.chunks += if scratch.is_some() {
+        lent::lend_tree(tree, path, &new)
     } else {
+        size::check_free_space(&new, paths.0)?;
         write_chunks(paths, &new, path, &files, report)?
     };
     let (mut deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_times, report)?;
@@ -374,22 +369,6 @@ fn check_and_scan(
     files.definition = definition;
     contents::check(files)?;
     scan_with_progress(files, BuildStep::Scan, 0, &|progress| report(BuildProgress { total, ..progress }))
-}
-
-/// Checks a scratch tree while its chunks are written, since each of the two visits every file.
-fn check_and_link(
-    paths: &ReleasePaths<'_>,
-    index: &Tree,
-    files: &Directory,
-    report: ProgressFn<'_>,
-) -> Result<usize, Problem> {
-    std::thread::scope(|scope| {
-        let checking = scope.spawn(|| contents::check(files));
-        check_privileges(files)?;
-        let chunks = link_chunks(paths, index, files, report);
-        checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        chunks
-    })
 }
 
 /// Lists the components that the definition needs, as many as a manifest holds. Needs beyond a manifest's limit still

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -12,7 +11,6 @@ use groundswell_protocol::digest::Digest;
 use super::{BuildProgress, BuildStep, ProgressFn, write_file};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::files::ProgressTree;
-use crate::lent;
 use crate::problem::Problem;
 use crate::tree_files::{Directory, Privilege};
 
@@ -60,11 +58,6 @@ pub(crate) fn check_privileges(files: &Directory) -> Result<(), Problem> {
     ))
 }
 
-/// Returns the index that a release of these files would have.
-pub fn scan_tree(path: &Path, report: ProgressFn<'_>) -> Result<Tree, Problem> {
-    scan_with_progress(&open_directory(path)?, BuildStep::Scan, 0, report)
-}
-
 /// Reads all files into an index. `step` and `number` only label the progress reports.
 pub(crate) fn scan_with_progress(
     directory: &Directory,
@@ -76,13 +69,17 @@ pub(crate) fn scan_with_progress(
     let read = Cell::new(0);
     let on_read = |done| report(BuildProgress { step, number, done, total: None });
     let files = ProgressTree { files: directory, read: &read, report: &on_read };
-    scan(&files).map_err(|error| match error {
+    scan(&files).map_err(|error| scan_problem(path, error))
+}
+
+pub(super) fn scan_problem(path: &Path, error: ScanError) -> Problem {
+    match error {
         ScanError::List(error) => Problem::reading(path, &error),
         ScanError::Read { file, error } => Problem::reading(&path.join(file.as_str()), &error),
         ScanError::Tree(error) => {
             Problem::of_tree(format!("cannot make a version of {}", path.display()), &error)
         }
-    })
+    }
 }
 
 /// Writes each distinct chunk of the new tree, and returns their number.
@@ -116,46 +113,6 @@ pub(crate) fn write_chunks(
             }
             done += u64::from(chunk.bytes);
             report(BuildProgress { step: BuildStep::Chunk, number: 0, done, total: Some(new.bytes()) });
-        }
-    }
-    Ok(written.len())
-}
-
-/// Like [`write_chunks`], for files that nothing changes. They are cut where their index says, and one that is a
-/// single chunk is only linked. The chunks of lent files stay where they are. Whoever receives a chunk verifies it.
-pub(super) fn link_chunks(
-    paths: &ReleasePaths<'_>,
-    index: &Tree,
-    files: &Directory,
-    report: ProgressFn<'_>,
-) -> Result<usize, Problem> {
-    let mut written = BTreeSet::new();
-    let mut buffer = Vec::new();
-    let mut done = 0;
-    for entry in index.entries() {
-        let EntryKind::File { chunks: parts, .. } = &entry.kind else { continue };
-        let path = files.path().join(entry.path.as_str());
-        let reading = |error: io::Error| Problem::reading(&path, &error);
-        // A link would share the mode of a private file, which other signers could not read.
-        let can_link = parts.len() == 1 && entry.private.is_none();
-        let start = done;
-        for chunk in parts {
-            let offset = done - start;
-            done += u64::from(chunk.bytes);
-            report(BuildProgress { step: BuildStep::Chunk, number: 0, done, total: Some(index.bytes()) });
-            let digest = Digest(*chunk.digest.as_bytes());
-            let blob = paths.blob(&digest);
-            // Another platform's build may have linked the blob, and then it must not be written to.
-            if !written.insert(digest) || lent::has_chunk(&digest) || blob.exists() {
-                continue;
-            }
-            if can_link && fs::hard_link(&path, &blob).is_ok() {
-                continue;
-            }
-            buffer.resize(chunk.bytes as usize, 0);
-            let file = files.open(&entry.path).map_err(reading)?;
-            file.read_exact_at(&mut buffer, offset).map_err(reading)?;
-            write_file(&blob, &buffer)?;
         }
     }
     Ok(written.len())

@@ -10,9 +10,10 @@ mod survey;
 mod tests;
 mod unpacking;
 
+use std::io;
 use std::path::Path;
 
-use groundswell_delta::{EntryKind, ListedKind, ReadTree, Reading};
+use groundswell_delta::{EntryKind, ListedKind, ReadAt, ReadTree, Reading, is_truncated};
 use groundswell_protocol::digest::Digest;
 use groundswell_units::formatting::truncated_list;
 
@@ -71,6 +72,15 @@ pub fn refuse_backup(tree: &Path, path: &str) -> Result<(), Problem> {
     ))
 }
 
+/// Whether any search of this module may find something in a file. That depends only on its content, and on its `path`
+/// from the top of the tree. A new search must be added here, or a deployment will not show it the file.
+pub(crate) fn is_notable(path: &Path, file: &impl ReadAt) -> io::Result<bool> {
+    Ok(holds_key(Reading::new(file))?
+        || credentials::may_have_credential(path, file)?
+        || (!credentials::is_of_installed_package(path) && is_truncated(file))
+        || (state_directory::is_own_source(path) && state_directory::names_variable(file)))
+}
+
 /// Reads all files, and refuses what no release may carry.
 pub(crate) fn check(files: &Directory) -> Result<(), Problem> {
     let tree = files.path();
@@ -104,7 +114,8 @@ pub fn check_file(tree: &Path, file: &Path) -> Result<(), Problem> {
     refuse_keys(tree, vec![file.trim_prefix(tree).display().to_string()])
 }
 
-/// Refuses a release with key files, as an older program may have built. What cannot be read is left to others.
+/// Refuses a release with key files, as an older program may have built. What cannot be read is left to others, and
+/// lent trees were checked by this process.
 pub fn check_built(release: &ReleaseDirectory) -> Result<(), Problem> {
     let Ok(tree) = release.read_tree() else { return Ok(()) };
     let key_files = tree.entries().iter().filter(|entry| is_key_file(release, &entry.kind));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use groundswell_delta::{ListedKind, ReadTree};
+use groundswell_delta::ListedKind;
 use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::probe::ProbeAction;
@@ -130,11 +130,11 @@ pub(crate) fn plan_commands(plan: &Plan) -> Vec<&[String]> {
 
 /// Lists the executable files in the tree's own folder and in `bin`.
 fn executables_at_top(tree: &Path) -> Vec<String> {
-    let listed = Directory::open_source(tree).and_then(|files| files.list()).unwrap_or_default();
-    let at_top = listed.iter().filter(|entry| {
-        entry.kind == ListedKind::File { executable: true }
-            && entry.path.parent().is_none_or(|name| name == "bin")
-    });
+    let listed = Directory::open_source(tree)
+        .and_then(|files| files.listing_within(|folder| folder.as_str() == "bin"))
+        .map(|listing| listing.found)
+        .unwrap_or_default();
+    let at_top = listed.iter().filter(|entry| entry.kind == ListedKind::File { executable: true });
     let mut paths: Vec<String> = at_top.map(|entry| entry.path.as_str().to_owned()).collect();
     paths.sort();
     paths.truncate(UNNAMED_PROGRAMS_MAX);

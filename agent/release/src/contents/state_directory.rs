@@ -2,28 +2,36 @@
 
 use std::path::Path;
 
-use groundswell_delta::ListedKind;
+use groundswell_delta::{ListedKind, ReadAt, ReadTree};
 
 use super::credentials::is_of_installed_package;
 use crate::definition::STATE_VARIABLE;
-use crate::disk::read_bounded;
-use crate::tree_files::{DEFINITION_FILE, Directory};
+use crate::tree_files::{DEFINITION_FILE, SourceFolder};
 
 /// Larger files are hardly source code.
 const FILE_BYTES_MAX: usize = 256 << 10;
 const FILES_MAX: usize = 2_000;
 
 /// Returns the path of one of the tree's own source files that names the variable.
-pub fn file_with_state_variable(tree: &Path) -> Option<String> {
-    let listing = Directory::open_source(tree).ok()?.listing().ok()?;
-    let files = listing.found.iter().filter(|entry| matches!(entry.kind, ListedKind::File { .. }));
-    let own = files
-        .map(|entry| entry.path.as_str())
-        .filter(|path| *path != DEFINITION_FILE && !is_of_installed_package(Path::new(path)));
-    own.take(FILES_MAX).find(|path| names_variable(&tree.join(path))).map(str::to_owned)
+pub fn file_with_state_variable<'a>(tree: impl Into<SourceFolder<'a>>) -> Option<String> {
+    let files = tree.into().open().ok()?;
+    let listed = files.list().ok()?;
+    let own = listed
+        .iter()
+        .filter(|entry| matches!(entry.kind, ListedKind::File { .. }) && is_own_source(entry.path.as_ref()));
+    let found =
+        own.take(FILES_MAX).find(|entry| files.open(&entry.path).is_ok_and(|file| names_variable(&file)))?;
+    Some(found.path.as_str().to_owned())
 }
 
-fn names_variable(file: &Path) -> bool {
-    let Ok(bytes) = read_bounded(file, FILE_BYTES_MAX) else { return false };
-    str::from_utf8(&bytes).is_ok_and(|text| text.contains(STATE_VARIABLE))
+pub(super) fn is_own_source(path: &Path) -> bool {
+    path != Path::new(DEFINITION_FILE) && !is_of_installed_package(path)
+}
+
+pub(super) fn names_variable(file: &impl ReadAt) -> bool {
+    let Ok(size @ ..=FILE_BYTES_MAX) = usize::try_from(file.size()) else { return false };
+    let mut bytes = vec![0; size];
+    file.read_exact_at(&mut bytes, 0).is_ok()
+        && memchr::memmem::find(&bytes, STATE_VARIABLE.as_bytes()).is_some()
+        && str::from_utf8(&bytes).is_ok()
 }

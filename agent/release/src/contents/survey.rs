@@ -6,7 +6,7 @@ use groundswell_delta::{ListedKind, ReadTree, is_truncated};
 
 use super::{credentials, name_some};
 use crate::ignoring::{IGNORE_FILE, Ignoring};
-use crate::tree_files::Directory;
+use crate::tree_files::SourceFolder;
 
 /// What a builder should know of a folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,8 +23,10 @@ pub struct Survey {
 
 impl Survey {
     /// Surveys the folder `tree`. What cannot be read is left for the build to report.
-    pub fn of(tree: &Path, is_settings: bool) -> Self {
-        let Ok(files) = Directory::open_source(tree) else { return Self::default() };
+    pub fn of<'a>(tree: impl Into<SourceFolder<'a>>, is_settings: bool) -> Self {
+        let source = tree.into();
+        let tree = source.path;
+        let Ok(files) = source.open() else { return Self::default() };
         let Ok(listing) = files.listing() else { return Self::default() };
         let top = tree.canonicalize().unwrap_or_else(|_| tree.to_owned());
         let patterns_above = Ignoring::above(&top);

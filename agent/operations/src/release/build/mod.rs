@@ -31,6 +31,7 @@ use groundswell_release::build::{
 use groundswell_release::definition::{Definition, Need};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
+use groundswell_release::tree_files::SourceFolder;
 use groundswell_release::{losses, plan_file};
 
 use self::inputs::Inputs;
@@ -200,6 +201,12 @@ impl Draft {
     /// Returns the first tree, which has the definition.
     pub fn tree(&self) -> &Path {
         &self.trees[0].path
+    }
+
+    /// Returns what a search must see of the first tree.
+    fn to_search(&self) -> SourceFolder<'_> {
+        let scratch = self.scratch_trees.iter().find(|scratch| scratch.path == self.tree());
+        scratch.map_or_else(|| self.tree().into(), ScratchTree::to_search)
     }
 
     /// Builds an unsigned release. With an agent, it is numbered and checked by what the fleet has.

@@ -44,7 +44,7 @@ pub(super) fn take(
     }
     warnings.extend(check_programs(inputs, plan, &before)?);
 
-    let survey = Survey::of(draft.tree(), inputs.is_settings());
+    let survey = Survey::of(draft.to_search(), inputs.is_settings());
     if !survey.truncated.is_empty() {
         let why =
             format!("weights are truncated, by what their header says: {}", name_some(&survey.truncated));

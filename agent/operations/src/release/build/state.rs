@@ -26,7 +26,7 @@ pub(super) fn check(inputs: &Inputs<'_>) -> Result<Option<String>, Problem> {
     if !definition.closes_state_directory || definition.runs.command().is_none() || !is_only_process {
         return Ok(None);
     }
-    let Some(file) = file_with_state_variable(draft.tree()) else { return Ok(None) };
+    let Some(file) = file_with_state_variable(draft.to_search()) else { return Ok(None) };
     let choices = StateTable::of(&draft.component, None).choices();
     Ok(Some(format!("{file} names STATE_DIRECTORY, where {} cannot write: {choices}", draft.component)))
 }

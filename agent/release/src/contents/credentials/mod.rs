@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use groundswell_units::text;
 
 pub use self::names::{is_credentials_file, is_env_file, is_of_installed_package, is_suspect};
+pub(super) use self::screening::may_have_credential;
 pub use self::screening::{Found, Wishes, screen, screen_image, unasked};
 pub use self::values::{passwords_in_definition, refuse_passwords};
 

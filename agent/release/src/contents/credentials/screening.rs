@@ -1,5 +1,6 @@
 //! Applies the rule to a tree or an image, by what its builder has asked for.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_delta::{ListedKind, ReadAt, ReadTree, Reading};
@@ -9,7 +10,7 @@ use crate::contents::name_some;
 use crate::ignoring::{IGNORE_FILE, Ignoring};
 use crate::image::{self, Image};
 use crate::problem::Problem;
-use crate::tree_files::Directory;
+use crate::tree_files::SourceFolder;
 
 /// A file with a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +81,7 @@ impl Wishes {
 
 /// Returns the files of `tree` that must stay out of its release. Refuses a credential that the program may need, unless
 /// it was asked for.
-pub fn screen(tree: &Path, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
+pub fn screen<'a>(tree: impl Into<SourceFolder<'a>>, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
     let mut found = unasked(tree, wishes)?;
     let is_needed =
         |file: &mut Found| !file.credential.is_needless(Path::new(&file.path)) && !wishes.exclude(&file.path);
@@ -96,18 +97,20 @@ pub fn screen(tree: &Path, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
 }
 
 /// Returns the credentials in `tree` that were not asked for. Refuses an archive of an image that has one.
-pub fn unasked(tree: &Path, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
+pub fn unasked<'a>(tree: impl Into<SourceFolder<'a>>, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
+    let source = tree.into();
+    let tree = source.path;
     // The build says what is wrong with a folder that cannot be opened.
-    let Ok(files) = Directory::open_source(tree) else { return Ok(Vec::new()) };
+    let Ok(files) = source.open() else { return Ok(Vec::new()) };
     let mut found = Vec::new();
     for entry in files.list().map_err(|error| Problem::reading(tree, &error))? {
         let path = Path::new(entry.path.as_str());
         let is_file = matches!(entry.kind, ListedKind::File { .. });
-        if !is_file || is_of_installed_package(path) || path.starts_with(image::FOLDER) {
+        if !is_file || !is_screened(path) {
             continue;
         }
         let full_path = tree.join(path);
-        if names::extension(path) == "tar"
+        if may_be_image(path)
             && let Ok(images) = Image::all_in_archive(&full_path)
         {
             images.iter().try_for_each(|image| screen_image(image, wishes))?;
@@ -116,15 +119,30 @@ pub fn unasked(tree: &Path, wishes: &Wishes) -> Result<Vec<Found>, Problem> {
 
         let unreadable = |error| Problem::reading(&full_path, &error);
         let file = files.open(&entry.path).map_err(unreadable)?;
-        let bytes = file.size();
-        let content = read_searched(Reading::new(file), bytes).map_err(unreadable)?;
-        if let Some(credential) = Credential::of(path, &content) {
+        if let Some(credential) = credential_in(path, &file).map_err(unreadable)? {
             found.push(Found { path: entry.path.as_str().to_owned(), credential });
         }
     }
     found.retain(|file| !wishes.ask_for(file));
     found.sort_by(|left, right| left.path.cmp(&right.path));
     Ok(found)
+}
+
+/// Whether [`unasked`] has anything to decide about this file.
+pub(in crate::contents) fn may_have_credential(path: &Path, file: &impl ReadAt) -> io::Result<bool> {
+    Ok(is_screened(path) && (may_be_image(path) || credential_in(path, file)?.is_some()))
+}
+
+fn is_screened(path: &Path) -> bool {
+    !is_of_installed_package(path) && !path.starts_with(image::FOLDER)
+}
+
+fn may_be_image(path: &Path) -> bool {
+    names::extension(path) == "tar"
+}
+
+fn credential_in(path: &Path, file: &impl ReadAt) -> io::Result<Option<Credential>> {
+    Ok(Credential::of(path, &read_searched(Reading::new(file), file.size())?))
 }
 
 /// Refuses an image with a credential that was not asked for. Nothing can be left out of its layers.
