@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use groundswell_api::calls::message::{self, fill_batch};
@@ -73,10 +74,9 @@ impl Blobs {
         self.arrivals.announce(&digests);
 
         let Content { store, slots, .. } = &self.content;
-        digests
-            .into_iter()
-            .filter(|digest| !store.query(digest) && slots.locate_chunk(digest).is_none())
-            .collect()
+        let unstored: Vec<Digest> = digests.into_iter().filter(|digest| !store.query(digest)).collect();
+        let (slots, asked) = (Arc::clone(slots), unstored.clone());
+        blocking(move || Ok(slots.lacking_chunks(&asked))).await.unwrap_or(unstored)
     }
 
     /// Stores one blob of `bytes` bytes. It goes through a bounded pipe, because the store reads on a blocking thread.

@@ -18,7 +18,7 @@
 //! - **A slot is visible only when it is complete.** Its index is written last and removed first.
 //! - **Slots hold only what was released**, and at most a link to the state. Decrypted or rendered files are stored
 //!   beside them, and are never served.
-//! - **A file has hard links only in slots whose programs cannot write to it** (`slots/sharing.rs`).
+//! - **A file has hard links only in slots whose programs cannot write to it** (`slots/sharing.rs`, `slots/bulk.rs`).
 //! - **Where others can write, the agent works only through a [`beneath::Handle`]**, and never uses the path again.
 //! - **Whatever a vote or a lease must record goes into the journal, or through [`reserve`].**
 //! - **Every new entry of the data directory must be listed in `leaving.rs`**, so that `swell leave` removes it.

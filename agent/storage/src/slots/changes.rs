@@ -2,7 +2,7 @@
 //!
 //! A scan stats every file, and hashes only those whose `ctime` is outside the build: between the creation of the slot
 //! and that of its index, which is written last. The kernel sets `ctime`, so no program can backdate it.
-//! A file with a `seal` is not hashed either.
+//! A large file with a `seal` is not hashed either.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +17,8 @@ use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, Tree
 use groundswell_release::tree_files::released_mode;
 use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
-use super::seal;
+use super::seal::has_seal;
+use super::sharing::SHARED_BYTES_MIN;
 use crate::listing::entries_in;
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::{Directory, is_executable, is_state_link};
@@ -84,6 +85,10 @@ fn changed_at(file: &Path) -> io::Result<FileTime> {
     Ok((found.ctime(), found.ctime_nsec()))
 }
 
+pub(super) fn ctime_of(found: &Stat) -> FileTime {
+    (found.st_ctime, i64::try_from(found.st_ctime_nsec).unwrap_or(i64::MAX))
+}
+
 /// Cached results of hashing files, by their index in the tree.
 #[derive(Debug, Default)]
 pub(super) struct HashChecks(BTreeMap<usize, HashCheck>);
@@ -130,7 +135,7 @@ impl BuildPeriod {
 
     /// Whether a `ctime` falls within the build. The index's own tick is excluded: timestamps advance only every few
     /// milliseconds, so the change may have come just after it.
-    fn covers(&self, moment: FileTime) -> bool {
+    pub(super) fn covers(&self, moment: FileTime) -> bool {
         self.begun.is_none_or(|begun| begun <= moment) && moment < self.complete
     }
 }
@@ -235,8 +240,8 @@ impl SlotScanner<'_> {
         found: &Stat,
         checks: &mut HashChecks,
     ) -> io::Result<bool> {
-        let changed_at = (found.st_ctime, i64::try_from(found.st_ctime_nsec).unwrap_or(i64::MAX));
-        let is_sealed = u32::try_from(found.st_mtime_nsec) == Ok(seal::nanoseconds_of(&digest));
+        let changed_at = ctime_of(found);
+        let is_sealed = entry.bytes() >= SHARED_BYTES_MIN && has_seal(found, &digest);
         if is_sealed || self.built.covers(changed_at) {
             return Ok(true);
         }

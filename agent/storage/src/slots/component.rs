@@ -247,6 +247,12 @@ impl Component {
             .map_err(SlotError::disk("read", &path))
     }
 
+    /// Reads and verifies a tree's encoding, if a complete slot holds that tree.
+    pub(super) fn read_index(&self, tree: &Digest) -> Option<Vec<u8>> {
+        let encoding = read_encoding(&self.locate_index(tree)?.path).ok()?;
+        (Digest::of(&encoding) == *tree).then_some(encoding)
+    }
+
     /// Finds the file with a tree's encoding, if a complete slot holds that tree.
     pub(super) fn locate_index(&self, tree: &Digest) -> Option<ChunkLocation> {
         if !self.has(tree) {
@@ -373,8 +379,13 @@ fn slot_of(inventory: &Inventory) -> Slot {
 
 /// Reads an untrusted index file, and returns its digest and tree.
 pub(super) fn read_tree(path: &Path) -> io::Result<(Digest, Tree)> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(TREE_ENCODING_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    let bytes = read_encoding(path)?;
     let tree = Tree::decode(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok((Digest::of(&bytes), tree))
+}
+
+fn read_encoding(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TREE_ENCODING_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }

@@ -12,7 +12,7 @@ use groundswell_protocol::digest::Digest;
 
 use super::changes::{BuildPeriod, Changes, FileTime, HashChecks, find_changes};
 use super::layout::INDEX_EXTENSION;
-use super::seal::{is_sealed, unseal};
+use super::seal::{is_sealed_with, nanoseconds_of, unseal};
 use super::sharing::SharedFile;
 use crate::store::{is_out_of_resources, open_regular};
 use groundswell_release::tree_files::Directory;
@@ -25,15 +25,17 @@ pub(super) struct Inventory {
     pub(super) bytes: u64,
     /// When this process learnt that it is complete.
     pub(super) since: Instant,
-    files: Vec<TreePath>,
-    /// The digests of the files that are large enough to be shared.
-    shareable: BTreeMap<TreePath, Hash>,
+    /// The number of entries in its tree.
+    pub(super) entries: usize,
+    files: Vec<FileEntry>,
+    /// The files that are large enough to be found by their digests, with their positions in `files`.
+    shareable: Vec<(Hash, usize)>,
     /// The chunks, sorted by digest, each once.
     chunks: Vec<ChunkEntry>,
     /// Chunks that failed verification when read.
     corrupt: Mutex<BTreeSet<Digest>>,
     last_scan: Mutex<ScanResult>,
-    built: Option<BuildPeriod>,
+    pub(super) built: Option<BuildPeriod>,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +44,13 @@ struct ScanResult {
     checks: HashChecks,
     /// Files touched after the build whose hash still matches, with their `ctime`.
     intact: BTreeMap<TreePath, FileTime>,
+}
+
+#[derive(Debug)]
+struct FileEntry {
+    path: TreePath,
+    /// The nanoseconds of its modification time, if it is sealed.
+    seal: u32,
 }
 
 #[derive(Debug)]
@@ -64,15 +73,15 @@ pub struct ChunkLocation {
 impl Inventory {
     pub(super) fn new(tree: &Tree, name: Digest, path: PathBuf) -> Self {
         let mut files = Vec::new();
-        let mut shareable = BTreeMap::new();
+        let mut shareable = Vec::new();
         let mut locations = Vec::new();
         for entry in tree.entries() {
-            let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+            let EntryKind::File { digest, chunks, .. } = &entry.kind else { continue };
             let file = u32::try_from(files.len()).expect("BUG: more files in a tree than ENTRIES_MAX");
-            files.push(entry.path.clone());
             if let Some(shared) = SharedFile::of(entry) {
-                shareable.insert(entry.path.clone(), shared.digest);
+                shareable.push((shared.digest, files.len()));
             }
+            files.push(FileEntry { path: entry.path.clone(), seal: nanoseconds_of(digest) });
             let mut offset = 0;
             for chunk in chunks {
                 let digest = Digest(*chunk.digest.as_bytes());
@@ -91,6 +100,7 @@ impl Inventory {
             path,
             bytes: tree.bytes(),
             since: Instant::now(),
+            entries: tree.entries().len(),
             files,
             shareable,
             chunks: locations,
@@ -102,23 +112,26 @@ impl Inventory {
     /// Finds a chunk, unless its file may have changed.
     pub(super) fn locate(&self, digest: &Digest) -> Option<ChunkLocation> {
         let (location, file) = self.find(digest).filter(|(_, file)| !self.is_altered(file))?;
-        Some(ChunkLocation { path: self.path.join(file), offset: location.offset, bytes: location.bytes })
+        Some(ChunkLocation {
+            path: self.path.join(&file.path),
+            offset: location.offset,
+            bytes: location.bytes,
+        })
     }
 
     /// Finds a shareable file with this content, unless it may have changed.
     pub(super) fn find_file(&self, wanted: &Digest) -> Option<PathBuf> {
-        let (file, _) =
-            self.shareable.iter().find(|(file, digest)| **digest == wanted.0 && !self.is_altered(file))?;
-        Some(self.path.join(file))
+        let same = self.shareable.iter().filter(|(digest, _)| *digest == wanted.0);
+        let file = same.map(|(_, at)| &self.files[*at]).find(|file| !self.is_altered(file))?;
+        Some(self.path.join(&file.path))
     }
 
     pub(super) fn sealed_files(&self) -> Vec<&TreePath> {
-        self.shareable.keys().filter(|file| self.is_sealed(file)).collect()
+        self.files.iter().filter(|file| self.is_sealed(file)).map(|file| &file.path).collect()
     }
 
-    fn is_sealed(&self, file: &TreePath) -> bool {
-        let Some(digest) = self.shareable.get(file) else { return false };
-        self.path.join(file).symlink_metadata().is_ok_and(|found| is_sealed(&found, digest))
+    fn is_sealed(&self, file: &FileEntry) -> bool {
+        self.path.join(&file.path).symlink_metadata().is_ok_and(|found| is_sealed_with(&found, file.seal))
     }
 
     /// Whether the slot has the chunk. If its file changed, reads the chunk to see whether it is intact.
@@ -155,20 +168,20 @@ impl Inventory {
     }
 
     /// Whether a file is known to have changed, or was touched since the last scan.
-    fn is_altered(&self, file: &TreePath) -> bool {
-        let last_scan = self.last_scan();
-        let Ok(found) = self.path.join(file).symlink_metadata() else { return true };
+    fn is_altered(&self, FileEntry { path, seal }: &FileEntry) -> bool {
+        let Ok(found) = self.path.join(path).symlink_metadata() else { return true };
         let changed_at = (found.ctime(), found.ctime_nsec());
-        let has_seal = self.shareable.get(file).is_some_and(|digest| is_sealed(&found, digest));
-        let is_untouched = has_seal || self.built.is_none_or(|built| built.may_cover(changed_at));
-        let was_found_altered = last_scan.changes.altered.binary_search(file).is_ok();
-        was_found_altered || (!is_untouched && last_scan.intact.get(file) != Some(&changed_at))
+        let is_untouched =
+            is_sealed_with(&found, *seal) || self.built.is_none_or(|built| built.may_cover(changed_at));
+        let last_scan = self.last_scan();
+        let was_found_altered = last_scan.changes.altered.binary_search(path).is_ok();
+        was_found_altered || (!is_untouched && last_scan.intact.get(path) != Some(&changed_at))
     }
 
     /// Reads and verifies a chunk. A corrupt one is not offered again.
     pub(super) fn read(&self, digest: &Digest) -> Option<Vec<u8>> {
         let (location, file) = self.find(digest)?;
-        let read = read_at(&self.path, file, location);
+        let read = read_at(&self.path, &file.path, location);
         if read.as_ref().is_err_and(is_out_of_resources) {
             return None;
         }
@@ -177,13 +190,13 @@ impl Inventory {
             self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest);
             if self.is_sealed(file) {
                 // The disk has damaged it. Without the seal, every slot that shares it finds that out.
-                let _ = open_regular(&self.path.join(file)).and_then(|damaged| unseal(&damaged));
+                let _ = open_regular(&self.path.join(&file.path)).and_then(|damaged| unseal(&damaged));
             }
         }
         bytes
     }
 
-    fn find(&self, digest: &Digest) -> Option<(&ChunkEntry, &TreePath)> {
+    fn find(&self, digest: &Digest) -> Option<(&ChunkEntry, &FileEntry)> {
         let at = self.chunks.binary_search_by_key(digest, |location| location.digest).ok()?;
         if self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).contains(digest) {
             return None;

@@ -18,6 +18,7 @@
 //! Every call may block, staging for a long time, but staging never delays a switch. The journal's lock, taken earlier,
 //! keeps other agents out of the directory. The core decides which version is active, and `service` runs it.
 
+mod bulk;
 mod changes;
 mod component;
 mod disk;
@@ -34,12 +35,14 @@ mod sharing;
 mod staging;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::parallel;
 
 pub use changes::Changes;
 pub use component::{Component, Slot};
@@ -116,6 +119,17 @@ impl Slots {
         self.opened().iter().find_map(|component| component.locate_chunk(digest))
     }
 
+    /// Returns those of `chunks` that [`Self::locate_chunk`] does not find.
+    #[must_use]
+    pub fn lacking_chunks(&self, chunks: &[Digest]) -> Vec<Digest> {
+        let inventories: Vec<_> = self.opened().iter().flat_map(Component::inventories).collect();
+        let Ok(lacking) = parallel::map_small(chunks, |chunk| {
+            let is_here = inventories.iter().any(|inventory| inventory.locate(chunk).is_some());
+            Ok::<_, Infallible>((!is_here).then_some(*chunk))
+        });
+        lacking.into_iter().flatten().collect()
+    }
+
     /// Finds a chunk or a tree's index: all that another machine needs to build a version that is here.
     #[must_use]
     pub fn locate_blob(&self, digest: &Digest) -> Option<ChunkLocation> {
@@ -145,7 +159,7 @@ impl Slots {
     /// The encoding of a tree that is in a slot of any component opened so far, verified.
     #[must_use]
     pub fn read_index(&self, tree: &Digest) -> Option<Vec<u8>> {
-        self.opened().iter().find_map(|component| Some(component.tree(tree).ok()?.encode()))
+        self.opened().iter().find_map(|component| component.read_index(tree))
     }
 
     /// The components that were opened so far.

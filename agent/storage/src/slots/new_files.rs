@@ -19,9 +19,10 @@ use groundswell_release::disk::sync_file_system;
 use rustix::fs::RawMode;
 use rustix::fs::{Mode, OFlags, fchmod, mkdirat, openat, symlinkat};
 
+use super::bulk::Predecessor;
 use super::disk::{DiskStep, step};
 use super::sharing::Sharing;
-use groundswell_release::tree_files::Directory;
+use groundswell_release::tree_files::{Directory, LastFolder};
 
 /// Open files that may await a sync.
 const UNSYNCED_FILES_MAX: usize = 32;
@@ -50,14 +51,26 @@ pub(super) struct BuildCancelled;
 /// A directory that is being filled.
 pub struct NewFiles<'a> {
     root: Directory,
-    /// Caches the last parent directory. Files come sorted, so the next one usually shares it.
-    last_parent: Option<(Option<String>, OwnedFd)>,
+    last_parent: LastFolder,
     directories: Vec<TreePath>,
     unsynced: Vec<(TreePath, File)>,
     unsynced_bytes: u64,
     files: usize,
-    sharing: Option<Sharing<'a>>,
+    /// The files that were not taken from elsewhere.
+    written: Vec<TreePath>,
+    reuse: Reuse<'a>,
+    /// It is that of the predecessor.
+    last_source: LastFolder,
     meter: Rc<Meter<'a>>,
+}
+
+/// Where a version may take whole files from.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Reuse<'a> {
+    pub(super) large: Option<Sharing<'a>>,
+    pub(super) small: Option<&'a Predecessor>,
+    /// Whether the next version may link this one's small files.
+    pub(super) offers_small: bool,
 }
 
 /// Counts the bytes of all files, and reports them as progress.
@@ -81,18 +94,24 @@ impl<'a> NewFiles<'a> {
     pub fn new(root: Directory, progress: &'a Progress<'a>) -> Self {
         Self {
             root,
-            last_parent: None,
+            last_parent: LastFolder::default(),
             directories: Vec::new(),
             unsynced: Vec::new(),
             unsynced_bytes: 0,
             files: 0,
-            sharing: None,
+            written: Vec::new(),
+            reuse: Reuse::default(),
+            last_source: LastFolder::default(),
             meter: Rc::new(Meter { written: Cell::new(0), progress }),
         }
     }
 
-    pub(super) fn with_sharing(self, sharing: Option<Sharing<'a>>) -> Self {
-        Self { sharing, ..self }
+    pub(super) fn reusing(self, reuse: Reuse<'a>) -> Self {
+        Self { reuse, ..self }
+    }
+
+    pub(super) fn take_written(&mut self) -> Vec<TreePath> {
+        std::mem::take(&mut self.written)
     }
 
     /// Syncs the remaining files, then the directories, innermost first.
@@ -144,17 +163,8 @@ impl<'a> NewFiles<'a> {
         Ok(())
     }
 
-    /// Opens the directory that holds `path`, or takes it from the cache.
     fn parent_of(&mut self, path: &TreePath) -> io::Result<&OwnedFd> {
-        let wanted = path.parent().map(str::to_owned);
-        let last = match self.last_parent.take() {
-            Some(last) if last.0 == wanted => last,
-            _ => {
-                let opened = self.root.directory(wanted.as_deref())?;
-                (wanted, opened)
-            }
-        };
-        Ok(&self.last_parent.insert(last).1)
+        self.last_parent.above(&self.root, path)
     }
 }
 
@@ -195,11 +205,21 @@ impl<'a> WriteTree for NewFiles<'a> {
     fn finish(&mut self, file: NewFile<'a>) -> io::Result<()> {
         let Metered { file: written, bytes, .. } =
             file.out.into_inner().map_err(io::IntoInnerError::into_error)?;
+        self.written.push(file.path.clone());
         self.queue_for_sync(file.path, written, bytes)
     }
 
     fn reuse(&mut self, entry: &Entry) -> io::Result<bool> {
-        let Some(sharing) = self.sharing else { return Ok(false) };
+        if let Some(predecessor) = self.reuse.small {
+            let folder = self.last_parent.above(&self.root, &entry.path)?;
+            if predecessor.link(entry, &mut self.last_source, folder)? {
+                // Its bytes are on the disk already, and its name is synced with the directory.
+                self.files += 1;
+                self.meter.add(entry.bytes())?;
+                return Ok(true);
+            }
+        }
+        let Some(sharing) = self.reuse.large else { return Ok(false) };
         let Some(file) = sharing.provide(entry, &self.root.path().join(&entry.path))? else {
             return Ok(false);
         };

@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use blake3::Hash;
 use groundswell_units::clock::unix_seconds;
+use rustix::fs::Stat;
 
 /// Returns an odd number, which no rounded time has.
 pub(super) fn nanoseconds_of(digest: &Hash) -> u32 {
@@ -19,7 +20,15 @@ pub(super) fn nanoseconds_of(digest: &Hash) -> u32 {
 }
 
 pub(super) fn is_sealed(found: &Metadata, digest: &Hash) -> bool {
-    found.is_file() && found.mtime_nsec() == i64::from(nanoseconds_of(digest))
+    is_sealed_with(found, nanoseconds_of(digest))
+}
+
+pub(super) fn is_sealed_with(found: &Metadata, nanoseconds: u32) -> bool {
+    found.is_file() && found.mtime_nsec() == i64::from(nanoseconds)
+}
+
+pub(super) fn has_seal(found: &Stat, digest: &Hash) -> bool {
+    u32::try_from(found.st_mtime_nsec) == Ok(nanoseconds_of(digest))
 }
 
 pub(super) fn seal(file: &File, digest: &Hash) -> io::Result<()> {

@@ -13,7 +13,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use blake3::Hash;
 use groundswell_delta::{Entry, EntryKind, Private, Tree};
 use groundswell_protocol::digest::Digest;
-use groundswell_release::disk::parent;
+use groundswell_release::disk::{parent, sync_file_system};
+use tempfile::TempPath;
 
 use super::disk::{self, DiskStep, step};
 use super::layout::STAGING_PREFIX;
@@ -25,7 +26,7 @@ use crate::beneath::Handle;
 use crate::store::blobs::BlobStore;
 use crate::store::open_regular;
 
-/// Smaller files save little, and are those that somebody might edit by hand.
+/// Smaller files save little each, and are those that somebody might edit by hand. `bulk` links them where there are many.
 pub const SHARED_BYTES_MIN: u64 = 1 << 20;
 
 /// What the programs of a version can do to its files.
@@ -210,16 +211,28 @@ impl Component {
         if sealed.is_empty() {
             return Ok(());
         }
+        let slot = &inventory.path;
+        let sync = || File::open(slot).and_then(sync_file_system).map_err(SlotError::disk("sync", slot));
+        // There may be many thousands, so all copies are synced at once.
+        let mut copies = Vec::new();
         for file in sealed {
-            self.detach(&inventory.path, file.as_ref())
-                .map_err(SlotError::disk("make a private copy of", &inventory.path.join(file)))?;
+            let copy = self
+                .unseal_or_copy(slot, file.as_ref())
+                .map_err(SlotError::disk("make a private copy of", &slot.join(file)))?;
+            copies.extend(copy.map(|copy| (copy, file)));
         }
+        sync()?;
+        for (copy, file) in copies {
+            replace(slot, file.as_ref(), &copy).map_err(SlotError::disk("replace", &slot.join(file)))?;
+        }
+        sync()?;
         // Until a scan has hashed them, the files would count as changed.
         self.scan_slot(&inventory).map(drop)
     }
 
-    fn detach(&self, slot: &Path, file: &Path) -> io::Result<()> {
-        let (above, path) = Handle::open_trusted(slot)?.locate(file)?;
+    /// Returns the copy that must replace the file, if another slot has it too.
+    fn unseal_or_copy(&self, slot: &Path, file: &Path) -> io::Result<Option<TempPath>> {
+        let (_above, path) = Handle::open_trusted(slot)?.locate(file)?;
         let mut shared = open_regular(&path)?;
         if shared.metadata()?.nlink() == 1 {
             unseal(&shared)?;
@@ -227,15 +240,18 @@ impl Component {
         // Another version may have linked it before the seal was gone.
         let found = shared.metadata()?;
         if found.nlink() == 1 {
-            return Ok(());
+            return Ok(None);
         }
 
         check_space_for_copy(slot, found.len())?;
         let mut copy = tempfile::Builder::new().prefix(STAGING_PREFIX).tempfile_in(&self.0.layout.slots)?;
         io::copy(&mut shared, copy.as_file_mut())?;
         copy.as_file().set_permissions(found.permissions())?;
-        copy.as_file().sync_all()?;
-        disk::rename(copy.path(), &path)?;
-        disk::sync_directory(&above.path())
+        Ok(Some(copy.into_temp_path()))
     }
+}
+
+fn replace(slot: &Path, file: &Path, copy: &Path) -> io::Result<()> {
+    let (_above, path) = Handle::open_trusted(slot)?.locate(file)?;
+    disk::rename(copy, &path)
 }

@@ -1,5 +1,6 @@
 //! Builds a version in a new slot, from deltas or chunks. The slot becomes visible once it is verified and durable.
 
+use std::borrow::Cow;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -12,15 +13,16 @@ use groundswell_delta::{
 use groundswell_protocol::digest::Digest;
 use rustix::fs::statvfs;
 
+use super::bulk;
 use super::component::Component;
 use super::disk;
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
 use super::layout::{SlotLink, short_name};
-use super::new_files::{NewFiles, Progress};
+use super::new_files::{NewFiles, Progress, Reuse};
 use super::salvage;
 use super::scratch::ScratchSpace;
-use super::sharing::{Sharing, turn_to_build};
+use super::sharing::{FileAccess, Sharing, turn_to_build};
 use crate::{LARGE_BYTES, RESERVE_BYTES};
 use groundswell_release::tree_files::Directory;
 
@@ -81,10 +83,11 @@ impl Component {
         source: StagingSource<'_>,
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
-        self.stage_with(tree, bytes, bytes, source, None, progress)
+        self.stage_with(tree, bytes, bytes, source, Reuse::default(), progress)
     }
 
-    /// Like [`Self::stage`], but a large version shares files with others. A small one can repair them from its own.
+    /// Like [`Self::stage`], but shares files with other versions: large ones only if the version is large, and small
+    /// ones only if there are many. What is not shared can be repaired from another version.
     pub fn stage_sharing(
         &self,
         tree: &Digest,
@@ -93,13 +96,22 @@ impl Component {
         sharing: Sharing<'_>,
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
+        let is_read_only = sharing.access == FileAccess::ReadOnly;
+        let before = match source {
+            StagingSource::Deltas { old, .. } => Some(old),
+            StagingSource::Chunks { .. } => self.active().map(|active| active.tree),
+        };
+        let predecessor = before.filter(|_| is_read_only).and_then(|before| self.predecessor(&before));
+        let mut reuse = Reuse { large: None, small: predecessor.as_ref(), offers_small: is_read_only };
         if bytes < LARGE_BYTES {
-            return self.stage(tree, bytes, source, progress);
+            return self.stage_with(tree, bytes, bytes, source, reuse, progress);
         }
+
+        reuse.large = Some(sharing);
         let target = match source {
             StagingSource::Deltas { old, steps, .. } => {
                 self.inventory(&old).ok_or(StageError::BaseMissing(old))?;
-                chain_target(&self.tree(&old)?, &chain_of(tree, bytes, steps))?
+                chain_target(&*self.base_tree(&old, reuse)?, &chain_of(tree, bytes, steps))?
             }
             StagingSource::Chunks { index, .. } => decode_index(tree, bytes, index)?,
         };
@@ -107,7 +119,7 @@ impl Component {
         let linked = target.entries().iter().filter(|entry| sharing.will_link(&target, entry));
         let new_bytes = bytes.saturating_sub(linked.map(Entry::bytes).sum());
 
-        let staged = self.stage_with(tree, bytes, new_bytes, source, Some(sharing), progress)?;
+        let staged = self.stage_with(tree, bytes, new_bytes, source, reuse, progress)?;
         if !staged.already_staged {
             sharing.remove_assemblies(&target);
         }
@@ -121,7 +133,7 @@ impl Component {
         bytes: u64,
         new_bytes: u64,
         source: StagingSource<'_>,
-        sharing: Option<Sharing<'_>>,
+        reuse: Reuse<'_>,
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
         let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,7 +148,7 @@ impl Component {
         self.make_space(new_bytes)?;
 
         let staged =
-            self.build(tree, bytes, source, sharing, progress).and_then(|index| self.publish(tree, &index));
+            self.build(tree, bytes, source, reuse, progress).and_then(|index| self.publish(tree, &index));
         if staged.is_err() {
             self.clean_up(&short_name(tree));
         }
@@ -207,21 +219,20 @@ impl Component {
         tree: &Digest,
         bytes: u64,
         source: StagingSource<'_>,
-        sharing: Option<Sharing<'_>>,
+        reuse: Reuse<'_>,
         progress: &Progress<'_>,
     ) -> Result<Tree, StageError> {
         let path = self.0.layout.staging(&short_name(tree));
         let failed = || SlotError::disk("make", &path);
         disk::remove(&path).map_err(failed())?;
         disk::ensure_directory(&path).map_err(failed())?;
-        let mut files =
-            NewFiles::new(Directory::open(&path).map_err(failed())?, progress).with_sharing(sharing);
+        let mut files = NewFiles::new(Directory::open(&path).map_err(failed())?, progress).reusing(reuse);
         let built = match source {
             StagingSource::Deltas { old, steps, cancelled } => {
                 let scratch = ScratchSpace::in_directory(&self.0.layout.slots)
                     .cancelled_by(cancelled.cloned().unwrap_or_default());
                 self.with_slot_pinned(&old, || {
-                    self.build_from_deltas(tree, bytes, &old, steps, &scratch, &mut files)
+                    self.build_from_deltas(&old, &chain_of(tree, bytes, steps), reuse, &scratch, &mut files)
                 })?
             }
             StagingSource::Chunks { index, blobs } => {
@@ -230,8 +241,12 @@ impl Component {
                 new
             }
         };
+        let written = files.take_written();
         files.complete().map_err(SlotError::disk("sync", &path))?;
-        if let Some(sharing) = sharing {
+        if reuse.offers_small {
+            bulk::seal_files(&built, &written, &path).map_err(SlotError::disk("seal", &path))?;
+        }
+        if let Some(sharing) = reuse.large {
             sharing.seal_files(&built, &path).map_err(SlotError::disk("seal", &path))?;
         }
         Ok(built)
@@ -245,19 +260,26 @@ impl Component {
         done
     }
 
-    fn build_from_deltas(
+    /// Returns the index of a delta's base, which has been read already if it is the predecessor.
+    fn base_tree<'a>(&self, old: &Digest, reuse: Reuse<'a>) -> Result<Cow<'a, Tree>, SlotError> {
+        match reuse.small {
+            Some(predecessor) => Ok(Cow::Borrowed(&predecessor.tree)),
+            None => self.tree(old).map(Cow::Owned),
+        }
+    }
+
+    fn build_from_deltas<'a>(
         &self,
-        tree: &Digest,
-        bytes: u64,
         old: &Digest,
-        steps: &[DeltaSource<'_>],
+        chain: &[ChainStep<'a, dyn ReadAt + 'a>],
+        reuse: Reuse<'_>,
         scratch: &ScratchSpace,
         files: &mut NewFiles<'_>,
     ) -> Result<Tree, StageError> {
         let inventory = self.inventory(old).ok_or(StageError::BaseMissing(*old))?;
-        let old_tree = self.tree(old)?;
+        let old_tree = self.base_tree(old, reuse)?;
         let old_files = Directory::open(&inventory.path).map_err(SlotError::disk("open", &inventory.path))?;
-        Ok(apply_chain(&old_tree, &old_files, &chain_of(tree, bytes, steps), files, scratch)?)
+        Ok(apply_chain(&old_tree, &old_files, chain, files, scratch)?)
     }
 
     /// A chunk reader that tries local slots first, then `blobs`.

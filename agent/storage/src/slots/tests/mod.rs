@@ -1,5 +1,6 @@
 //! Tests of staging, switching, removing and reopening slots.
 
+mod bulk;
 mod changed;
 mod crashes;
 mod files;
