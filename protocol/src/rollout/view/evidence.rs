@@ -58,7 +58,8 @@ impl View {
     fn is_finding_errors(&self, context: &ViewContext<'_>, rank: u32, seen: &MemberView) -> bool {
         swappable!(is_finding_errors());
         let lasted = Span(self.clock.0.saturating_sub(seen.since.0));
-        if matches!(seen.vote, Some((_, VoteState::Failed(Failure::Unknown)))) {
+        // `seen` keeps the first vote of a phase, and all failures are one phase.
+        if matches!(self.votes.get(rank as usize), Some(Some((_, VoteState::Failed(Failure::Unknown))))) {
             return lasted < REMEASURE.times(2);
         }
         seen.counted == MemberClass::Suspect
