@@ -71,6 +71,26 @@ impl Release {
             && reaches_further
     }
 
+    /// Whether a fleet that begins on it has its manifest, and not only a tombstone. A recall needs that, and so does a
+    /// caller's say.
+    pub fn is_kept_when_installed(&self) -> bool {
+        self.plan.watch.is_some()
+    }
+
+    /// The order that stands for its past rollout then.
+    pub fn completion(&self) -> Instruction {
+        Instruction::Promote(self.roster.done())
+    }
+
+    /// Whether its signed plan and its kind allow going back from it once it is done. The checkers rely on this, so it does
+    /// not ask the core.
+    pub fn may_be_recalled(&self) -> bool {
+        self.plan.watch.is_some_and(|watch| watch.rolls_back && watch.for_s > 0)
+            && self.plan.lane != Lane::Critical
+            && self.spec.migration.is_none()
+            && !self.spec.rolls_back
+    }
+
     pub fn is_bundled_with(&self, other: &Self) -> bool {
         self.spec.bundle.is_some() && self.spec.bundle == other.spec.bundle
     }
@@ -103,6 +123,8 @@ pub struct Fleet {
     emergency_key: KeyPair,
     calendar: Calendar,
     bundles: BTreeMap<String, Bundle>,
+    /// What manifests list as the members that have clients.
+    with_clients: MemberSet,
 }
 
 impl Fleet {
@@ -180,6 +202,7 @@ impl Fleet {
             emergency_key,
             calendar,
             bundles: BTreeMap::new(),
+            with_clients: MemberSet::default(),
         }
     }
 
@@ -289,6 +312,10 @@ impl Fleet {
 
     /// Builds and signs a scenario's releases, then their copies, and gives every machine their components.
     pub fn releases(&mut self, scenario: &Scenario) -> Vec<Release> {
+        if scenario.load.lists_clients {
+            let busy = self.nodes.iter().take(scenario.load.machines_with_clients(scenario.nodes) as usize);
+            self.with_clients = busy.filter_map(|node| self.census_document.index_of(node)).collect();
+        }
         let mut specs: Vec<_> = scenario.releases.iter().map(|spec| (spec.clone(), None)).collect();
         for (index, spec) in scenario.releases.iter().enumerate() {
             if let Some(name) = &spec.bundle {
@@ -353,7 +380,7 @@ impl Fleet {
             rolls_back: spec.rolls_back,
             migrates: spec.migration.is_some(),
             changes: Default::default(),
-            with_clients: MemberSet::default(),
+            with_clients: self.with_clients.clone(),
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,
@@ -505,6 +532,11 @@ impl Fleet {
                 component: release.spec.component.clone(),
                 installed: Box::new(installed),
             });
+            if release.is_kept_when_installed() {
+                records.push(Record::Fact(release.fact.clone()));
+                records.push(Record::Fact(self.command(release.rollout, release.completion())));
+                continue;
+            }
             records.push(Record::Tombstone {
                 component: release.spec.component.clone(),
                 order: release.order,

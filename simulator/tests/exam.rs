@@ -45,7 +45,7 @@ fn every_mutation_has_a_stored_seed() {
 
 #[test]
 fn every_safety_property_has_a_mutation_that_only_it_may_catch() {
-    for property in (1..=27).map(|number| format!("S{number}")) {
+    for property in (1..=29).map(|number| format!("S{number}")) {
         assert!(Mutation::ALL.iter().any(|mutation| mutation.caught_by() == [&property]), "{property}");
     }
 }

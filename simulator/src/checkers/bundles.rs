@@ -43,7 +43,9 @@ impl Checkers {
 
     /// After a stop, a part that is well stays until the later ones have gone back, if they can.
     fn reverts_out_of_order(&self, machine: u32, id: RolloutId, runs: Runs<'_>) -> Option<String> {
-        let is_well = self.releases.get(&id)?.is_good && !self.given_up.contains(&machine);
+        let is_well = self.releases.get(&id)?.is_good
+            && !self.given_up.contains(&machine)
+            && !self.watch_of(machine, id).went_back;
         let stays = |part: &&ReleaseModel| {
             runs(&part.component) == Some(part.tree)
                 && self.began_from.get(&(machine, part.tree)).is_some_and(Option::is_some)

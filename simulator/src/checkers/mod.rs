@@ -14,6 +14,7 @@
 //! | `windows`, `rings`, `budgets`, `bundles` | S11 to S14 |
 //! | `spending`, `tunnels` | bounds on links, dials and bytes; S19 |
 //! | `environments`, `rollbacks` | moves and confinements; S24 |
+//! | `evidence`, `watch` | S28; S29 |
 //! | `rotation` | key rotation |
 //! | `progress` | liveness deadlines |
 //! | `impossible` | reasons why a scenario cannot finish |
@@ -21,6 +22,7 @@
 mod budgets;
 mod bundles;
 mod environments;
+mod evidence;
 mod forgotten;
 mod freshness;
 pub mod impossible;
@@ -37,6 +39,7 @@ pub mod spending;
 #[cfg(test)]
 mod tests;
 pub mod tunnels;
+mod watch;
 mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,6 +186,8 @@ pub struct Checkers {
     /// Deduplicates `record_violation_once`.
     recorded_once: BTreeSet<(Property, Option<u32>)>,
     rotation: KeyRotation,
+    /// How the releases with a watch have fared on each machine.
+    watches: BTreeMap<(RolloutId, u32), watch::MachineWatch>,
     /// By machine.
     spending: Vec<spending::Window>,
     /// The letters that were delivered, and are young enough to be taken again.
@@ -236,6 +241,7 @@ impl Checkers {
             bound: BTreeSet::new(),
             recorded_once: BTreeSet::new(),
             rotation: KeyRotation::default(),
+            watches: BTreeMap::new(),
             spending: vec![spending::Window::default(); fleet.nodes.len()],
             letters: BTreeSet::new(),
             violations: Vec::new(),
@@ -455,6 +461,7 @@ impl Checkers {
                     let model = self.releases.get(&ballot.rollout);
                     let early =
                         model.and_then(|model| model.opens_ring_early(now, open, |node| self.lies(node)));
+                    let early = early.or_else(|| model?.opens_past_canary(now, open, |node| self.lies(node)));
                     violations.extend(early.map(|what| (Property::S12, what)));
                     violations.extend(
                         self.opens_out_of_order(now, ballot.rollout, open).map(|what| (Property::S14, what)),
@@ -493,6 +500,9 @@ impl Checkers {
                 if let Some(model) = self.releases.get_mut(&vote.rollout) {
                     model.record_vote(now, vote, self.skewed_clocks.contains(&machine));
                 }
+                violations
+                    .extend(self.overstates_trial(now, machine, vote).map(|what| (Property::S28, what)));
+                self.note_watch_in_vote(machine, vote);
             }
             Statement::Propose(proposal) => {
                 if let Some(model) = self.releases.get(&proposal.rollout) {
@@ -517,6 +527,7 @@ impl Checkers {
         match (instruction, self.releases.get_mut(&rollout)) {
             (Instruction::Promote(open), Some(model)) => model.record_promotion(now, open),
             (Instruction::Approve(ring), Some(model)) => model.approved = model.approved.max(Some(ring)),
+            (Instruction::Stop, Some(model)) => model.is_aborted = true,
             _ => {}
         }
     }
@@ -546,6 +557,9 @@ impl Checkers {
             }
             Event::StopBallot { rollout, reason } => {
                 self.check_stop_ballot(now, machine, *rollout, *reason);
+                if *reason == StopReason::Recall {
+                    self.check_recall_ballot(now, machine, *rollout);
+                }
                 let is_unclear = *reason == StopReason::Expired && self.is_held(*rollout, Hold::Comparison);
                 if let Some(model) = self.releases.get_mut(rollout) {
                     model.stayed_unclear |= is_unclear;
@@ -563,6 +577,9 @@ impl Checkers {
             Event::Pinned { pin } => self.learn_pin(machine, pin),
             Event::Stopped { rollout, why } => {
                 self.check_stop(now, machine, *rollout);
+                if let Some(model) = self.releases.get_mut(rollout) {
+                    model.is_recalled |= why == Stop::Jury(StopReason::Recall).message();
+                }
                 let state = self.node_rollout(now, machine, *rollout);
                 state.stopped = true;
                 // A stop caused by a policy is derived again after a restart.
@@ -589,7 +606,8 @@ impl Checkers {
                 self.node_rollout(now, machine, *rollout).hold = (*hold, now);
                 self.may_have_rested |= hold.is_planned();
             }
-            Event::Stage { rollout, to, .. } => {
+            Event::Stage { rollout, from, to, .. } => {
+                self.follow_watch(now, machine, *rollout, (*from, *to));
                 if let Some(contact) = &mut self.node_rollout(now, machine, *rollout).contact {
                     contact.on_stage(*to);
                 }

@@ -6,7 +6,7 @@
 use groundswell_protocol::bounds::{
     ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, BEACON_RESTING, FRESH_PERIODS, FRESHEN_EVERY, JUDGE_AGAIN,
     LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, REMEASURE, REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX,
-    SWITCH_TIMEOUT, SYNC_TIMEOUT, VERDICT_EXTENSION_MIN,
+    SWITCH_TIMEOUT, SYNC_TIMEOUT, VERDICT_EXTENSION_MIN, WATCH_MIN,
 };
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::{Hold, Stage};
@@ -74,6 +74,8 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
         ),
         Stage::Trial => Span(seconds(plan.trial_s).0 + seconds(plan.trial_s).max(VERDICT_EXTENSION_MIN).0),
         Stage::Reverting => Span(SWITCH_TIMEOUT.0 + REVERT_RETRY.0),
+        // The old version must outlast the longest life that the watch counts.
+        Stage::Reprobing if plan.watch.is_some() => Span(WATCH_MIN.0 + REMEASURE.0),
         Stage::Reprobing if plan.is_measured() => REMEASURE.times(2),
         Stage::Reprobing => REPROBE.times(2),
         Stage::NotMine
@@ -94,7 +96,13 @@ fn is_held_by_health(hold: Hold) -> bool {
     matches!(hold, Hold::Failures | Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp)
         || matches!(
             hold,
-            Hold::Window | Hold::Pinned | Hold::Soak | Hold::Check | Hold::NoGoodMachine | Hold::Bundle
+            Hold::Unrefuted
+                | Hold::Window
+                | Hold::Pinned
+                | Hold::Soak
+                | Hold::Check
+                | Hold::NoGoodMachine
+                | Hold::Bundle
         )
 }
 

@@ -31,6 +31,8 @@ pub enum Property {
     S25,
     S26,
     S27,
+    S28,
+    S29,
     L1,
     L2,
     L3,
@@ -44,11 +46,12 @@ pub enum Property {
     L11,
     L12,
     L13,
+    L16,
 }
 
 impl Property {
     /// Those that scenarios check. The others belong to the worlds of datasets and failover.
-    pub const OF_SCENARIOS: [Self; 31] = [
+    pub const OF_SCENARIOS: [Self; 34] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -70,6 +73,8 @@ impl Property {
         Self::S19,
         Self::S24,
         Self::S27,
+        Self::S28,
+        Self::S29,
         Self::L1,
         Self::L2,
         Self::L3,
@@ -80,6 +85,7 @@ impl Property {
         Self::L8,
         Self::L11,
         Self::L12,
+        Self::L16,
     ];
 
     pub fn is_safety(self) -> bool {

@@ -17,7 +17,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::schedule::Schedule;
 
 use crate::fleet::{Fleet, Release};
-use crate::scenario::releases::{HealthModel, Thief};
+use crate::scenario::releases::Thief;
 use crate::time::Moment;
 
 /// Tolerance for jurors whose clocks run slightly fast.
@@ -25,12 +25,14 @@ pub(super) const CLOCK_FAST_PERMILLE: u64 = 20;
 
 /// A summary of all votes by one node on one release.
 #[derive(Clone, Copy, Debug, Default)]
-struct VoteHistory {
-    tried: Option<Moment>,
+pub(super) struct VoteHistory {
+    pub(super) tried: Option<Moment>,
     /// When it first switched to the release, of which f + 1 jurors knew.
     switched: Option<Moment>,
-    healthy: Option<Moment>,
-    failed: bool,
+    pub(super) healthy: Option<Moment>,
+    pub(super) failed: Option<Moment>,
+    /// It has said that its trial was a brief one.
+    is_brief: bool,
     /// It was healthy with every rule within its limit.
     cleared: bool,
     /// Its rules gave a juror reason to replace it.
@@ -71,9 +73,17 @@ pub(super) struct ReleaseModel {
     /// The releases that end it once they are done.
     pub(super) confined_by: Vec<RolloutId>,
     pub(super) rolls_back: bool,
+    pub(super) has_replicas: bool,
+    /// Its signed plan and its kind allow going back from it once it is done.
+    pub(super) may_be_recalled: bool,
+    pub(super) is_recalled: bool,
+    /// An operator has stopped it.
+    pub(super) is_aborted: bool,
+    /// When each machine first switched to it.
+    pub(super) first_switches: BTreeMap<u32, Moment>,
     /// It is a rollback in one wave without a bake, which keeps no quorum off trial and is done despite failures.
     goes_back_at_once: bool,
-    rules: Vec<Rule>,
+    pub(super) rules: Vec<Rule>,
     /// Interval between a juror's beacons.
     pub(super) juror_period: Span,
     pub(super) jury: Vec<NodeId>,
@@ -96,9 +106,9 @@ pub(super) struct ReleaseModel {
     opens: BTreeMap<NodeId, u32>,
     /// Each increase in open ranks, with its time.
     opened: Vec<(u32, Moment)>,
-    votes: BTreeMap<NodeId, VoteHistory>,
+    pub(super) votes: BTreeMap<NodeId, VoteHistory>,
     /// Nodes where the release failed and the previous version is healthy.
-    recovered: BTreeSet<NodeId>,
+    pub(super) recovered: BTreeSet<NodeId>,
     /// Indices of jurors that voted to stop. They open no further ranks.
     pub(super) stop_voters: BTreeSet<u32>,
     /// A juror gave up on it while a comparison held it.
@@ -117,7 +127,7 @@ impl ReleaseModel {
         let zones: Vec<String> = if release.schedule.is_empty() { Vec::new() } else { zones.collect() };
         Self {
             lacks_emergency_role: !release.spec.signed && release.spec.thief == Thief::ReleaseKeys,
-            is_good: release.spec.health == HealthModel::Good && release.spec.worse.is_none(),
+            is_good: release.spec.is_good(),
             schedule: release.schedule.clone(),
             closed_at: zones.iter().map(|zone| (zone.clone(), Moment::default())).collect(),
             zones,
@@ -136,6 +146,11 @@ impl ReleaseModel {
                 .map(|later| later.rollout)
                 .collect(),
             rolls_back: release.spec.rolls_back,
+            has_replicas: release.spec.replicas.is_some(),
+            may_be_recalled: release.may_be_recalled(),
+            is_recalled: false,
+            is_aborted: false,
+            first_switches: BTreeMap::new(),
             goes_back_at_once: release.spec.rolls_back
                 && release.plan.bake_s == 0
                 && release.plan.targets(roster.count()).len() == 1,
@@ -206,6 +221,7 @@ impl ReleaseModel {
         let state = vote.state;
         let history = self.votes.entry(node).or_default();
         history.skipped |= matches!(vote.effective_state(), VoteState::Skip(_));
+        history.is_brief |= vote.trial.is_some_and(|report| report.is_brief);
         history.says_baked |= vote.is_baked();
         history.baked_early |= has_skewed_clock && vote.is_baked();
         let mut is_clear = true;
@@ -228,7 +244,7 @@ impl ReleaseModel {
             VoteState::Trying => history.tried = history.tried.or(Some(now)),
             VoteState::Healthy => history.healthy = history.healthy.or(Some(now)),
             VoteState::Failed(failure) => {
-                history.failed = true;
+                history.failed = history.failed.or(Some(now));
                 if failure == Failure::Recovered {
                     self.recovered.insert(node);
                 }
@@ -314,6 +330,23 @@ impl ReleaseModel {
         u32::try_from(most).unwrap_or(u32::MAX).saturating_add(ring.start).min(ring.end)
     }
 
+    /// An upper bound on the ranks that may be open in a ring while only its first wave may run the release.
+    pub(super) fn max_in_first_wave(
+        &self,
+        now: Moment,
+        ring: &Range<u32>,
+        lies: impl Fn(&NodeId) -> bool,
+    ) -> u64 {
+        let open = self.open().clamp(ring.start, ring.end);
+        let counted = self.classify(now, ring.start..open, Counting::Replaced, lies);
+        u64::from(ring.start + self.canaries_of(ring)) + counted.lost_only + counted.good_or_lost
+    }
+
+    /// The size of a ring's first wave.
+    pub(super) fn canaries_of(&self, ring: &Range<u32>) -> u32 {
+        self.plan.targets(ring.end - ring.start).first().copied().unwrap_or(0)
+    }
+
     /// Whether a juror may have seen all members of a ring settled by then, and one of them good.
     pub(super) fn may_be_complete(&self, at: Moment, ring: usize, lies: impl Fn(&NodeId) -> bool) -> bool {
         let ranks = self.rings[ring].clone();
@@ -348,7 +381,7 @@ impl ReleaseModel {
         let begun = self.begun.iter().filter(is_in_ring).count();
         let forgotten = |node: &&NodeId| {
             let history = self.votes.get(*node).copied().unwrap_or_default();
-            (if history.failed { cannot_tell(node) } else { history.healthy.is_none() })
+            (if history.failed.is_some() { cannot_tell(node) } else { history.healthy.is_none() })
                 && history.tried.is_some_and(|at| at < last_off(node))
         };
         let forgotten = self.begun.iter().filter(forgotten).count() as u64;
@@ -366,7 +399,7 @@ impl ReleaseModel {
     /// So does a member that lost its disk before its verdict, and has gone on to a later release.
     pub(super) fn record_later_activation(&mut self, node: &NodeId) {
         let history = self.votes.get(node).copied().unwrap_or_default();
-        if history.healthy.is_none() && !history.failed {
+        if history.healthy.is_none() && history.failed.is_none() {
             self.record_making_way(node);
         }
     }
@@ -427,7 +460,9 @@ impl ReleaseModel {
             };
             let late = !begun && since.is_some_and(|since| passed(since, to_begin) || is_absent(since));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
-            let has_baked = history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)));
+            let later = self.plan.later.filter(|_| history.is_brief);
+            let bake_s = later.map_or(self.plan.bake_s, |later| later.bake_s);
+            let has_baked = history.healthy.is_some_and(|at| passed(at, u64::from(bake_s)));
             let has_word = history.says_baked || !self.needs_word_of_bake;
             let good = history.cleared && has_word && (has_baked || history.baked_early) || lies(node);
             let closed_at = self.zones.get(rank as usize).and_then(|zone| self.closed_at.get(zone));
@@ -440,7 +475,7 @@ impl ReleaseModel {
                 Counting::Begun => false,
             };
             let lost = history.skipped && !begun || late || deferred || gone(history.healthy) || lies(node);
-            let failed = history.failed || history.doubted || gone(history.tried);
+            let failed = history.failed.is_some() || history.doubted || gone(history.tried);
             match (good || failed && self.goes_back_at_once, lost, failed) {
                 (true, true, _) => counted.good_or_lost += 1,
                 (true, false, true) => failed_or_good += 1,

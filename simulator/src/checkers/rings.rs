@@ -1,4 +1,5 @@
 //! S12: a ring opens only when it is approved, and the one before is complete, has soaked and has passed its check.
+//! The machines after the canary wait for its check and approval.
 
 use std::ops::Range;
 
@@ -8,6 +9,7 @@ use groundswell_protocol::identity::NodeId;
 use super::release::{CLOCK_FAST_PERMILLE, ReleaseModel};
 use super::{Checkers, is_liar};
 use crate::fleet::{Fleet, Release};
+use crate::scenario::releases::CANARY;
 use crate::time::Moment;
 
 /// The position of a census ring in the plan. Those that it does not list go with its last.
@@ -80,6 +82,31 @@ impl ReleaseModel {
         };
         Some(format!("opens {name}, but {} {lacks}", plan.name))
     }
+
+    fn lacks_canary_approval(&self) -> bool {
+        self.plan.canary.approve && self.approved.is_none_or(|last| (last as usize) < self.rings.len())
+    }
+
+    /// Why no honest juror can have gone beyond the first wave of the last ring.
+    pub(super) fn opens_past_canary(
+        &self,
+        now: Moment,
+        open: u32,
+        lies: impl Fn(&NodeId) -> bool,
+    ) -> Option<String> {
+        let ring = self.rings.last().filter(|ring| !ring.is_empty() && self.promoted <= ring.start)?;
+        let has_liar = || ring.clone().any(|rank| lies(&self.by_rank[rank as usize]));
+        let is_checked = self.checked.contains(&(self.rings.len() - 1));
+        let lacks = if self.lacks_canary_approval() {
+            "approval"
+        } else if self.plan.canary.check.is_some() && !is_checked && !has_liar() {
+            "check"
+        } else {
+            return None;
+        };
+        let is_beyond = open > ring.end || u64::from(open) > self.max_in_first_wave(now, ring, &lies);
+        is_beyond.then(|| format!("opens {open} ranks without the canary's {lacks}"))
+    }
 }
 
 impl Checkers {
@@ -98,6 +125,9 @@ impl Checkers {
     /// The next ring, if the rollout stands before it and nobody has approved it.
     pub fn unapproved_ring(&self, rollout: RolloutId) -> Option<String> {
         let model = self.releases.get(&rollout)?;
+        if model.lacks_canary_approval() && model.rings.last().is_some_and(|last| model.open() > last.start) {
+            return Some(CANARY.to_owned());
+        }
         let ring = model.ring_entered_by(model.open() + 1).filter(|ring| model.needs_approval(*ring))?;
         Some(model.plan.rings[ring].name.clone())
     }

@@ -23,6 +23,9 @@ impl Checkers {
             let what = format!("activates {tree:?}, which nobody released");
             return self.record_violation(now, Property::S1, Some(machine), what);
         };
+        if let Some(model) = self.releases.get_mut(&rollout).filter(|model| model.plan.later.is_some()) {
+            model.first_switches.entry(machine).or_insert(now);
+        }
         let mut violations = self.activation_violations(machine, current, rollout);
         let state = self.node_rollout(now, machine, rollout);
         let first = !std::mem::replace(&mut state.tried, true);

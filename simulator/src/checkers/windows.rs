@@ -176,19 +176,39 @@ impl Checkers {
         Some(format!("begins a trial under a pin that it knows: {:?}", pin.keeps))
     }
 
-    /// Whether the pin keeps the release from the machine while it is in force.
-    fn is_kept(&self, pin: &Pin, machine: u32, model: &ReleaseModel) -> bool {
-        let is_meant = match &pin.machines {
+    /// Whether the machine knows a pin that is certainly in force, and keeps it on the release.
+    pub(super) fn is_pinned_to(&self, now: Moment, machine: u32, model: &ReleaseModel) -> bool {
+        let times = self.clocks.times(now, true, 1, |_| true);
+        self.pins.range((machine, 0)..=(machine, u16::MAX)).any(|(_, pin)| {
+            let names_it = matches!(pin.keeps, Keeps::AtMost { order, .. } if order == model.order);
+            self.is_meant(pin, machine, model)
+                && (names_it || pin.keeps == Keeps::Running)
+                && times.iter().all(|at| *at < signed(pin.until))
+        })
+    }
+
+    /// Whether any machine's clock has ever been wrong.
+    pub(super) fn has_had_wrong_clocks(&self) -> bool {
+        !self.clocks.errors.is_empty() || !self.skewed_clocks.is_empty()
+    }
+
+    fn is_meant(&self, pin: &Pin, machine: u32, model: &ReleaseModel) -> bool {
+        let is_of_machine = match &pin.machines {
             Machines::One(node) => *node == self.nodes[machine as usize],
             Machines::Ring(ring) => *ring == self.labels[machine as usize].ring,
             Machines::All => true,
         };
+        is_of_machine && pin.component.as_ref().is_none_or(|name| *name == model.component)
+    }
+
+    /// Whether the pin keeps the release from the machine while it is in force.
+    fn is_kept(&self, pin: &Pin, machine: u32, model: &ReleaseModel) -> bool {
         let is_allowed = match pin.keeps {
             Keeps::Running => false,
             Keeps::AtMost { order, .. } => model.order <= order,
             Keeps::Skip { order, .. } => model.order != order,
         };
-        is_meant && !is_allowed && pin.component.as_ref().is_none_or(|name| *name == model.component)
+        self.is_meant(pin, machine, model) && !is_allowed
     }
 }
 

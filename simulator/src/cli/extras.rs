@@ -5,7 +5,7 @@ use groundswell_simulator::swarm::Extras;
 
 #[derive(Args, Clone, Copy)]
 pub(crate) struct ExtrasArgs {
-    /// Adds rules, load, releases that are up but worse, and machines that lie about their numbers.
+    /// Adds rules, load, brief trials, the watch, releases that are up but worse, and machines that lie about their numbers.
     #[arg(long)]
     rules: bool,
     /// Adds windows, environments, budgets, lanes, pins and bundles.

@@ -91,12 +91,13 @@ fn latency(text: &str) -> Result<u64, BadArgument> {
 impl WhatIf {
     pub(crate) fn answer(&self) -> Result<u8, CliError> {
         let now = unix_seconds();
-        let mut plan = read_plan(&self.plan, self.at.unwrap_or(now))?;
-        let left_out = leave_out_own_metrics(&mut plan);
         let groups = match &self.fleet {
             Some(path) => read_fleet(path)?,
             None => Group::spread(self.nodes.unwrap_or(1)),
         };
+        let machines = groups.iter().map(|group| group.nodes).sum();
+        let mut plan = read_plan(&self.plan, machines, self.at.unwrap_or(now))?;
+        let left_out = leave_out_own_metrics(&mut plan);
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         // The time goes into the manifest and so into the ranks. Where it does not matter, the answer repeats.
         let start =
@@ -178,13 +179,15 @@ fn check_rings(plan: &Plan, groups: &[Group]) -> Result<(), CliError> {
     }
 }
 
-fn read_plan(path: &Path, from: u64) -> Result<Plan, CliError> {
+fn read_plan(path: &Path, machines: u32, from: u64) -> Result<Plan, CliError> {
     let written: WrittenPlan = file::read_as(&read(path)?, &path.display().to_string())
         .map_err(|fault| CliError::new(fault.to_string(), "see every field with `swell release plan`"))?;
     let invalid = |bad: &dyn std::fmt::Display| {
         CliError::new(format!("the plan {} is not valid: {bad}", path.display()), "see `swell release plan`")
     };
-    let plan = written.into_plan(&|name| time_zones::find(name, from)).map_err(|bad| invalid(&bad))?;
+    let plan = written
+        .over(&Plan::usual(machines), &|name| time_zones::find(name, from))
+        .map_err(|bad| invalid(&bad))?;
     plan.check().map_err(|bad| invalid(&bad))?;
     Ok(plan)
 }
@@ -226,7 +229,7 @@ fn describe(question: &Question, left_out: &[Rule], nodes: u32, answers: &[Answe
             question.groups.iter().filter(|group| rings::position(&plan.rings, &group.ring) == index);
         text.push_str(&format!("{}: {}", ring.name, waves(groups.map(|group| group.nodes).sum())));
     }
-    if plan.rings.iter().any(|ring| ring.approve || ring.check.is_some()) {
+    if !plan.canary.is_empty() || plan.rings.iter().any(|ring| ring.approve || ring.check.is_some()) {
         text.push_str("approvals are given at once, and checks pass\n");
     }
     if !plan.schedule.is_empty() {

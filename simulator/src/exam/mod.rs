@@ -8,6 +8,7 @@
 mod committees;
 pub mod coverage;
 mod environments;
+mod evidence;
 pub mod gates;
 pub mod large_fleets;
 mod migrations;
@@ -137,6 +138,8 @@ pub fn scenario_for(mutation: Mutation, seed: u64, (fewest, most): (u32, u32)) -
         large_fleets::scenario(mutation)
     } else if environments::MUTATIONS.contains(&mutation) {
         environments::scenario(mutation)
+    } else if evidence::MUTATIONS.contains(&mutation) {
+        evidence::scenario(mutation)
     } else if committees::MUTATIONS.contains(&mutation) {
         committees::scenario(mutation)
     } else if migrations::MUTATIONS.contains(&mutation) {

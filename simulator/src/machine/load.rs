@@ -43,6 +43,7 @@ pub struct Interval {
     /// A liar multiplies its latency and errors by this.
     pub distortion: f64,
     pub failed_probes: u32,
+    pub has_clients: bool,
 }
 
 impl Interval {
@@ -57,6 +58,7 @@ impl Interval {
             more_errors: 0.0,
             distortion: 1.0,
             failed_probes: 0,
+            has_clients: true,
         }
     }
 }
@@ -136,7 +138,8 @@ impl Load {
         let median = spec.latency as f64 / 1e6 * effort * passing(self.wander[0]) * interval.slowdown;
         let ratio =
             regression.errors.unwrap_or(spec.errors).fraction() * self.errors * passing(self.wander[1]);
-        let requests = self.rng.poisson(f64::from(spec.requests) * self.requests * (1.0 + tide) * seconds);
+        let usual = f64::from(spec.requests) * self.requests * (1.0 + tide) * seconds;
+        let requests = if interval.has_clients { self.rng.poisson(usual) } else { 0 };
         let errors = self.rng.binomial(requests, (ratio + interval.more_errors).min(1.0));
         self.served = (self.served.0 + interval.length, self.served.1 + errors, self.served.2 + requests);
         let mean_error = libm::sqrt(libm::expm1(LATENCY_SIGMA * LATENCY_SIGMA) / requests.max(1) as f64);

@@ -21,6 +21,7 @@ pub struct Prober {
     failed: u32,
     failed_in_a_row: u32,
     passed_in_a_row: u32,
+    restarts: u32,
     verdict: Health,
     reported: Option<(Moment, Health)>,
 }
@@ -43,6 +44,7 @@ impl Prober {
             failed: 0,
             failed_in_a_row: 0,
             passed_in_a_row: 0,
+            restarts: 0,
             verdict: Health::Unknown,
             reported: None,
         }
@@ -55,6 +57,17 @@ impl Prober {
 
     pub fn failed_in_a_row(&self) -> u32 {
         self.failed_in_a_row
+    }
+
+    /// Returns a report if the process has ended since the last probe.
+    pub fn record_restarts(&mut self, now: Moment, restarts: u32) -> Option<HealthReport> {
+        if restarts <= self.restarts {
+            return None;
+        }
+        self.restarts = restarts;
+        self.passed_in_a_row = 0;
+        self.verdict = Health::Unhealthy;
+        Some(HealthReport { note: "its process has ended".to_owned(), ..self.report(now) })
     }
 
     /// Records one probe result. Returns a report if one is due.
@@ -89,7 +102,7 @@ impl Prober {
                 passed: self.passed,
                 failed: self.failed,
                 failed_in_a_row: self.failed_in_a_row,
-                restarts: 0,
+                restarts: self.restarts,
                 slowest_micros: 900,
                 after_ms: u32::try_from(after).unwrap_or(u32::MAX),
             },

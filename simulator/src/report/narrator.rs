@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_protocol::facts::{RolloutId, StopReason};
+use groundswell_protocol::facts::{RolloutId, StopReason, WatchState};
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::measure::words;
 use groundswell_protocol::node::Event;
@@ -27,7 +27,8 @@ pub struct Narrator {
     stops: BTreeMap<RolloutId, BTreeMap<u32, StopReason>>,
     /// The lasting holds and the verdicts that have been logged since the last opening.
     said: Vec<(RolloutId, Result<Verdict, Hold>)>,
-    ended: BTreeSet<RolloutId>,
+    done: BTreeSet<RolloutId>,
+    stopped: BTreeSet<RolloutId>,
     reverts: u32,
     /// After a jump every machine takes its clock for wrong until it hears the others.
     has_jumped: bool,
@@ -43,7 +44,8 @@ impl Narrator {
             terms: BTreeMap::new(),
             stops: BTreeMap::new(),
             said: Vec::new(),
-            ended: BTreeSet::new(),
+            done: BTreeSet::new(),
+            stopped: BTreeSet::new(),
             reverts: 0,
             has_jumped: false,
         }
@@ -80,6 +82,19 @@ impl Narrator {
         let version =
             |scenario: &Self, rollout| scenario.versions.get(rollout).map_or("?", String::as_str).to_owned();
         match event {
+            // They were there before the run.
+            Event::Opened { rollout, .. } | Event::Done { rollout } if self.publisher(*rollout).is_none() => {
+            }
+            Event::Watched { rollout, node: watcher, state, note }
+                if *watcher == fleet.nodes[node as usize] =>
+            {
+                let what = match state {
+                    WatchState::Alarm => format!("raises an alarm: {note}"),
+                    WatchState::WentBack => format!("goes back under watch: {note}"),
+                    WatchState::Off | WatchState::On | WatchState::Over => "has no more trouble".to_owned(),
+                };
+                self.log(now, &format!("{}: machine {node} {what}", version(self, rollout)));
+            }
             Event::Opened { rollout, to, .. } => self.on_opened(now, *rollout, *to),
             Event::Term { rollout, term, leader }
                 if self.terms.get(rollout).is_none_or(|known| known < term) =>
@@ -100,10 +115,10 @@ impl Narrator {
                     &format!("{}: juror {node} says stop ({count}): {why}", version(self, rollout)),
                 );
             }
-            Event::Stopped { rollout, why } if self.ended.insert(*rollout) => {
+            Event::Stopped { rollout, why } if self.stopped.insert(*rollout) => {
                 self.log(now, &format!("{}: stopped: {why}", version(self, rollout)));
             }
-            Event::Done { rollout } if self.ended.insert(*rollout) => {
+            Event::Done { rollout } if !self.stopped.contains(rollout) && self.done.insert(*rollout) => {
                 self.log(now, &format!("{}: done", version(self, rollout)));
             }
             Event::Switched { revert: true, .. } => {
@@ -135,7 +150,8 @@ impl Narrator {
                     | Hold::Check
                     | Hold::CheckFailed
                     | Hold::NoGoodMachine
-                    | Hold::Bundle),
+                    | Hold::Bundle
+                    | Hold::Unrefuted),
             } if self.is_news(*rollout, Err(*hold)) => {
                 self.log(
                     now,

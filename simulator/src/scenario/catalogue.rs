@@ -90,6 +90,19 @@ shipped![
     "confinement",
     "staging-off",
     "own-voters",
+    "brief-trials",
+    "canary-fails-late",
+    "canary-gate",
+    "idle-majority",
+    "errors-at-the-end",
+    "quiet-site",
+    "one-complaint",
+    "only-an-alarm",
+    "pinned-under-watch",
+    "watch-is-over",
+    "crashes-again",
+    "breaks-its-caller",
+    "outage-under-watch",
 ];
 
 pub fn names() -> Vec<&'static str> {

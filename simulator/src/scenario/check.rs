@@ -8,7 +8,7 @@ use groundswell_protocol::trust::plan::Plan;
 use super::groups::GROUPS_MAX;
 use super::load::{Share, TOO_MUCH};
 use super::notation::nearest;
-use super::releases::{ReleaseSpec, Thief};
+use super::releases::{CANARY, ReleaseSpec, Thief};
 use super::{Act, Keep, Scenario, Selector, When};
 
 pub const NODES_MAX: u32 = 200_000;
@@ -91,8 +91,10 @@ impl Scenario {
         if let Some(what) = self.replicas_problem(index) {
             return refuse("replicas", what);
         }
-        let is_checked =
-            |name: &String| plan.rings.iter().any(|ring| ring.name == *name && ring.check.is_some());
+        let is_checked = |name: &String| {
+            name == CANARY && plan.canary.check.is_some()
+                || plan.rings.iter().any(|ring| ring.name == *name && ring.check.is_some())
+        };
         if let Some(ring) = release.checks.keys().find(|ring| !is_checked(ring)) {
             return refuse(ring, "its plan has no check after this ring");
         }
@@ -315,8 +317,10 @@ impl Scenario {
             Act::Command { release, .. } | Act::Scale { release, .. } => self.check_release(part, release),
             Act::Approve { release, ref ring } => {
                 self.check_release(part, release)?;
-                let rings = self.plan_of(&self.releases[release]).rings.iter().map(|ring| ring.name.clone());
-                check_label(part, "ring in its plan", ring, &rings.collect::<Vec<_>>())
+                let plan = self.plan_of(&self.releases[release]);
+                let mut names: Vec<String> = plan.rings.iter().map(|ring| ring.name.clone()).collect();
+                names.extend(plan.canary.approve.then(|| CANARY.to_owned()));
+                check_label(part, "ring in its plan", ring, &names)
             }
             Act::Pin(pin) if pin.keeps != Keep::Running && pin.release.is_none() => {
                 Err(invalid(part, &"keeps", "this pin needs a `release`".to_owned(), None))

@@ -142,6 +142,12 @@ pub enum Fault {
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
+    /// No client asks the machines for anything.
+    Lull {
+        who: Whom,
+        #[serde(with = "Written::<Milliseconds>")]
+        lasts: u64,
+    },
     /// A replica that comes to one of the machines after its release is done crashes at once, and fails its probes.
     FalseStart {
         who: Whom,
@@ -236,6 +242,7 @@ impl Fault {
             | Self::CrashPoint { lasts, .. }
             | Self::OtherVersion { lasts, .. }
             | Self::Degrade { lasts, .. }
+            | Self::Lull { lasts, .. }
             | Self::FalseStart { lasts, .. }
             | Self::Eclipse { lasts, .. } => *lasts,
         }
@@ -256,6 +263,7 @@ impl Fault {
             | Self::CrashPoint { who, .. }
             | Self::OtherVersion { who, .. }
             | Self::Degrade { who, .. }
+            | Self::Lull { who, .. }
             | Self::FalseStart { who, .. }
             | Self::Eclipse { who, .. } => vec![who],
         }
@@ -275,6 +283,7 @@ impl Fault {
             | Self::CrashPoint { who, .. }
             | Self::OtherVersion { who, .. }
             | Self::Degrade { who, .. }
+            | Self::Lull { who, .. }
             | Self::FalseStart { who, .. }
             | Self::Eclipse { who, .. } => (who, None),
         };

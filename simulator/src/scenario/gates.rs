@@ -16,17 +16,17 @@ use crate::generator::Generator;
 const RINGS: [&str; 3] = ["dev", "staging", "production"];
 const NOON: u32 = DAY / 2;
 /// All faults have ended and all releases are published by then.
-const CALM_MILLISECONDS: u64 = 150_000;
+pub(super) const CALM_MILLISECONDS: u64 = 150_000;
 
 pub(super) fn between(draw: &mut Generator, low: u32, high: u32) -> u32 {
     u32::try_from(draw.between(low.into(), high.into())).unwrap_or(high)
 }
 
-fn component(name: &str) -> ComponentName {
+pub(super) fn component(name: &str) -> ComponentName {
     ComponentName::new(name).expect("BUG: a constant name is valid")
 }
 
-fn at(scenario: &mut Scenario, milliseconds: u64, act: Act) {
+pub(super) fn at(scenario: &mut Scenario, milliseconds: u64, act: Act) {
     scenario.steps.push(Step { when: When::At(milliseconds), act });
 }
 

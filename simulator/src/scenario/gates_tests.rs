@@ -18,7 +18,7 @@ fn shipped(name: &str) -> Scenario {
 }
 
 /// Also returns the log.
-fn play(scenario: Scenario) -> (Outcome, String) {
+pub(super) fn play(scenario: Scenario) -> (Outcome, String) {
     let log = Rc::new(RefCell::new(String::new()));
     let sink = Rc::clone(&log);
     let outcome = World::play(scenario, 1, Box::new(move |line| sink.borrow_mut().extend([line, "\n"])));

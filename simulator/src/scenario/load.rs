@@ -115,6 +115,12 @@ pub struct LoadSpec {
     /// The agent's proxy counts the requests, and during a trial gives failed ones to the old version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub proxy: bool,
+    /// This share of the machines never has a client. They are the last by index.
+    #[serde(skip_serializing_if = "Share::is_zero")]
+    pub idle: Share,
+    /// Manifests list the others, which then go first.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lists_clients: bool,
 }
 
 impl Default for LoadSpec {
@@ -129,6 +135,8 @@ impl Default for LoadSpec {
             warm_up: 5_000,
             past_errors: None,
             proxy: false,
+            idle: Share(0),
+            lists_clients: false,
         }
     }
 }
@@ -136,6 +144,12 @@ impl Default for LoadSpec {
 impl LoadSpec {
     pub(super) fn is_usual(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// How many of so many machines have clients.
+    pub fn machines_with_clients(&self, nodes: u32) -> u32 {
+        let idle = u64::from(nodes) * u64::from(self.idle.0) / u64::from(Share::ALL.0);
+        nodes.saturating_sub(u32::try_from(idle).unwrap_or(nodes))
     }
 
     /// The first invalid field and its error message.
@@ -151,6 +165,7 @@ impl LoadSpec {
             ("spread", self.spread),
             ("slow-machines", self.slow_machines),
             ("drift", self.drift),
+            ("idle", self.idle),
             ("past-errors", self.past_errors.unwrap_or_default()),
         ];
         shares.into_iter().find(|(_, share)| *share > Share::ALL).map(|(word, _)| (word, TOO_MUCH.to_owned()))
@@ -178,11 +193,23 @@ pub struct Regression {
     /// It answers no request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hangs: bool,
+    /// Its own requests succeed, and those of the components that use it fail.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub breaks_callers: bool,
+    /// Milliseconds after each start before any of this shows.
+    #[serde(with = "Maybe::<Milliseconds>", skip_serializing_if = "Option::is_none")]
+    pub after: Option<u64>,
 }
 
 impl Regression {
     pub fn is_none(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// What shows of it so many milliseconds after a start.
+    #[must_use]
+    pub fn at(self, running: u64) -> Self {
+        if self.after.is_some_and(|after| running < after) { Self::default() } else { self }
     }
 }
 

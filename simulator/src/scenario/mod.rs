@@ -30,6 +30,9 @@ pub mod replicas;
 pub mod rules;
 #[cfg(test)]
 mod tests;
+pub mod watch;
+#[cfg(test)]
+mod watch_tests;
 
 use groundswell_protocol::trust::plan::Plan;
 use serde::{Deserialize, Serialize};
@@ -182,7 +185,7 @@ pub enum Act {
     Core,
     /// An operator signs a command.
     Command { release: usize, order: Order },
-    /// An operator approves a ring of the release's plan, and those before it.
+    /// An operator approves a ring of the release's plan or what follows its canary, and the rings before.
     Approve { release: usize, ring: String },
     /// An operator pins machines, or lifts their pin.
     Pin(PinSpec),
@@ -289,6 +292,8 @@ pub enum Lie {
     ReportsBetter,
     /// As a relay in the overlay, holds each packet back for up to 45 s.
     Delays,
+    /// Once a release is done, says that it went back under watch and blames it, and as a juror recalls it.
+    BlamesLate,
 }
 
 /// The required ending. The release it refers to is called the goal release.

@@ -97,12 +97,18 @@ struct PlanTable {
     lane: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     enough: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    later: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    watch: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    canary: Option<Value>,
     #[serde(skip_serializing_if = "std::ops::Not::not", alias = "whole_waves")]
     whole_waves: bool,
 }
 
 impl PlanTable {
-    /// Leaves windows, rings, budgets, the lane and `enough` to the reader of plan files.
+    /// Leaves windows, rings, budgets, the lane, `enough`, `later`, `watch` and `canary` to the reader of plan files.
     fn read_gates(&self) -> Result<Plan, toml::de::Error> {
         let words = [
             ("window", &self.window),
@@ -118,6 +124,9 @@ impl PlanTable {
             ("unavailable", &self.unavailable),
             ("lane", &self.lane),
             ("enough", &self.enough),
+            ("later", &self.later),
+            ("watch", &self.watch),
+            ("canary", &self.canary),
         ];
         let written = words.into_iter().filter_map(|(word, value)| Some((word.to_owned(), value.clone()?)));
         written.collect::<Table>().try_into()
@@ -192,6 +201,9 @@ impl From<&Plan> for PlanTable {
             unavailable: unusual(&plan.unavailable),
             lane: unusual(&plan.lane),
             enough: unusual(&plan.enough),
+            later: unusual(&plan.later),
+            watch: unusual(&plan.watch),
+            canary: unusual(&plan.canary),
             whole_waves: plan.whole_waves,
             window: None,
             start: None,
@@ -250,9 +262,9 @@ pub(super) fn serialize<S: Serializer>(plan: &Plan, serializer: S) -> Result<S::
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Plan, D::Error> {
     let table = PlanTable::deserialize(deserializer)?;
-    let Plan { schedule, rings, unavailable, lane, enough, .. } =
+    let Plan { schedule, rings, unavailable, lane, enough, later, watch, canary, .. } =
         table.read_gates().map_err(|error| D::Error::custom(error.message()))?;
-    Ok(Plan { schedule, rings, unavailable, lane, enough, ..table.into() })
+    Ok(Plan { schedule, rings, unavailable, lane, enough, later, watch, canary, ..table.into() })
 }
 
 /// A release's own plan.

@@ -15,6 +15,9 @@ use super::notation::{Bytes, Maybe, Milliseconds, Permille, Seconds, Written};
 use super::replicas::ReplicaSpec;
 use crate::generator::mix;
 
+/// Stands for the gate after the canary, where a scenario names the ring of a check or an approval.
+pub const CANARY: &str = "canary";
+
 /// A release as specified in a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -75,7 +78,7 @@ pub struct ReleaseSpec {
     /// Releases with the same name here are the parts of a bundle, in the order of the scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
-    /// By ring; other checks pass.
+    /// By ring, or for [`CANARY`]; other checks pass.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, CheckModel>,
     /// Without it, it runs on every machine of its audience.
@@ -90,6 +93,13 @@ pub struct ReleaseSpec {
     /// At most so many machines may ever run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposed_max: Option<u32>,
+}
+
+impl ReleaseSpec {
+    /// Whether it fails nowhere.
+    pub fn is_good(&self) -> bool {
+        self.health == HealthModel::Good && self.worse.is_none()
+    }
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -119,6 +129,8 @@ pub enum HealthModel {
     FailsOnClass(ClassName),
     /// Fails immediately but passes its probes.
     Lies,
+    /// Its process ends this many milliseconds after each start, and is started again at once.
+    CrashesEvery(#[serde(with = "Written::<Milliseconds>")] u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +143,7 @@ impl HealthModel {
     /// The service's condition on a machine, `milliseconds` after it started.
     pub fn condition(self, machine: u32, class: &str, milliseconds: u64) -> ServiceCondition {
         let works = match self {
-            Self::Good | Self::CrashesHost(_) => true,
+            Self::Good | Self::CrashesHost(_) | Self::CrashesEvery(_) => true,
             Self::FailsAfter(after) => milliseconds < after,
             Self::FailsOn(permille) => mix(u64::from(machine)) % 1000 >= u64::from(permille),
             Self::Leaks(after) => milliseconds < after + mix(u64::from(machine) + 1) % after.max(1),
@@ -139,6 +151,12 @@ impl HealthModel {
             Self::SpoilsState | Self::FailsAtBoot | Self::Lies => false,
         };
         ServiceCondition { works, passes_probes: works || self == Self::Lies }
+    }
+
+    /// How often its process has ended within so many milliseconds.
+    pub fn restarts_in(self, milliseconds: u64) -> u32 {
+        let Self::CrashesEvery(life) = self else { return 0 };
+        u32::try_from(milliseconds / life.max(1)).unwrap_or(u32::MAX)
     }
 }
 

@@ -26,7 +26,7 @@ pub const SIZES: &str = "4..12";
 /// What is added to the scenario of a seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Extras {
-    /// Rules and load, under `judge = 2`.
+    /// Rules and load, brief trials, the canary's gate and the watch.
     pub rules: bool,
     /// Windows, rings, budgets, lanes, pins and bundles.
     pub gates: bool,
@@ -88,6 +88,10 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> Scena
     }
     if extras.replicas {
         scenario::replicas::add(&mut scenario, seed);
+    }
+    // After the others, whose releases must fit its plan and need its approval.
+    if extras.rules {
+        scenario::watch::add(&mut scenario, seed);
     }
     scenario
 }

@@ -19,7 +19,7 @@ use crate::scenario::calendar::{Calendar, EmergencyRole};
 use crate::scenario::catalogue::release;
 use crate::scenario::links::LinkSpec;
 use crate::scenario::load::{LoadSpec, Regression, Share};
-use crate::scenario::releases::{HealthModel, ReleaseSpec};
+use crate::scenario::releases::{CANARY, HealthModel, ReleaseSpec};
 use crate::scenario::{Act, Goal, Group, Scenario, Selector, Step, When};
 use crate::swarm::{self, pool};
 
@@ -254,6 +254,9 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     if let Some(ring) = plan.rings.iter().rfind(|ring| ring.approve) {
         steps.push(at(PUBLISH_AT_MS + 1, Act::Approve { release: 1, ring: ring.name.clone() }));
     }
+    if plan.canary.approve {
+        steps.push(at(PUBLISH_AT_MS + 1, Act::Approve { release: 1, ring: CANARY.to_owned() }));
+    }
     // At worst every machine is a wave of its own.
     let most_waves =
         if has_waits { waves * plan.rings.len().max(1) as u64 + u64::from(nodes) } else { waves };
@@ -261,7 +264,9 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     let mut links = LinkSpec::default();
     if situation == Situation::GoodOnARoughDay {
         links.loss_permille = ROUGH_LOSS_PERMILLE;
-        steps.extend(outages(nodes, waves * (trial + bake)));
+        let later = plan.briefest();
+        let later_wave = (u64::from(later.trial_s) + u64::from(later.bake_s)) * 1000;
+        steps.extend(outages(nodes, trial + bake + waves.saturating_sub(1) * later_wave));
     }
     Scenario {
         name: "what-if".to_owned(),

@@ -11,7 +11,7 @@ use super::{SimEvent, World};
 use crate::fleet::Release;
 use crate::report::KillSpread;
 use crate::report::trace::OPERATOR;
-use crate::scenario::releases::CheckModel;
+use crate::scenario::releases::{CANARY, CheckModel};
 use crate::scenario::{Keep, PinSpec, Selector};
 
 /// Shortest and longest time of a check that ends by itself.
@@ -25,11 +25,10 @@ impl World {
 
     pub(super) fn approve(&mut self, release: usize, ring: &str) {
         let release = &self.releases[release];
-        let Some(ring_index) = (0..).zip(&release.plan.rings).find(|(_, one)| one.name == ring) else {
-            return;
-        };
+        let plan = &release.plan;
+        let index = plan.rings.iter().position(|one| one.name == ring).unwrap_or(plan.canary_approval());
         let rollout = release.rollout;
-        let instruction = Instruction::Approve(ring_index.0);
+        let instruction = Instruction::Approve(u32::try_from(index).unwrap_or(u32::MAX));
         let what = format!("{}: an operator approves {ring}", release.spec.version);
         self.narrator.log(self.now, &what);
         self.recorder.marked(self.now, OPERATOR, None, &what);
@@ -107,8 +106,10 @@ impl World {
     /// Like the agent, it ends a check that hangs at its timeout, and reports a failure.
     pub(super) fn run_check(&mut self, node: u32, rollout: RolloutId, check: &Check) {
         let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
-        let model =
-            release.spec.checks.get(&self.fleet.labels[node as usize].ring).copied().unwrap_or_default();
+        let ring = self.fleet.labels[node as usize].ring.as_str();
+        let has_next_ring = release.plan.rings.iter().rev().skip(1).any(|one| one.name == ring);
+        let gate = if has_next_ring { ring } else { CANARY };
+        let model = release.spec.checks.get(gate).copied().unwrap_or_default();
         let machine = &mut self.machines[node as usize];
         let timeout = u64::from(check.timeout_s) * 1000;
         let (model, takes) = match (model, machine.rng().between(CHECK_MILLISECONDS.0, CHECK_MILLISECONDS.1))

@@ -201,7 +201,8 @@ impl World {
         }
         let class = self.fleet.labels.get(node as usize).map_or("", |labels| labels.class.as_str());
         let passes = !spoiled && !is_down && health.condition(node, class, running).passes_probes;
-        let report = probing.record_result(self.now, passes);
+        let crash = probing.record_restarts(self.now, health.restarts_in(running));
+        let report = crash.or_else(|| probing.record_result(self.now, passes));
         let next = self.now.after_milliseconds(probing.period);
         if let Some(report) = report {
             let component = component.clone();

@@ -121,7 +121,7 @@ impl World {
             && self.why_impossible().is_some()
     }
 
-    fn last_step(&self) -> Moment {
+    pub(super) fn last_step(&self) -> Moment {
         let timed = self.scenario.steps.iter().filter_map(|step| match step.when {
             crate::scenario::When::At(milliseconds) => Some(Moment::milliseconds(milliseconds)),
             _ => None,

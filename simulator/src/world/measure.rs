@@ -4,6 +4,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::Input;
 use groundswell_protocol::trust::names::ComponentName;
 
+use super::settled::active;
 use super::{SimEvent, World};
 use crate::fleet::Fleet;
 use crate::generator::{Generator, fold};
@@ -80,22 +81,38 @@ impl World {
         let machine = &self.machines[node as usize];
         let running =
             self.now.milliseconds_since(machine.running_since.get(component).copied().unwrap_or(last));
-        let regression = self.releases.iter().find(|release| release.tree == tree).map(|one| one.spec.worse);
+        let release = self.releases.iter().find(|release| release.tree == tree);
+        let regression = release.map(|one| one.spec.worse.at(running)).unwrap_or_default();
         let is_goal = tree == self.releases[self.scenario.goal.release()].tree;
         let (slowdown, more_errors) = self.faults.degradation(node);
         let length = self.now.milliseconds_since(last).min(running);
         let lies = self.liars.iter().filter(|(liar, _)| *liar == node);
         let interval = Interval {
             slowdown,
-            more_errors,
+            more_errors: more_errors + if self.uses_broken(node, tree) { 1.0 } else { 0.0 },
+            has_clients: self.has_clients(node) && !self.faults.has_lull(node),
             distortion: lies.map(|(_, lie)| distortion(*lie, is_goal)).product(),
             failed_probes: machine.probing.get(component).map_or(0, Prober::failed_in_a_row),
-            ..Interval::calm(self.now.as_milliseconds(), length, running, regression.unwrap_or_default())
+            ..Interval::calm(self.now.as_milliseconds(), length, running, regression)
         };
         if is_goal {
             self.times.first_measured_ms.get_or_insert(self.now.as_milliseconds());
         }
         interval
+    }
+
+    pub(super) fn has_clients(&self, node: u32) -> bool {
+        node < self.scenario.load.machines_with_clients(self.scenario.nodes)
+    }
+
+    /// Whether the version uses one that runs beside it and breaks its callers.
+    fn uses_broken(&self, node: u32, tree: Digest) -> bool {
+        let Some(caller) = self.releases.iter().find(|release| release.tree == tree) else { return false };
+        self.releases.iter().any(|used| {
+            used.spec.worse.breaks_callers
+                && caller.spec.uses.contains(&used.spec.component)
+                && active(&self.machines[node as usize], used) == Some(used.tree)
+        })
     }
 }
 

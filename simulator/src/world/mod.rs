@@ -10,6 +10,7 @@
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 //! - `gates` plays approvals, pins and ring checks; `skip` jumps over long waits; `settled` judges the final state.
 //! - `replicas` follows their processes, and plays drains; `migrations` runs those under their lease.
+//! - `watch` keeps a run going while a done release is watched, and checks L16.
 //! - `closed_gates` tells when the plan or the operator keeps a fleet from settling.
 
 mod audiences;
@@ -39,6 +40,7 @@ mod select;
 mod settled;
 mod skip;
 mod transmit;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -329,11 +331,20 @@ impl World {
     fn begin(&mut self) {
         let (records, trees) = self.initial_state();
         let keys: Vec<RecordKey> = records.iter().map(|record| record.key(self.fleet.id).into()).collect();
+        let kept = self.installed().into_iter().filter(|release| release.is_kept_when_installed());
+        let kept: Vec<_> = kept.map(|release| (release.rollout, release.completion())).collect();
+        for (rollout, completion) in &kept {
+            self.checkers.on_command(self.now, *rollout, *completion);
+        }
+        let trust_records = self.fleet.initial_records(&[]).len();
         for machine in &mut self.machines {
-            for (key, record) in keys.iter().zip(&records) {
+            // Where the fleet has a release to give, a machine that joins later brings none.
+            let is_bare = !kept.is_empty() && !self.fleet.is_enrolled(machine.index);
+            let count = if is_bare { trust_records } else { records.len() };
+            for (key, record) in keys.iter().zip(&records).take(count) {
                 machine.disk.install(key.clone(), record.clone());
             }
-            machine.install(&trees);
+            machine.install(if is_bare { &[] } else { &trees });
             machine.clock.wall_start = self.wall_start;
             let at = Moment(machine.rng().below(500_000));
             self.queue.push(at, machine.index, SimEvent::PowerOn { node: machine.index });

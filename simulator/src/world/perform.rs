@@ -2,6 +2,7 @@
 
 use std::hash::{Hash as _, Hasher as _};
 
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, Input, InputVerdict, Record, Via};
@@ -292,7 +293,11 @@ impl World {
                 self.endings.remove(&(node, *rollout));
                 self.migrations.on_stop_taken_back(node, *rollout);
             }
-            Event::Proposed { .. } => self.last_leader = Some(node),
+            Event::Stage { from: Stage::Confirmed, to: Stage::Reverting, .. } => self.settled_at = None,
+            Event::Proposed { rollout, open, .. } => {
+                self.last_leader = Some(node);
+                self.check_evidence(node, *rollout, *open);
+            }
             Event::Done { rollout } => {
                 self.endings.insert((node, *rollout), Ending::Done);
             }
@@ -316,6 +321,17 @@ impl World {
         self.skips.on_event(self.now, event);
         self.narrator.on_event(self.now, node, event, &self.fleet);
         self.queue_due_steps();
+    }
+
+    /// S28, by the votes that the leader holds as it proposes.
+    fn check_evidence(&mut self, leader: u32, rollout: RolloutId, open: u32) {
+        if !self.checkers.weighs_evidence(rollout) {
+            return;
+        }
+        let Some(status) = self.machines[leader as usize].status(self.now) else { return };
+        if let Some(known) = status.rollouts.iter().find(|one| one.rollout == rollout) {
+            self.checkers.check_proposal(self.now, leader, known, open);
+        }
     }
 
     /// A vote is activity when it is cast. With a lossy link, it reaches the last machine only by a later sync.

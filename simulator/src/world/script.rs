@@ -1,4 +1,4 @@
-//! Runs the scenario's steps, decides when the run is over, and checks the final state (L1, L3, L5).
+//! Runs the scenario's steps, decides when the run is over, and checks the final state (L1, L3, L5, L16).
 
 use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_protocol::node::record::Ending;
@@ -198,7 +198,7 @@ impl World {
                 self.bytes_when_idle = Some((self.now, self.counters.frame_bytes));
             }
             let until = Moment::seconds(self.fingerprint.until_seconds());
-            if watched >= QUIET_MILLISECONDS && self.now >= until {
+            if watched >= QUIET_MILLISECONDS && self.now >= until && !self.awaits_watch() {
                 return self.end();
             }
         }
@@ -236,6 +236,7 @@ impl World {
         self.check_exposure();
         if self.settled_at.is_some() {
             self.check_idle();
+            self.check_watch();
         } else if !self.has_safety_violation() {
             self.impossible = self.why_impossible();
             if self.impossible.is_none() {
@@ -263,7 +264,9 @@ impl World {
             if ending == Ending::Stopped && self.checkers.stayed_unclear(self.goal().rollout) {
                 unclear = Some(Impossible::Unclear { version: self.goal().spec.version.clone() });
             } else {
-                violations.push((Property::L3, what));
+                let is_of_watch = self.checkers.is_recalled(self.goal().rollout)
+                    || ending == Ending::Done && self.goal().plan.watch.is_some();
+                violations.push((if is_of_watch { Property::L16 } else { Property::L3 }, what));
             }
         }
         for release in &self.releases {

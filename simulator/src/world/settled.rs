@@ -146,6 +146,7 @@ impl World {
                         && active(machine, release) != wanted.map(|wanted| wanted.tree)
                         && !self.failed_locally(machine, release, ending)
                         && !self.has_nothing_older(machine, release, ending)
+                        && !self.stays_in_spite_of_recall(machine, release)
                         && !wanted.is_some_and(|wanted| self.stays_behind(machine, wanted)))
             })
             .map(|machine| machine.index)

@@ -42,7 +42,7 @@ pub(super) fn lane(fault: &Fault) -> &'static str {
         Fault::Churn { .. } | Fault::Attrition { .. } => "churn",
         Fault::CrashPoint { .. } | Fault::FalseStart { .. } => "trap",
         Fault::OtherVersion { .. } => "version",
-        Fault::Degrade { .. } => "load",
+        Fault::Degrade { .. } | Fault::Lull { .. } => "load",
         Fault::Eclipse { .. } => "eclipse",
     }
 }
@@ -104,6 +104,7 @@ pub(super) fn start_line(fault: &Fault, who: &[u32]) -> String {
         Fault::Degrade { who, slower, errors, .. } => {
             format!("{}: every version is {slower} slower and fails {errors} more, for {lasts}", named(who))
         }
+        Fault::Lull { who, .. } => format!("{}: no client comes for {lasts}", named(who)),
         Fault::FalseStart { who, back_after, .. } => {
             let down = format_duration(*back_after);
             format!("{}: a replica that comes within {lasts} crashes for {down}", named(who))
@@ -126,6 +127,7 @@ pub(super) fn end_line(fault: &Fault) -> Option<String> {
         Fault::OtherVersion { who, .. } => format!("{who}: back on the fleet's frame version"),
         Fault::Eclipse { who, .. } => format!("{who}: no longer surrounded"),
         Fault::Degrade { who, .. } => format!("services answer as before ({who})"),
+        Fault::Lull { who, .. } => format!("clients come again ({who})"),
         Fault::FalseStart { who, .. } => format!("new replicas crash no more ({who})"),
         Fault::Wipe { .. } | Fault::CrashPoint { .. } => return None,
     })

@@ -57,6 +57,11 @@ impl Faults {
         })
     }
 
+    pub(super) fn has_lull(&self, node: u32) -> bool {
+        let mut lulls = self.ongoing.values().filter(|ongoing| matches!(ongoing.fault, Fault::Lull { .. }));
+        lulls.any(|lull| lull.who.binary_search(&node).is_ok())
+    }
+
     /// Whether a replica is down that has come to the machine so many milliseconds ago.
     pub(super) fn spoil_start(&self, node: u32, running: u64) -> bool {
         self.ongoing.values().any(|ongoing| {
@@ -111,6 +116,7 @@ impl World {
             | Fault::CrashPoint { who, .. }
             | Fault::OtherVersion { who, .. }
             | Fault::Degrade { who, .. }
+            | Fault::Lull { who, .. }
             | Fault::FalseStart { who, .. }
             | Fault::Eclipse { who, .. } => self.resolve_selection(step, who),
         };
@@ -174,7 +180,7 @@ impl World {
             }
             Fault::OtherVersion { .. } => self.faults.versions.begin(step, who),
             // They are looked up whenever a machine measures or probes.
-            Fault::Degrade { .. } | Fault::FalseStart { .. } => {}
+            Fault::Degrade { .. } | Fault::Lull { .. } | Fault::FalseStart { .. } => {}
             Fault::Eclipse { .. } => {
                 let victims = self.machine_set(who);
                 let honest =
@@ -207,6 +213,7 @@ impl World {
             Fault::Clog { .. }
             | Fault::Weather { .. }
             | Fault::Degrade { .. }
+            | Fault::Lull { .. }
             | Fault::FalseStart { .. }
             | Fault::Wipe { .. }
             | Fault::Churn { .. }

@@ -2,7 +2,7 @@
 //!
 //! A liar runs an honest core. On top of that it signs false statements with its own key (`statements`), replays and
 //! spams (`noise`), drops outgoing frames (`suppress`), or mishandles the packets of others (`relays`). Active lying
-//! ends a minute after the first release is published; suppression, mishandling and false measurements continue.
+//! ends a minute after it begins; suppression, mishandling and false measurements continue.
 
 mod noise;
 mod relays;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use groundswell_protocol::facts::{Body, Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::reader::Reader as _;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::wire::frame::Frame;
 
 use super::{SimEvent, World};
@@ -102,7 +103,11 @@ impl World {
         let lies: Vec<Lie> =
             self.liars.iter().filter(|(liar, _)| *liar == node).map(|(_, lie)| *lie).collect();
         let published = |rollout: &RolloutId| self.narrator.publisher(*rollout).is_some();
-        let rollouts: Vec<RolloutId> = self.releases.iter().map(|r| r.rollout).filter(published).collect();
+        let mut rollouts: Vec<RolloutId> =
+            self.releases.iter().map(|r| r.rollout).filter(published).collect();
+        if lies == [Lie::BlamesLate] {
+            rollouts.retain(|rollout| self.endings.get(&(node, *rollout)) == Some(&Ending::Done));
+        }
         if self.machines[node as usize].is_on() {
             for lie in lies {
                 match lie {

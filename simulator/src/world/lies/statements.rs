@@ -1,8 +1,10 @@
 //! The false votes, ballots, proposals and commands that liars sign.
 
+use groundswell_protocol::bounds::ATTEMPTS_MAX;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{
-    Ballot, BallotValue, Failure, Propose, RolloutId, Statement, StopReason, Vote, VoteState,
+    Ballot, BallotValue, Failure, Propose, RolloutId, Statement, StopReason, TrialReport, Vote, VoteState,
+    WatchState,
 };
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutProgress;
@@ -28,14 +30,25 @@ pub(super) fn describe(lie: Lie) -> &'static str {
         Lie::LeadsEarly => "propose the next wave at once when they lead",
         Lie::LeadsTooFar => "propose everything at once, also when they do not lead",
         Lie::LeadsNowhere => "propose nothing when they lead",
+        Lie::BlamesLate => "blame and recall every release once it is done",
         Lie::ReportsWorse => "report numbers that make the release look bad",
         Lie::ReportsBetter => "report numbers that make the release look good",
     }
 }
 
 fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &str) -> Statement {
+    Statement::Vote(plain_vote(rollout, node, state, beat, note))
+}
+
+fn late_blame(rollout: RolloutId, node: NodeId, beat: u32) -> Statement {
+    let report = TrialReport { requests: u32::MAX, watch: WatchState::WentBack, ..TrialReport::default() };
+    let vote = plain_vote(rollout, node, VoteState::Failed(Failure::Recovered), beat, "");
+    Statement::Vote(Vote { attempt: ATTEMPTS_MAX, trial: Some(report), ..vote })
+}
+
+fn plain_vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &str) -> Vote {
     let numbers = HealthNumbers { passed: 1_000, ..HealthNumbers::default() };
-    Statement::Vote(Vote {
+    Vote {
         rollout,
         node,
         state,
@@ -46,7 +59,7 @@ fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &st
         note: note.to_owned(),
         check: None,
         trial: None,
-    })
+    }
 }
 
 impl World {
@@ -74,6 +87,9 @@ impl World {
                 vote(rollout, me, VoteState::Healthy, beat, ""),
                 vote(rollout, me, VoteState::Failed(Failure::Recovered), beat, ""),
             ],
+            Lie::BlamesLate => {
+                vec![late_blame(rollout, me, beat / 100), ballot(BallotValue::Stop(StopReason::Recall))]
+            }
             Lie::Equivocates => return self.equivocate(node, rollout),
             Lie::Forges => return self.forge(node, rollout),
             Lie::LeadsEarly | Lie::LeadsTooFar => return self.propose_too_much(node, lie, rollout),
