@@ -62,6 +62,11 @@ pub fn failed_on(rollout: &RolloutStatus) -> Vec<NodeId> {
     findings(rollout).filter(|(_, finding)| finding.needs_operator()).map(|(vote, _)| vote.node).collect()
 }
 
+/// Whether the machine has gone back, and does not know yet whether the release was the cause.
+pub(crate) fn is_comparing(rollout: &RolloutStatus, node: &NodeId) -> bool {
+    findings(rollout).any(|(vote, finding)| vote.node == *node && finding == Finding::Comparing)
+}
+
 /// Returns the longest that a machine goes on judging the release, in seconds, if any does.
 pub fn seconds_left(rollout: &RolloutStatus) -> Option<u64> {
     let left_ms = rollout.watch?.left_ms;
@@ -129,12 +134,15 @@ fn describe_finding(status: &Status, rollout: &RolloutStatus, vote: &VoteStatus,
             format!("{note}; it was not rolled back, since {}", why_kept(status, rollout, &vote.node))
         }
         Finding::Comparing => format!(
-            "the machine has gone back from {name} by itself ({note}), and tries it again to rule out an outage"
+            "the machine has gone back from {name} by itself ({note}), and is checking whether the version before does better"
         ),
         Finding::SecondTrial => {
             format!("the machine had gone back from {name}, and is making a second trial")
         }
-        Finding::StaysBack => format!("that machine has gone back by itself: {note}"),
+        Finding::StaysBack => format!(
+            "that machine has gone back by itself: {note}; the version before does better, so only \
+             `swell component start` tries it again"
+        ),
     }
 }
 

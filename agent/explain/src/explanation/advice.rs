@@ -171,7 +171,7 @@ fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
         );
     }
     if watch::findings(rollout).next().is_some() {
-        return "Nothing needs to be done before the second trial has ended.".to_owned();
+        return "Nothing needs to be done before it is known whether the release is the cause.".to_owned();
     }
     let is_settled_here =
         matches!(rollout.my_stage, Stage::NotMine | Stage::Skipped | Stage::Healthy | Stage::Confirmed);

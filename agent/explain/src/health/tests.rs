@@ -110,6 +110,18 @@ fn a_watch_needs_attention_only_for_an_alarm_and_only_until_the_next_release() {
 }
 
 #[test]
+fn nothing_suggests_starting_a_release_that_a_machine_is_still_comparing() {
+    let mut agent = fleet();
+    let mut web = watched();
+    report_watch(&mut web, 3, VoteState::Failed(Failure::Unknown), WatchState::WentBack);
+    agent.node.rollouts = vec![web];
+    add_trouble(&mut agent, 3, "web", &[]);
+    agent.health.troubles[0].kind = TroubleKind::Behind;
+    let suggestions = attention(&agent)[0].suggestions();
+    assert!(suggestions[0].starts_with("wait") && !suggestions.concat().contains("start"), "{suggestions:?}");
+}
+
+#[test]
 fn a_recall_needs_attention_until_the_next_release() {
     let mut agent = fleet();
     let mut web =

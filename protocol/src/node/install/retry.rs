@@ -114,15 +114,15 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn say_if_retry_is_left_to_operator(&mut self) {
-        let stays_back = self.state().stays_back();
-        let remedy = match stays_back {
-            true => "the version before does better, so only `swell component start` tries it again",
-            false => "it may have changed data, so only `swell component start` tries it again",
-        };
+        // A recall may follow, and then nothing tries it again.
+        if self.state().stays_back() {
+            return;
+        }
+        let remedy = "it may have changed data, so only `swell component start` tries it again";
         let has_retry =
             self.rollout().is_done() || self.state().failure == Failure::Doubt && self.has_trials_left();
         // A note that is recalled after a restart says so already.
-        if has_retry && (stays_back || !self.may_retry_unasked()) && !self.state().note.ends_with(remedy) {
+        if has_retry && !self.may_retry_unasked() && !self.state().note.ends_with(remedy) {
             let note = &self.state().note;
             let room = NOTE_MAX - remedy.len() - 2;
             self.state_mut().note = format!("{}; {remedy}", &note[..note.floor_char_boundary(room)]);

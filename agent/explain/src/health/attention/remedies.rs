@@ -53,6 +53,9 @@ impl Survey<'_> {
             item.advice = Some(advice.to_owned());
         } else if item.kind == TroubleKind::Worse {
             self.add_watch_remedies(item, &first);
+        } else if let Some(component) = self.compared_component(item) {
+            item.remedies = vec![Operation::new(Verb::Logs).of(component).on(&first)];
+            item.advice = Some("wait until it is known whether the release is the cause".to_owned());
         } else if let Some(component) = &item.component {
             item.remedies = self.component_remedies(item, component);
             if let Some(used) = update_of_used(item).map(|update| update.component.clone())
@@ -67,6 +70,13 @@ impl Survey<'_> {
         } else {
             self.add_disk_remedies(item, &first);
         }
+    }
+
+    /// Returns the component if all the machines have gone back under watch, and have no verdict yet.
+    fn compared_component(&self, item: &Item) -> Option<&ComponentName> {
+        let release = self.watched(item.component.as_ref(), &item.machines[0])?;
+        let is_compared = item.machines.iter().all(|node| watch::is_comparing(release, node));
+        (item.kind == TroubleKind::Behind && is_compared).then_some(&release.component)
     }
 
     fn add_watch_remedies(&self, item: &mut Item, machine: &str) {
