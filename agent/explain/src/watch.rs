@@ -176,7 +176,8 @@ fn requiring<'a>(status: &'a Status, rollout: &RolloutStatus) -> Option<&'a Roll
         let requires_it = other.requires.iter().any(|required| {
             required.component == rollout.component && required.min_sequence >= rollout.order.sequence
         });
-        requires_it && !is_in_bundle && other.ending != Some(Ending::Stopped)
+        let is_beside = other.select.shares_ring_with(&rollout.select);
+        requires_it && is_beside && !is_in_bundle && other.ending != Some(Ending::Stopped)
     })
 }
 

@@ -15,6 +15,7 @@ use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::rollout::derived::Stop;
 use crate::time::{Span, Time, UnixSeconds};
+use crate::trust::manifest::ComponentKind;
 use crate::trust::names::ComponentName;
 use crate::trust::pin::{Keeps, Pin};
 
@@ -101,6 +102,10 @@ impl Node {
     /// Whether a later release is known for any of its machines. That ends its watch.
     pub(super) fn has_next_release(&self, rollout: &Rollout) -> bool {
         let manifest = &rollout.manifest;
+        // The requests that would judge such settings are those of other code.
+        if manifest.kind == ComponentKind::Config && self.is_required(rollout) {
+            return true;
+        }
         let mut all = self.rollouts.of_component(&manifest.component);
         all.any(|other| {
             other.manifest.order > manifest.order && other.manifest.select.overlaps(&manifest.select)
@@ -121,12 +126,16 @@ impl Node {
             && self.has_predecessor(rollout)
     }
 
-    /// Whether a release outside its bundle cannot do with the one before.
+    /// Whether a release of its environment, outside its bundle, cannot do with the one before.
     fn is_required(&self, rollout: &Rollout) -> bool {
         let manifest = &rollout.manifest;
         let is_in_bundle =
             |other: &Rollout| manifest.bundle.is_some() && other.manifest.bundle == manifest.bundle;
-        let others = self.rollouts.iter().filter(|other| !other.is_stopped() && !is_in_bundle(other));
+        let others = self.rollouts.iter().filter(|other| {
+            !other.is_stopped()
+                && !is_in_bundle(other)
+                && other.manifest.select.shares_ring_with(&manifest.select)
+        });
         others.flat_map(|other| &other.manifest.requires).any(|required| {
             required.component == manifest.component && required.min_sequence >= manifest.order.sequence
         })

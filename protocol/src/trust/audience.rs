@@ -96,6 +96,12 @@ impl Select {
         self.rings.is_empty() || self.rings.iter().any(|listed| Some(listed.as_str()) == ring)
     }
 
+    pub fn shares_ring_with(&self, other: &Self) -> bool {
+        self.rings.is_empty()
+            || other.rings.is_empty()
+            || self.rings.iter().any(|ring| other.rings.contains(ring))
+    }
+
     /// By zone, ring and class alone.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.contains([Some(&labels.zone), Some(&labels.ring), Some(&labels.class)])

@@ -8,7 +8,7 @@ use groundswell_protocol::node::event::{Event, Stage};
 use groundswell_protocol::node::record::Record;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
-use groundswell_protocol::trust::manifest::{Changes, Manifest};
+use groundswell_protocol::trust::manifest::{Changes, ComponentKind, Manifest, Requirement};
 use groundswell_protocol::trust::pin::Machines;
 use groundswell_protocol::trust::plan::Watch;
 
@@ -256,6 +256,41 @@ fn the_next_release_ends_the_watch() {
     site.clients.fill(QUIET);
     site.advance(MINUTE.times(3));
     assert_never_went_back(&site, rollout);
+}
+
+#[test]
+fn the_next_release_of_their_reader_ends_the_watch_of_settings() {
+    let mut site = with_caller(&[QUIET; 3]);
+    site.clients.fill(0);
+    let settings = Manifest { kind: ComponentKind::Config, ..site.manifest("base", 2) };
+    let mut reader = site.manifest("web", 2);
+    reader.requires = vec![Requirement { component: settings.component.clone(), min_sequence: 2 }];
+    reader.plan.schedule.start = Some(MONDAY + 3_600);
+    let rollout = site.fleet.publish_manifest(settings);
+    site.await_done(rollout);
+    site.await_that(MINUTE, |site| site.all_watch(rollout, WatchState::On));
+
+    site.fleet.publish_manifest(reader);
+    site.await_that(MINUTE, |site| site.all_watch(rollout, WatchState::Over));
+}
+
+#[test]
+fn what_another_environment_requires_keeps_no_release_from_its_recall() {
+    let mut site = Site::without_release(
+        Fleet::labelled(4, |node| ("z", if node < 3 { "r" } else { "staging" })),
+        &[QUIET, QUIET, QUIET, 0],
+    );
+    let for_ring = |ring: &str, mut manifest: Manifest| {
+        manifest.select.rings = vec![ring.to_owned()];
+        manifest
+    };
+    site.establish(for_ring("r", site.manifest("web", 1)));
+    let rollout = done_unseen(&mut site, |manifest| manifest.select.rings = vec!["r".to_owned()]);
+    let mut other = for_ring("staging", site.manifest("base", 1));
+    other.requires = vec![Requirement { component: web(), min_sequence: 3 }];
+    site.fleet.publish_manifest(other);
+    site.clients[..3].fill(QUIET);
+    site.await_that(MINUTE.times(10), |site| site.is_stopped(rollout));
 }
 
 #[test]
