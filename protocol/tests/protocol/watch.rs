@@ -395,6 +395,22 @@ fn a_release_is_recalled_for_the_first_requests_of_its_caller() {
 }
 
 #[test]
+fn a_watched_caller_does_not_go_back_for_what_has_sent_its_back_end_back() {
+    let mut site = with_caller(&[BUSY; 3]);
+    site.clients.fill(0);
+    let uses = vec![site.manifest("base", 2).component];
+    let caller = site.deploy_with(|manifest| manifest.uses = uses);
+    site.await_done(caller);
+    site.afflict(Conduct::Fails, |process| process.component == "web" && process.is_beside("base-2"));
+    let back_end = site.fleet.publish_manifest(site.manifest("base", 2));
+    site.await_that(MINUTE, |site| !site.runners("base-2").is_empty());
+    site.clients.fill(BUSY);
+    site.await_that(MINUTE.times(10), |site| site.is_stopped(back_end) && site.all_run("base-1"));
+    site.advance(MINUTE.times(2));
+    assert_never_went_back(&site, caller);
+}
+
+#[test]
 fn replicas_are_recalled_in_their_seats() {
     let mut site = Site::without_release(replicas::fleet(4), &[QUIET; 4]);
     let placed = |site: &Site, sequence, kept: &[usize], added: &[usize]| {

@@ -43,6 +43,10 @@ impl Crashes {
         }
     }
 
+    pub fn forget(&mut self) {
+        self.lives.clear();
+    }
+
     /// Whether it has crashed, and a further crash would still count.
     pub fn may_recur(&self, now: Time) -> bool {
         !self.has_lasted && !self.lives.is_empty() && now <= self.started_at + WATCH_MIN

@@ -69,6 +69,10 @@ impl Course {
         }
     }
 
+    pub(super) fn forget_episode(&mut self) {
+        self.episode = None;
+    }
+
     pub(super) fn has_episode(&self) -> bool {
         self.episode.is_some()
     }

@@ -175,6 +175,12 @@ impl Evidence {
         self.courses.iter().any(Course::has_episode)
     }
 
+    /// What it has served well still counts.
+    pub fn forget_troubles(&mut self) {
+        self.courses.iter_mut().for_each(Course::forget_episode);
+        self.routes.values_mut().for_each(RouteCourse::forget_decline);
+    }
+
     /// From now on errors count, whatever the plan has said.
     pub fn watch_errors(&mut self) {
         self.watched.errors = true;

@@ -54,6 +54,10 @@ impl RouteCourse {
         decline.unlikely_at = decline.tally.is_proven().then(|| decline.unlikely_at.unwrap_or(now));
     }
 
+    pub(super) fn forget_decline(&mut self) {
+        self.decline = None;
+    }
+
     /// `has_no_success`: the version has had none, on any route.
     pub(super) fn fault(
         &self,

@@ -43,6 +43,11 @@ impl Caller {
         self.heard_since = now;
     }
 
+    pub(super) fn forget_troubles(&mut self, now: Time) {
+        self.evidence.forget_troubles();
+        self.health_since = now;
+    }
+
     pub(super) fn add_traffic(&mut self, traffic: &Traffic, now: Time) {
         if !std::mem::take(&mut self.is_round_mixed) {
             self.evidence.add(traffic, &self.past, now);

@@ -314,6 +314,15 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
+    /// For troubles that another release on this machine may have caused.
+    pub(super) fn forget_troubles(&mut self) {
+        let now = self.now;
+        let Some(judging) = &mut self.state_mut().judging else { return };
+        judging.evidence.iter_mut().for_each(Evidence::forget_troubles);
+        judging.callers.values_mut().for_each(|caller| caller.forget_troubles(now));
+        judging.crashes.forget();
+    }
+
     pub(super) fn forget_complaint(&mut self) {
         if let Some(judging) = &mut self.state_mut().judging {
             judging.complaint = None;

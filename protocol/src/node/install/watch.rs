@@ -113,11 +113,11 @@ impl<O: Outbox> Installer<'_, O> {
         if !has_time_left && self.state().report.watch != WatchState::Alarm {
             return self.end_watch();
         }
-        let runs = self.component().is_some_and(|one| one.running_tree == Some(rollout.manifest.tree));
-        // Whatever goes wrong now may be the other release's doing.
-        let is_disturbed =
-            self.node.blocking_trials(rollout).is_some_and(|wait| wait.reason != WaitReason::Limit);
-        if !runs || is_disturbed {
+        // Whatever goes wrong now, or has just sent the other release back, may be that one's doing.
+        if self.node.blocking_trials(rollout).is_some_and(|wait| wait.reason != WaitReason::Limit) {
+            return self.forget_troubles();
+        }
+        if self.component().is_none_or(|one| one.running_tree != Some(rollout.manifest.tree)) {
             return;
         }
         self.resume_judging();
