@@ -176,6 +176,18 @@ fn an_outage_recalls_nothing_and_all_end_on_the_release() {
 }
 
 #[test]
+fn a_second_trial_that_does_not_start_confirms_nothing() {
+    let (mut site, rollout) = quiet_site(3);
+    site.fleet.unstartable.extend((0..3).map(|node| (node, Digest::of(NEW.as_bytes()))));
+    site.clients.fill(QUIET);
+    site.await_all_on(OLD, MINUTE.times(3));
+    site.heal();
+    site.assert_for(MINUTE.times(5), |site| !site.is_stopped(rollout));
+    site.fleet.unstartable.clear();
+    site.await_all_on(NEW, MINUTE.times(70));
+}
+
+#[test]
 fn an_outage_that_ends_just_as_machines_go_back_recalls_nothing() {
     for count in [1, 3] {
         let (mut site, rollout) = quiet_site(count);

@@ -47,6 +47,8 @@ pub(in crate::node) struct Judging {
     awaits_old: bool,
     /// The old version has been heard, and only another trial can tell.
     wants_second_trial: bool,
+    /// Its latest switch has not led to a trial.
+    has_not_started: bool,
     /// Since its latest switch.
     crashes: Crashes,
     /// The trials that a crash has ended after the process had been running.
@@ -236,6 +238,7 @@ impl<O: Outbox> Installer<'_, O> {
         let keeps_callers =
             self.judging().is_some_and(|judging| judging.keeps_past) && !self.has_newer_caller();
         let judging = self.state_mut().judging.get_or_insert_default();
+        judging.has_not_started = true;
         if !keeps_callers {
             judging.callers = latest;
         }
@@ -291,6 +294,7 @@ impl<O: Outbox> Installer<'_, O> {
             judging.past = latest;
         }
         judging.keeps_past = migrates;
+        judging.has_not_started = false;
         judging.begin_hearing(evidence, now);
         judging.witnesses = Witnesses::default();
         judging.told = None;
@@ -616,6 +620,10 @@ impl<O: Outbox> Installer<'_, O> {
                 return Some(Blame::Release);
             }
             let judging = self.state_mut().judging.get_or_insert_default();
+            // It has started here before, so the machine may be overloaded. That confirms nothing.
+            if judging.has_not_started {
+                return Some(Blame::Unclear);
+            }
             judging.wants_second_trial = !judging.repeats_failure() && !judging.crashes_regularly;
             return Some(if judging.wants_second_trial { Blame::Unclear } else { Blame::Release });
         };
