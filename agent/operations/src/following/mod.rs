@@ -11,6 +11,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::Status;
+use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::plan_file::Fleet;
@@ -172,8 +173,7 @@ struct Debounce {
 impl Debounce {
     /// Takes the verdict of one poll, and returns it if the command should end with it.
     fn observe<'a>(&mut self, verdict: Option<Verdict<'a>>, status: &Status) -> Option<Verdict<'a>> {
-        let relevant =
-            verdict.filter(|verdict| verdict.outcome != Outcome::Waiting || self.until == Until::Wait);
+        let relevant = verdict.filter(|verdict| self.until == Until::Wait || !verdict.is_at_gate());
         let Some(verdict) = relevant else {
             self.since = None;
             return None;
@@ -181,7 +181,9 @@ impl Debounce {
         let since = self.since.get_or_insert_with(Instant::now);
         let awaits_blame = match verdict.outcome {
             Outcome::Failed => true,
-            Outcome::Held => !verdict.part.votes.iter().any(blames_release),
+            Outcome::Held => {
+                verdict.part.hold == Hold::Unrefuted && !verdict.part.votes.iter().any(blames_release)
+            }
             _ => false,
         };
         let delay =

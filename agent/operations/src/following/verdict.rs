@@ -21,7 +21,8 @@ pub enum Outcome {
     /// No machine has passed, and none is about to. The fleet does not stop a release that has no version to compare with,
     /// so it may still go live.
     Failed,
-    /// It has failed on a machine with clients, and the others have too few requests to speak against that.
+    /// Its check has failed. Or it has failed on a machine with clients, and the others have too few requests to speak
+    /// against that.
     Held,
     Waiting,
 }
@@ -64,7 +65,7 @@ pub(crate) fn has_only_failed(part: &RolloutStatus) -> bool {
 
 /// Whether it can get no further without a change, so that a fix may take its place unasked.
 pub(crate) fn is_failing(part: &RolloutStatus) -> bool {
-    runs_nowhere(part) || is_unrefuted(part)
+    runs_nowhere(part) || is_held(part)
 }
 
 /// Whether no machine has passed, and each that was opened has failed or refused.
@@ -92,6 +93,13 @@ pub(super) struct Verdict<'a> {
     pub(super) part: &'a RolloutStatus,
 }
 
+impl Verdict<'_> {
+    /// Whether the rollout stands where an operator may let it go on.
+    pub(super) fn is_at_gate(&self) -> bool {
+        self.outcome == Outcome::Waiting || self.outcome == Outcome::Held && self.part.hold == Hold::CheckFailed
+    }
+}
+
 /// Judges the parts together. Returns `None` while they go on.
 pub(super) fn judge<'a>(parts: &[&'a RolloutStatus], status: &Status) -> Option<Verdict<'a>> {
     let interrupted =
@@ -115,7 +123,7 @@ fn interruption(part: &RolloutStatus, status: &Status) -> Option<Outcome> {
         Some(Outcome::Stopped)
     } else if part.ending == Some(Ending::Superseded) {
         Some(Outcome::Superseded)
-    } else if is_unrefuted(part) {
+    } else if is_held(part) {
         Some(Outcome::Held)
     } else if runs_nowhere(part) && watch::findings(part).next().is_none() {
         Some(Outcome::Failed)
@@ -124,6 +132,10 @@ fn interruption(part: &RolloutStatus, status: &Status) -> Option<Outcome> {
     } else {
         None
     }
+}
+
+fn is_held(part: &RolloutStatus) -> bool {
+    part.hold == Hold::CheckFailed || is_unrefuted(part)
 }
 
 /// A trial that is still running may bring the requests, or the failure that stops the release.
@@ -164,5 +176,11 @@ mod tests {
         };
         assert_eq!(outcome(VoteState::Trying), None);
         assert_eq!(outcome(VoteState::Healthy), Some(Outcome::Held));
+    }
+
+    #[test]
+    fn a_failed_check_ends_the_wait() {
+        let part = RolloutStatus { hold: Hold::CheckFailed, ..opened(rollout("web", 2), 1, &[VoteState::Healthy]) };
+        assert_eq!(judge(&[&part], &status(Vec::new())).map(|verdict| verdict.outcome), Some(Outcome::Held));
     }
 }
