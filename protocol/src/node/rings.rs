@@ -80,8 +80,13 @@ impl Rollout {
     fn is_canary_through(&self, is_ring_complete: bool) -> bool {
         let last = self.roster.ring_count() - 1;
         let Some(wave_ends) = self.roster.waves_of(last).next() else { return false };
-        let canaries = wave_ends - self.roster.ring_ranks(last).start;
-        let good = self.tally.good - self.tally.earlier_good;
+        let ranks = self.roster.ring_ranks(last);
+        let canaries = wave_ends - ranks.start;
+        let mut good = self.tally.good - self.tally.earlier_good;
+        // An approval may take all night. Otherwise each reboot of a canary would open one more machine.
+        if self.lacks_canary_approval() {
+            good += self.view.count_absent_passes(ranks);
+        }
         self.roster.current_ring(self.derived.open) == last
             && self.ballots.promoted() <= wave_ends
             && (good >= canaries || is_ring_complete && good > 0)
@@ -95,8 +100,13 @@ impl Rollout {
         if !self.rings.is_canary_through {
             return None;
         }
-        let lacks_approval = plan.canary.approve && !self.is_approved(plan.canary_approval());
+        let lacks_approval = self.lacks_canary_approval();
         self.awaits_check(self.roster.ring_count() - 1).or(lacks_approval.then_some((Hold::Approval, false)))
+    }
+
+    fn lacks_canary_approval(&self) -> bool {
+        let plan = &self.manifest.plan;
+        plan.canary.approve && !self.is_approved(plan.canary_approval())
     }
 
     fn lacks_approval(&self, ring: usize) -> bool {

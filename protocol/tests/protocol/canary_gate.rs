@@ -42,6 +42,21 @@ fn the_rest_waits_for_the_check_and_then_for_the_approval_across_a_restart() {
 }
 
 #[test]
+fn a_canary_that_goes_off_at_the_gate_is_replaced_only_after_the_approval() {
+    let mut fleet = fleet(5, 0);
+    let plan = Plan { canary: CanaryGate { check: None, approve: true }, ..plan() };
+    let rollout = fleet.publish_plan(plan.clone());
+    fleet.await_hold(rollout, Hold::Approval);
+    let order = fleet.rank_order(rollout);
+    fleet.advance(MINUTE.times(10));
+    fleet.crash(order[0]);
+    fleet.advance(MINUTE.times(10));
+    assert_eq!(fleet.tried(rollout).len(), 1);
+    fleet.command(order[1], rollout, approval(&plan));
+    assert!(fleet.run_until(MINUTE.times(5), |fleet| fleet.tried(rollout).len() == 5));
+}
+
+#[test]
 fn a_check_that_fails_or_hangs_stops_the_release_in_spite_of_an_approval() {
     for (count, answers) in [(1, true), (5, true), (5, false)] {
         let mut fleet = fleet(count, 0);

@@ -50,6 +50,15 @@ impl View {
         tally.is_unrefuted = has_no_answer && outweighs(failed_requests, tally.requests);
     }
 
+    /// Counts those of the members that have passed, and are off now.
+    pub fn count_absent_passes(&self, ranks: Range<u32>) -> u32 {
+        let has_passed = |rank: u32| matches!(self.votes.get(rank as usize), Some(Some((_, VoteState::Healthy))));
+        let is_absent = |rank: u32| {
+            self.seen(rank).is_some_and(|seen| matches!(seen.counted, MemberClass::Left | MemberClass::Lost))
+        };
+        ranks.map(|rank| u32::from(has_passed(rank) && is_absent(rank))).sum()
+    }
+
     fn seen(&self, rank: u32) -> Option<&MemberView> {
         self.members.get(rank as usize)?.as_ref()
     }
