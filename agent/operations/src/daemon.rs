@@ -82,8 +82,14 @@ impl Daemon {
     }
 
     /// Returns the first `count` members that answer, or all that do if they are fewer.
-    pub(crate) fn first_to_answer<R: Request>(&self, nodes: &[NodeId], request: &R, count: usize) -> Vec<NodeId> {
-        let calls = nodes.iter().map(|node| async move { self.client.ask(*node, request).await.ok().map(|_| *node) });
+    pub(crate) fn first_to_answer<R: Request>(
+        &self,
+        nodes: &[NodeId],
+        request: &R,
+        count: usize,
+    ) -> Vec<NodeId> {
+        let calls =
+            nodes.iter().map(|node| async move { self.client.ask(*node, request).await.ok().map(|_| *node) });
         let replies = futures::stream::iter(calls).buffer_unordered(CALLS_AT_ONCE);
         self.runtime.block_on(replies.filter_map(std::future::ready).take(count).collect())
     }

@@ -196,8 +196,10 @@ pub fn meant_by_component<'a>(rollouts: &[&'a RolloutStatus]) -> Vec<&'a Rollout
     // Of two with the same order and audience, which have stopped each other, either will do.
     let is_superseded = |rollout: &RolloutStatus| {
         rollouts.iter().any(|later| {
+            let lets_it_go_on = rollout.ending.is_none() && later.ending == Some(Ending::Stopped);
             (later.order, later.rollout) > (rollout.order, rollout.rollout)
                 && later.select.covers(&rollout.select)
+                && !lets_it_go_on
         })
     };
     let mut newest: Vec<&RolloutStatus> =

@@ -423,6 +423,19 @@ fn a_watched_caller_does_not_go_back_for_what_has_sent_its_back_end_back() {
 }
 
 #[test]
+fn a_watched_caller_does_not_go_back_while_its_back_end_is_down() {
+    let mut site = with_caller(&[QUIET; 3]);
+    let uses = vec![site.manifest("base", 1).component];
+    let caller = site.deploy_with(|manifest| manifest.uses = uses);
+    site.await_done(caller);
+    site.set_conduct(|process| if process.component == "web" { Conduct::Fails } else { Conduct::IsDown });
+    site.advance(MINUTE.times(4));
+    site.heal();
+    site.advance(MINUTE.times(2));
+    assert_never_went_back(&site, caller);
+}
+
+#[test]
 fn replicas_are_recalled_in_their_seats() {
     let mut site = Site::without_release(replicas::fleet(4), &[QUIET; 4]);
     let placed = |site: &Site, sequence, kept: &[usize], added: &[usize]| {

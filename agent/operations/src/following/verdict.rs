@@ -96,7 +96,8 @@ pub(super) struct Verdict<'a> {
 impl Verdict<'_> {
     /// Whether the rollout stands where an operator may let it go on.
     pub(super) fn is_at_gate(&self) -> bool {
-        self.outcome == Outcome::Waiting || self.outcome == Outcome::Held && self.part.hold == Hold::CheckFailed
+        self.outcome == Outcome::Waiting
+            || self.outcome == Outcome::Held && self.part.hold == Hold::CheckFailed
     }
 }
 
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn a_failed_check_ends_the_wait() {
-        let part = RolloutStatus { hold: Hold::CheckFailed, ..opened(rollout("web", 2), 1, &[VoteState::Healthy]) };
+        let part =
+            RolloutStatus { hold: Hold::CheckFailed, ..opened(rollout("web", 2), 1, &[VoteState::Healthy]) };
         assert_eq!(judge(&[&part], &status(Vec::new())).map(|verdict| verdict.outcome), Some(Outcome::Held));
     }
 }

@@ -7,6 +7,7 @@
 use super::{Install, Installer};
 use crate::backoff::Backoff;
 use crate::bounds::{RETRY_PAUSE_DOWN_MAX, WATCH_MIN, WATCH_PATIENCE};
+use crate::facts::health::Health;
 use crate::facts::{Failure, Key, WatchState};
 use crate::measure::versus::{Fault, Recurrence, Verdict};
 use crate::measure::words::breach;
@@ -113,8 +114,7 @@ impl<O: Outbox> Installer<'_, O> {
         if !has_time_left && self.state().report.watch != WatchState::Alarm {
             return self.end_watch();
         }
-        // Whatever goes wrong now, or has just sent the other release back, may be that one's doing.
-        if self.node.blocking_trials(rollout).is_some_and(|wait| wait.reason != WaitReason::Limit) {
+        if self.is_disturbed() {
             return self.forget_troubles();
         }
         if self.component().is_none_or(|one| one.running_tree != Some(rollout.manifest.tree)) {
@@ -128,6 +128,20 @@ impl<O: Outbox> Installer<'_, O> {
             None if self.has_proven_itself() => self.end_watch(),
             None => self.set_watch(WatchState::On, ""),
         }
+    }
+
+    /// Whether what goes wrong now, or has just sent another release back, may be another component's doing.
+    fn is_disturbed(&self) -> bool {
+        let rollout = self.rollout();
+        let is_down = |name: &ComponentName| {
+            let Some(used) = self.node.components.get(name) else { return false };
+            let own = used.running().and_then(|slot| self.node.manifest_in(slot));
+            // Settings are as well as their readers.
+            own.is_some_and(|own| own.kind != ComponentKind::Config)
+                && used.report.as_ref().is_some_and(|report| report.health != Health::Healthy)
+        };
+        rollout.manifest.uses.iter().any(is_down)
+            || self.node.blocking_trials(rollout).is_some_and(|wait| wait.reason != WaitReason::Limit)
     }
 
     fn is_young(&self) -> bool {

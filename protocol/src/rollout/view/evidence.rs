@@ -52,7 +52,8 @@ impl View {
 
     /// Counts those of the members that have passed, and are off now.
     pub fn count_absent_passes(&self, ranks: Range<u32>) -> u32 {
-        let has_passed = |rank: u32| matches!(self.votes.get(rank as usize), Some(Some((_, VoteState::Healthy))));
+        let has_passed =
+            |rank: u32| matches!(self.votes.get(rank as usize), Some(Some((_, VoteState::Healthy))));
         let is_absent = |rank: u32| {
             self.seen(rank).is_some_and(|seen| matches!(seen.counted, MemberClass::Left | MemberClass::Lost))
         };

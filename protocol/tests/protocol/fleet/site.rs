@@ -198,6 +198,10 @@ impl Site {
         self.conduct = Box::new(move |process| if is_affected(process) { conduct } else { Conduct::Serves });
     }
 
+    pub(crate) fn set_conduct(&mut self, conduct: impl Fn(&Process<'_>) -> Conduct + 'static) {
+        self.conduct = Box::new(conduct);
+    }
+
     pub(crate) fn heal(&mut self) {
         self.afflict(Conduct::Serves, |_| true);
     }
