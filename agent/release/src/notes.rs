@@ -3,10 +3,8 @@
 //! Those notes are a stored format, and the values in them may be passwords. A signed note cannot change, so the values
 //! are left out wherever it is read for people. Today's commands put no value into a note.
 
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::names::{ComponentName, VARIABLES_SUFFIX};
 
-/// The name of an application, followed by this, is the component that holds its variables.
-pub const VARIABLES_SUFFIX: &str = ".variables";
 /// This stands for the value of a variable that is no secret.
 pub const PLAIN: &str = "(plain)";
 

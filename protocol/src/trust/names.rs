@@ -8,6 +8,8 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::bounds::{NAME_MAX, NOTE_MAX};
 
 const OS: &str = "swell.os";
+/// The name of an application, followed by this, is the component that holds its variables.
+pub const VARIABLES_SUFFIX: &str = ".variables";
 
 /// The name of a component: 1 to `NAME_MAX` of `a-z 0-9 - _ .`, beginning with a letter or digit.
 /// Safe as a file name.
@@ -31,6 +33,11 @@ impl ComponentName {
 
     pub fn is_os(&self) -> bool {
         self.0 == OS
+    }
+
+    /// Whether it is the component that holds the variables of `application`.
+    pub fn holds_variables_of(&self, application: &Self) -> bool {
+        self.0.strip_suffix(VARIABLES_SUFFIX) == Some(application.as_str())
     }
 
     /// Decoding from the wire does not validate, so call this afterwards.

@@ -15,7 +15,7 @@ use groundswell_protocol::trust::plan::Watch;
 use crate::evidence::with_caller;
 use crate::fleet::Fleet;
 use crate::fleet::fixtures::web;
-use crate::fleet::labelled::{MINUTE, MONDAY};
+use crate::fleet::labelled::{MINUTE, MONDAY, named};
 use crate::fleet::site::{BUSY, Conduct, NEW, OLD, QUIET, SECOND, Site};
 use crate::{pins, replicas};
 
@@ -433,6 +433,33 @@ fn a_watched_caller_does_not_go_back_while_its_back_end_is_down() {
     site.heal();
     site.advance(MINUTE.times(2));
     assert_never_went_back(&site, caller);
+}
+
+#[test]
+fn watched_code_does_not_go_back_for_its_first_variables() {
+    let mut site = Site::new(&[BUSY; 3]);
+    for node in 0..3 {
+        site.fleet.machines[node].components.insert(named("web.variables"));
+        site.restart(node);
+    }
+    site.advance(MINUTE);
+    site.clients.fill(0);
+    let code = site.deploy();
+    site.await_done(code);
+    let variables = |site: &Site, sequence| Manifest {
+        kind: ComponentKind::Config,
+        ..site.manifest("web.variables", sequence)
+    };
+    site.establish(variables(&site, 1));
+    site.afflict(Conduct::Fails, |process| {
+        process.component == "web" && process.is_beside("web.variables-2")
+    });
+    let bad = site.fleet.publish_manifest(variables(&site, 2));
+    site.await_that(MINUTE, |site| !site.runners("web.variables-2").is_empty());
+    site.clients.fill(BUSY);
+    site.await_that(MINUTE.times(10), |site| site.is_stopped(bad) && site.all_run("web.variables-1"));
+    site.advance(MINUTE);
+    assert_never_went_back(&site, code);
 }
 
 #[test]

@@ -9,9 +9,8 @@ pub mod sealing;
 
 use std::collections::BTreeMap;
 
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::names::{ComponentName, VARIABLES_SUFFIX};
 use groundswell_release::definition::Definition;
-use groundswell_release::notes::VARIABLES_SUFFIX;
 
 pub use self::readers::Readers;
 use crate::database_url::{DatabaseUrl, Summary, Tls};

@@ -95,7 +95,10 @@ impl Node {
             }
             index += 1;
         }
+        // A release that is older than its application's first variables does not name them.
+        let mut readers = required.iter().copied().chain([&one.component]);
         required.contains(&&other.component)
+            || readers.any(|reader| other.component.holds_variables_of(reader))
     }
 }
 
