@@ -212,6 +212,17 @@ pub(crate) fn with_caller(clients: &[u64]) -> Site {
 }
 
 #[test]
+fn a_canary_that_has_restarted_still_judges_its_requests() {
+    let mut site = Site::new(&[BUSY; 3]);
+    let rollout = site.deploy_with(|manifest| manifest.plan.canary.approve = true);
+    site.await_that(MINUTE, |site| site.fleet.seen(rollout).hold == Hold::Approval);
+    site.restart(site.runners(NEW)[0]);
+    site.advance(SECOND.times(20));
+    site.afflict(Conduct::Fails, |process| process.is(NEW));
+    site.await_all_on(OLD, MINUTE);
+}
+
+#[test]
 fn a_release_that_harms_its_caller_is_stopped() {
     for conduct in [Conduct::Fails, Conduct::IsDown] {
         let mut site = with_caller(&[BUSY; 4]);

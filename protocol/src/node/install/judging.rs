@@ -263,13 +263,20 @@ impl<O: Outbox> Installer<'_, O> {
         callers.filter(|(name, caller)| !self.is_newer(name, caller.order))
     }
 
-    /// For the watch. After a restart it begins anew, against what the vote remembers of the old version.
+    /// After a restart it begins anew, against what the vote remembers of the old version.
     pub(super) fn resume_judging(&mut self) {
-        if self.judging().is_none() {
+        if self.judging().is_none() && self.is_judged_by_old() && self.runs_release() {
             self.begin_judging();
             self.state_mut().switched_at = Some(self.now);
         }
-        // A plan's own limit needs more requests a minute than a quiet site has.
+    }
+
+    pub(super) fn runs_release(&self) -> bool {
+        self.component().is_some_and(|one| one.running_tree == Some(self.rollout().manifest.tree))
+    }
+
+    /// For the watch, since a plan's own limit needs more requests a minute than a quiet site has.
+    pub(super) fn compare_errors_too(&mut self) {
         let is_strict = |rule: &Rule| {
             let usual = Symptom::Errors.share_allowed_anyway();
             rule.metric == Metric::ErrorRatio && rule.then == Action::Stop && rule.is_beyond(usual + 1)

@@ -156,6 +156,8 @@ pub(super) struct Install {
     healthy_since: Option<Time>,
     /// When its latest trial began, unless the agent has started since.
     switched_at: Option<Time>,
+    /// It had passed its trial before the agent started.
+    is_resumed: bool,
     /// The same for the end of the first trial that it passed.
     passed_at: Option<Time>,
     report: TrialReport,
@@ -208,6 +210,7 @@ impl Default for Install {
             verdict_by: None,
             healthy_since: None,
             switched_at: None,
+            is_resumed: false,
             passed_at: None,
             report: TrialReport::default(),
             reminder: Reminder::default(),

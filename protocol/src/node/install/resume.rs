@@ -128,6 +128,7 @@ impl<O: Outbox> Installer<'_, O> {
                 self.begin_watch();
             }
             self.out.activate(name, tree);
+            self.state_mut().is_resumed = true;
             self.enter(Stage::Healthy, None, "runs since before the agent started");
         }
     }

@@ -201,6 +201,9 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(FailsInBake);
             return self.fail(Some(report), "");
         }
+        if self.state().is_resumed {
+            self.resume_judging();
+        }
         if !self.fail_by_rule() {
             self.vote_when_baked();
             self.check_if_asked();

@@ -117,10 +117,11 @@ impl<O: Outbox> Installer<'_, O> {
         if self.is_disturbed() {
             return self.forget_troubles();
         }
-        if self.component().is_none_or(|one| one.running_tree != Some(rollout.manifest.tree)) {
+        if !self.runs_release() {
             return;
         }
         self.resume_judging();
+        self.compare_errors_too();
         match self.find_trouble() {
             Some(trouble) if has_time_left && self.may_go_back() => self.go_back_for(trouble),
             Some(trouble) => self.raise_alarm(&trouble),
