@@ -160,7 +160,7 @@ fn why_kept(status: &Status, rollout: &RolloutStatus, node: &NodeId) -> String {
     } else if !has_release_before(status, rollout) {
         "there is no version before it"
     } else if !rollout.watch.is_some_and(|watch| watch.rolls_back) {
-        "its plan, its hooks, its bundle or a move of its data does not allow that"
+        "its plan, its hooks, its bundle, a move of its data or a later change of keys does not allow that"
     } else if member(status, node).is_some_and(|member| pin_on(status, rollout, member).is_some()) {
         "the machine is pinned"
     } else {

@@ -1,10 +1,12 @@
 //! Builds a new policy's list of ended rollouts. Once a policy has this list, signatures of removed keys no longer
 //! count.
 
+use groundswell_explain::describe::release_name;
+use groundswell_explain::watch;
 use groundswell_protocol::bounds::ENDED_MAX;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_protocol::node::status::{MemberStatus, RolloutStatus, Status};
 use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::admitted::Admitted;
@@ -62,8 +64,23 @@ impl PolicyEndings {
             return Self { ended: Some(before.unwrap_or_default()), advice };
         };
         let ended = ended(status, before.unwrap_or_default());
-        Self { advice: advice_on_omitted(status, &ended).into_iter().collect(), ended: Some(ended) }
+        let advice = advice_on_omitted(status, &ended).into_iter().chain(advice_on_watches(status));
+        Self { advice: advice.collect(), ended: Some(ended) }
     }
+}
+
+/// A release that the policy lists as done cannot be recalled.
+fn advice_on_watches(status: &Status) -> Option<String> {
+    let may_be_recalled = |rollout: &&RolloutStatus| {
+        watch::seconds_left(rollout).is_some() && rollout.watch.is_some_and(|watch| watch.rolls_back)
+    };
+    let names: Vec<String> = status.rollouts.iter().filter(may_be_recalled).map(release_name).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "the policy makes these releases final, so their watch only raises an alarm from now on: {}",
+            names.join(", ")
+        )
+    })
 }
 
 /// Refuses an agent that cannot read a release which an upgraded member can. The list would lack its outcome.
@@ -122,7 +139,8 @@ fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_protocol::node::status::RolloutStatus;
+    use groundswell_protocol::facts::{TrialReport, VoteState, WatchState};
+    use groundswell_protocol::node::status::WatchStatus;
     use groundswell_protocol::node::{DocumentName, NewerDocument};
     use groundswell_protocol::version::AgentVersion;
     use groundswell_release::sample;
@@ -141,6 +159,15 @@ mod tests {
         let status = sample::status((0..ENDED_MAX + 2).map(done).collect());
         let advice = advice_on_omitted(&status, &ended(&status, Vec::new())).unwrap();
         assert!(advice.ends_with(": c128, c129"), "{advice}");
+    }
+
+    #[test]
+    fn a_watch_that_can_no_longer_roll_back_is_named() {
+        let mut web = sample::opened(sample::rollout("web", 2), 1, &[VoteState::Healthy]);
+        web.votes[0].trial = Some(TrialReport { watch: WatchState::On, ..TrialReport::default() });
+        assert_eq!(advice_on_watches(&sample::status(vec![web.clone()])), None);
+        web.watch = Some(WatchStatus { left_ms: 60_000, rolls_back: true });
+        assert!(advice_on_watches(&sample::status(vec![web])).unwrap().contains(": web "));
     }
 
     #[test]
@@ -175,6 +202,15 @@ mod tests {
         status.members[1].agent = Some(AgentVersion::OWN);
         let refusal = check_knows_all_endings(&status, &Admitted::default()).unwrap_err();
         assert!(refusal.todo.contains(&status.members[1].enrolment.node.short()));
+    }
+
+    #[test]
+    fn a_watch_that_can_no_longer_roll_back_is_named() {
+        let mut web = sample::opened(sample::rollout("web", 2), 1, &[VoteState::Healthy]);
+        web.votes[0].trial = Some(TrialReport { watch: WatchState::On, ..TrialReport::default() });
+        assert_eq!(advice_on_watches(&sample::status(vec![web.clone()])), None);
+        web.watch = Some(WatchStatus { left_ms: 60_000, rolls_back: true });
+        assert!(advice_on_watches(&sample::status(vec![web])).unwrap().contains(": web "));
     }
 
     #[test]
