@@ -3,12 +3,11 @@
 use groundswell_api::rollouts::{canary_ahead, canary_lacks_approval, canary_ranks};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::CanaryStatus;
 
-use crate::gates::{Gates, Reason};
-use crate::{Wording, rings};
+use crate::Wording;
+use crate::check::describe_check;
 
 /// What is approved at this gate.
 pub const AFTER_CANARY: &str = "the machines after the canary";
@@ -29,7 +28,7 @@ pub(crate) fn machines(rollout: &RolloutStatus, wording: &Wording) -> String {
 
 pub(crate) fn check(canary: &CanaryStatus, wording: &Wording) -> Option<String> {
     let check = canary.plan.check.as_ref()?;
-    Some(rings::describe_check(check, canary.checked_by, canary.check.as_ref(), canary.is_reached, wording))
+    Some(describe_check(check, canary.checked_by, canary.check.as_ref(), canary.is_reached, wording))
 }
 
 /// Says how the gate stands, if the plan has one.
@@ -57,39 +56,4 @@ pub(crate) fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
         gates.push("the approval after the canary".to_owned());
     }
     gates
-}
-
-impl Gates<'_> {
-    /// Explains a hold for the check or the approval of this gate.
-    pub(crate) fn at_canary(&self, canary: &CanaryStatus) -> Reason {
-        let check = check(canary, self.wording);
-        let promote = self.promote_after(canary_lacks_approval(canary));
-        let (sentence, advice) = match (self.rollout.hold, check) {
-            (Hold::CheckFailed, Some(check)) => (
-                format!(
-                    "It is held after its canary, whose {check}. A check is not repeated{}.",
-                    self.stall()
-                ),
-                format!("`{}` and release a fix, or continue anyway with `{promote}`", self.command("abort")),
-            ),
-            (Hold::Check, Some(check)) => (
-                format!("It waits after its canary, whose {check}. It continues when that has passed."),
-                format!("wait, abort it, or continue without the check with `{promote}`"),
-            ),
-            (_, check) => {
-                let machines = machines(self.rollout, self.wording);
-                let check = check.map(|check| format!(", and its {check}")).unwrap_or_default();
-                (
-                    format!(
-                        "It waits until an operator approves {AFTER_CANARY}. It has passed on {machines}{check}."
-                    ),
-                    format!(
-                        "look at {machines}, and then approve it with `{}`, or abort it",
-                        self.command("approve")
-                    ),
-                )
-            }
-        };
-        Reason { sentence, advice, ends_at: None }
-    }
 }

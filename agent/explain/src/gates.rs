@@ -1,16 +1,19 @@
 //! Explains waits for windows, rings, pins, bundles, budgets and lanes: what ends each, when, and what helps.
 
-use groundswell_api::rollouts::{canary_ahead, next_unapproved, reached_canary};
+use groundswell_api::rollouts::{canary_ahead, canary_lacks_approval, next_unapproved, reached_canary};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Hold;
-use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatus, Wait, WindowStatus};
+use groundswell_protocol::node::status::gates::{
+    CanaryStatus, FullBudget, PartStatus, PinStatus, Wait, WindowStatus,
+};
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::pin::Machines;
 use groundswell_release::audiences::name_for_commands;
 use groundswell_units::formatting::{count, span, truncated_list};
 
+use crate::canary::AFTER_CANARY;
 use crate::describe::gates::{
     PIN_ENDS_SOON_S, clock_direction, current_ring, pin_ends_soon, pins_of, urgency, waits_for_budget,
 };
@@ -167,8 +170,41 @@ impl Gates<'_> {
         self.promote_after(next_unapproved(self.rollout).is_some_and(|ring| Some(ring) == next))
     }
 
+    /// Explains a hold for the check or the approval after the canary.
+    fn at_canary(&self, canary: &CanaryStatus) -> Reason {
+        let check = canary::check(canary, self.wording);
+        let promote = self.promote_after(canary_lacks_approval(canary));
+        let (sentence, advice) = match (self.rollout.hold, check) {
+            (Hold::CheckFailed, Some(check)) => (
+                format!(
+                    "It is held after its canary, whose {check}. A check is not repeated{}.",
+                    self.stall()
+                ),
+                format!("`{}` and release a fix, or continue anyway with `{promote}`", self.command("abort")),
+            ),
+            (Hold::Check, Some(check)) => (
+                format!("It waits after its canary, whose {check}. It continues when that has passed."),
+                format!("wait, abort it, or continue without the check with `{promote}`"),
+            ),
+            (_, check) => {
+                let machines = canary::machines(self.rollout, self.wording);
+                let check = check.map(|check| format!(", and its {check}")).unwrap_or_default();
+                (
+                    format!(
+                        "It waits until an operator approves {AFTER_CANARY}. It has passed on {machines}{check}."
+                    ),
+                    format!(
+                        "look at {machines}, and then approve it with `{}`, or abort it",
+                        self.command("approve")
+                    ),
+                )
+            }
+        };
+        Reason { sentence, advice, ends_at: None }
+    }
+
     /// By itself `promote` does not go past an approval.
-    pub(super) fn promote_after(&self, lacks_approval: bool) -> String {
+    fn promote_after(&self, lacks_approval: bool) -> String {
         if lacks_approval {
             return format!("{}` and then `{}", self.command("approve"), self.command("promote"));
         }
@@ -200,7 +236,7 @@ impl Gates<'_> {
     }
 
     /// Returns a clause on when the rollout stops for lack of progress.
-    pub(super) fn stall(&self) -> String {
+    fn stall(&self) -> String {
         let stop =
             |left| format!(", and the rollout stops on {}", self.wording.time(self.wording.after(left)));
         self.rollout.hold_left_ms.map(stop).unwrap_or_default()

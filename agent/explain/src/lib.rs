@@ -15,6 +15,7 @@
 mod approval;
 pub mod behind;
 pub mod canary;
+mod check;
 pub mod commands;
 pub mod conflicts;
 pub mod describe;

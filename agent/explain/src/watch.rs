@@ -14,7 +14,7 @@ use groundswell_units::formatting::{count, roughly, truncated_list};
 
 use crate::describe::gates::pins_in_force;
 use crate::describe::release_name;
-use crate::health::member;
+use crate::members::member;
 use crate::{NODES_SHOWN, Wording, unpin_command};
 
 /// The [`summary`] of a watch that has found nothing.

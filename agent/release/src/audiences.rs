@@ -190,6 +190,11 @@ pub fn follows(later: &RolloutStatus, rollout: &RolloutStatus) -> bool {
         && later.select.overlaps(&rollout.select)
 }
 
+/// Whether a later release for its machines is known, so that its stop needs no more attention.
+pub fn has_successor(status: &Status, rollout: &RolloutStatus) -> bool {
+    status.rollouts.iter().any(|later| follows(later, rollout))
+}
+
 /// Returns the rollouts that a component's name may stand for: each audience's newest, and only those under way if
 /// there are any. The result is empty only if `rollouts` is.
 pub fn meant_by_component<'a>(rollouts: &[&'a RolloutStatus]) -> Vec<&'a RolloutStatus> {
@@ -241,6 +246,8 @@ mod tests {
         assert_eq!(sequences(present(&status, &web, &Select::default())), [3, 1]);
         assert_eq!(sequences(done(&status, &web, &Select::default())), [2, 1]);
         assert_eq!(sequences(done(&status, &web, &ring("staging"))), [2]);
+        assert_eq!(name_for_commands(&status, &status.rollouts[2]), "web", "the later one was stopped");
+        status.rollouts[3].ending = None;
         assert_eq!(name_for_commands(&status, &status.rollouts[2]), status.rollouts[2].rollout.0.short());
         status.rollouts.truncate(3);
         assert_eq!(name_for_commands(&status, &status.rollouts[2]), "web");

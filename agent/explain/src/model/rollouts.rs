@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_release::audiences;
 
 use super::releases::routine_rollouts;
 use crate::describe::gates::{pins_of, urgency};
@@ -50,11 +49,6 @@ fn is_urgent(rollout: &RolloutStatus) -> bool {
 /// Returns the rollouts that have not ended, in the agent's order.
 pub fn live(status: &Status) -> impl Iterator<Item = &RolloutStatus> {
     status.rollouts.iter().filter(|rollout| rollout.ending.is_none())
-}
-
-/// Whether a later release for its machines is known, so that its stop needs no more attention.
-pub fn has_successor(status: &Status, rollout: &RolloutStatus) -> bool {
-    status.rollouts.iter().any(|later| audiences::follows(later, rollout))
 }
 
 /// An urgent release that pins keep from some machines.

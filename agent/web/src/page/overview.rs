@@ -11,7 +11,7 @@ use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::silences::{self, Silence};
 use groundswell_explain::hosts::{self, Condition};
 use groundswell_explain::model::members::is_lost;
-use groundswell_explain::model::rollouts::{ThenBy, by_urgency, has_successor};
+use groundswell_explain::model::rollouts::{ThenBy, by_urgency};
 use groundswell_explain::model::state::{Backup, StateRow};
 use groundswell_explain::model::{FleetModel, ReleaseNames};
 use groundswell_explain::{
@@ -20,6 +20,7 @@ use groundswell_explain::{
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Signing};
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_release::audiences::has_successor;
 use groundswell_units::formatting::{bytes, count, when};
 use maud::{Html, html};
 

@@ -13,7 +13,6 @@ use super::Item;
 use super::survey::Survey;
 use crate::describe::release_name;
 use crate::health::operation::{Operation, Verb};
-use crate::model::rollouts::has_successor;
 use crate::{stops, watch};
 
 impl Survey<'_> {
@@ -22,7 +21,7 @@ impl Survey<'_> {
         if rollout.ending != Some(Ending::Stopped) || rollout.is_recalled {
             return None;
         }
-        if has_successor(status, rollout) {
+        if audiences::has_successor(status, rollout) {
             return None;
         }
         if rollout.component.is_os() {
@@ -71,7 +70,7 @@ impl Survey<'_> {
     /// Its deployment has reported success, so it needs attention until a later release shows that somebody knows.
     pub(super) fn recall(&self, rollout: &RolloutStatus) -> Option<Item> {
         let status = &self.agent.node;
-        if !rollout.is_recalled || has_successor(status, rollout) {
+        if !rollout.is_recalled || audiences::has_successor(status, rollout) {
             return None;
         }
         let blames: Vec<&VoteStatus> = watch::blames(&rollout.votes).collect();
