@@ -493,6 +493,16 @@ fn a_version_that_crashes_every_45_seconds_is_recalled_within_200() {
 }
 
 #[test]
+fn a_version_that_fails_from_an_age_on_is_borne_for_a_minute_only_once() {
+    let mut site = Site::new(&[BUSY; 3]);
+    site.afflict(Conduct::Fails, |process| process.is(NEW) && process.age > SECOND.times(40));
+    let rollout = site.deploy();
+    site.await_done(rollout);
+    await_recall(&mut site, rollout);
+    assert!(site.failed_requests < 3 * BUSY * 3 / 2, "{} failed: {}", site.failed_requests, site.story());
+}
+
+#[test]
 fn one_crash_recalls_nothing() {
     let mut site = Site::new(&[BUSY; 3]);
     let rollout = site.deploy();

@@ -9,8 +9,8 @@ use super::callers::{Caller, Callers};
 use super::revert::RELEASE_IS_BAD;
 use super::{Install, Installer};
 use crate::bounds::{
-    JUDGE_AGAIN, OTHER_TRIAL_WAIT_MAX, OUTLAST_MAX, OUTLAST_MIN, PATIENCE_WITH_DATA, WITNESS_REQUESTS_MAX,
-    WITNESSED_MAX,
+    JUDGE_AGAIN, OTHER_TRIAL_WAIT_MAX, OUTLAST_MAX, OUTLAST_MIN, PATIENCE_WITH_DATA, WATCH_PATIENCE,
+    WITNESS_REQUESTS_MAX, WITNESSED_MAX,
 };
 use crate::digest::Digest;
 use crate::facts::health::{Health, HealthReport};
@@ -57,6 +57,8 @@ pub(in crate::node) struct Judging {
     crashes_regularly: bool,
     /// Once before, the new version had a fault and the old one did not.
     has_failed_alone: bool,
+    /// It has gone back under watch for a fault that had lasted for [`WATCH_PATIENCE`].
+    has_lasted: bool,
     /// The old version has served as `past` says since the last failure, so that still holds for the next trial.
     keeps_past: bool,
     /// How long the old version must run after the next revert, before the release is blamed.
@@ -389,6 +391,10 @@ impl<O: Outbox> Installer<'_, O> {
         self.judging().is_some_and(|judging| judging.has_failed_alone)
     }
 
+    pub(super) fn had_lasting_fault(&self) -> bool {
+        self.judging().is_some_and(|judging| judging.has_lasted && judging.has_failed_alone)
+    }
+
     pub(super) fn complainant(&self) -> Option<&ComponentName> {
         self.judging()?.complainant.as_ref()
     }
@@ -470,7 +476,9 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn complain_under_watch(&mut self, caller: Option<ComponentName>, fault: Fault) {
-        self.state_mut().judging.get_or_insert_default().complainant = caller;
+        let judging = self.state_mut().judging.get_or_insert_default();
+        judging.complainant = caller;
+        judging.has_lasted |= fault.proven_for >= Some(WATCH_PATIENCE);
         self.complain(Complaint {
             fault: Some(fault),
             has_alibi: true,

@@ -175,12 +175,12 @@ impl<O: Outbox> Installer<'_, O> {
             return Some(Trouble::Crashes(recurrence));
         }
         // A version that has served well, and fails later, has more likely met an outage. So that counts only in its
-        // first minutes, and only if it lasts.
+        // first minutes, and only if it lasts, or has lasted once before and then ended with going back.
         if !self.is_young() {
             return None;
         }
         if let (caller, Verdict::Worse(fault)) = self.gravest_verdict()
-            && fault.proven_for >= Some(WATCH_PATIENCE)
+            && (fault.proven_for >= Some(WATCH_PATIENCE) || self.had_lasting_fault())
         {
             return Some(Trouble::Requests(caller.cloned(), fault));
         }

@@ -107,12 +107,12 @@ pub struct WrittenPlan {
     lane: Option<Item>,
     /// Finishes a machine's trial early once it has served enough requests.
     enough: Option<Item>,
-    /// The trial and bake of the machines that follow the canary.
+    /// The trial and bake of the machines that follow the canary. Needs agent 0.6.0.
     later: Option<Item>,
     /// How long a finished release is [watched](../health.md#after-the-rollout) at most, up to a day. `"0 s"` turns that
-    /// off, and a [table](#watch) can ask for only an alarm. It needs `judge = 3`. Default: 1 d.
+    /// off, and a [table](#watch) can ask for only an alarm. It needs `judge = 3`. Default: 1 d. Needs agent 0.6.0.
     watch: Option<Item>,
-    /// A check or an approval between the canary and the other machines.
+    /// A check or an approval between the canary and the other machines. Needs agent 0.6.0.
     canary: Option<Item>,
     /// With `false`, waves are split so that enough of the machines that judge the rollout stay off trial. Default: `true`
     /// if the versions overlap and the plan has no `waves`, `preset`, `traffic` or comparison.
