@@ -296,8 +296,11 @@ fn what_another_environment_requires_keeps_no_release_from_its_recall() {
         manifest.select.rings = vec![ring.to_owned()];
         manifest
     };
-    site.establish(for_ring("r", site.manifest("web", 1)));
-    let rollout = done_unseen(&mut site, |manifest| manifest.select.rings = vec!["r".to_owned()]);
+    site.establish(site.manifest("web", 1));
+    site.clients.fill(0);
+    site.afflict(Conduct::Fails, |process| process.is(NEW));
+    let rollout = site.fleet.publish_manifest(for_ring("r", site.manifest("web", 2)));
+    site.await_that(MINUTE.times(10), |site| site.is_done(rollout));
     let mut other = for_ring("staging", site.manifest("base", 1));
     other.requires = vec![Requirement { component: web(), min_sequence: 3 }];
     site.fleet.publish_manifest(other);

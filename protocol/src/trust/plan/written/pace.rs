@@ -75,19 +75,20 @@ impl WrittenPlan {
             plan.later = Some(later);
         }
 
+        if let Some(written) = &self.later {
+            let later = read_later(written, later)?;
+            // No machine waits longer than the canary, unless the file says so.
+            if trial_s.is_none() {
+                plan.lengthen_canary_trial(later.trial_s);
+            }
+            if bake_s.is_none() {
+                plan.bake_s = plan.bake_s.max(later.bake_s);
+            }
+            plan.later = Some(later);
+        }
         if let Some(written) = &self.enough {
-            plan.enough = Some(read_enough(written, enough)?);
+            plan.enough = Some(read_enough(written, plan.enough.unwrap_or(enough))?);
         }
-        let Some(written) = &self.later else { return Ok(()) };
-        let later = read_later(written, later)?;
-        // No machine waits longer than the canary.
-        if trial_s.is_none() {
-            plan.lengthen_canary_trial(later.trial_s);
-        }
-        if bake_s.is_none() {
-            plan.bake_s = plan.bake_s.max(later.bake_s);
-        }
-        plan.later = Some(later);
         Ok(())
     }
 
