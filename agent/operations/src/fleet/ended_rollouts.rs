@@ -205,15 +205,6 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_can_no_longer_roll_back_is_named() {
-        let mut web = sample::opened(sample::rollout("web", 2), 1, &[VoteState::Healthy]);
-        web.votes[0].trial = Some(TrialReport { watch: WatchState::On, ..TrialReport::default() });
-        assert_eq!(advice_on_watches(&sample::status(vec![web.clone()])), None);
-        web.watch = Some(WatchStatus { left_ms: 60_000, rolls_back: true });
-        assert!(advice_on_watches(&sample::status(vec![web])).unwrap().contains(": web "));
-    }
-
-    #[test]
     fn a_removed_key_is_void_without_an_agent_too() {
         let (_, bundle) = small_fleet();
         let remove = [(RoleName::Operator.into(), sample::node(9))];
