@@ -4,7 +4,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{RolloutId, WatchState};
 use groundswell_protocol::node::Input;
-use groundswell_protocol::node::event::{Event, Stage};
+use groundswell_protocol::node::event::{Event, Hold, Stage};
 use groundswell_protocol::node::record::Record;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
@@ -92,6 +92,19 @@ fn a_machine_that_comes_empty_after_a_recall_gets_the_release_before() {
     machine.slot.clear();
     site.fleet.start(0);
     site.await_all_on(OLD, MINUTE.times(3));
+}
+
+#[test]
+fn a_recall_takes_the_canary_of_an_unfinished_release_back_to_the_fleets_version() {
+    let mut site = Site::new(&[QUIET; 3]);
+    site.clients.fill(0);
+    let unfinished = site.deploy_with(|manifest| manifest.plan.canary.approve = true);
+    site.await_that(MINUTE.times(2), |site| site.fleet.seen(unfinished).hold == Hold::Approval);
+    site.afflict(Conduct::Fails, |process| !process.is(OLD));
+    let fix = site.fleet.publish_manifest(site.manifest("web", 3));
+    site.await_done(fix);
+    site.clients.fill(QUIET);
+    site.await_that(MINUTE.times(10), |site| site.is_stopped(fix) && site.all_run(OLD));
 }
 
 #[test]

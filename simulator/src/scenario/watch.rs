@@ -8,7 +8,7 @@ use super::catalogue::release;
 use super::gates::{CALM_MILLISECONDS, allow_stop, at, between, component};
 use super::load::{Regression, Share};
 use super::releases::{CANARY, CheckModel, HealthModel, ReleaseSpec, usual_component};
-use super::{Act, DiskFault, Fault, Goal, Keep, Lie, PinSpec, Scenario, Selector};
+use super::{Act, DiskFault, Fault, Goal, Keep, Lie, Order, PinSpec, Scenario, Selector};
 use crate::generator::Generator;
 
 /// Most rollouts are done within this span, and their watch is young.
@@ -177,9 +177,12 @@ fn add_joiner(scenario: &mut Scenario, mut draw: Generator) {
         Act::Fault(fault) => fault.removes_machines(),
         _ => false,
     };
+    // An abort that comes after done finds the release before retired, unless a recall could have needed that.
+    let is_abort = |act: &Act| matches!(act, Act::Command { order: Order::Stop, .. });
+    let keeps_reserve = scenario.plan.watch.is_some_and(|watch| watch.rolls_back);
     if scenario.nodes < 5
         || !scenario.liars.is_empty()
-        || scenario.steps.iter().any(|step| is_faulty(&step.act))
+        || scenario.steps.iter().any(|step| is_faulty(&step.act) || is_abort(&step.act) && !keeps_reserve)
     {
         return;
     }

@@ -182,7 +182,8 @@ impl World {
         let settled = self.steps_over()
             && self.faults.are_over()
             && self.outstanding().next().is_none()
-            && self.unsettled_replicas().is_none();
+            && self.unsettled_replicas().is_none()
+            && !self.awaits_verdict_after_recall();
         match self.settled_at {
             None if settled => self.settled_at = Some(self.now),
             Some(_) if !settled => self.settled_at = None,

@@ -2,6 +2,7 @@
 //!
 //! Whether a release is clearly worse is taken from the scenario, never from what the cores make of it.
 
+use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::pin::Keeps;
 
@@ -32,6 +33,17 @@ impl World {
         self.is_clearly_worse(goal)
             || goal.spec.worse.after.is_some()
             || (0..self.scenario.nodes).any(is_back)
+    }
+
+    /// Whether a machine still waits for the old version to outlast the crashes of a recalled release, and will vote then.
+    pub(super) fn awaits_verdict_after_recall(&self) -> bool {
+        let mut recalled = self.releases.iter().filter(|release| self.checkers.is_recalled(release.rollout));
+        recalled.any(|release| {
+            let running = self.machines.iter().filter(|machine| machine.is_on());
+            running
+                .filter_map(|machine| machine.progress(release.rollout))
+                .any(|own| own.stage == Stage::Reprobing)
+        })
     }
 
     fn has_been_watched(&self) -> bool {

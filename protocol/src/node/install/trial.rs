@@ -232,7 +232,21 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
+    /// The version that ran here before may have been on the canary alone. A recall must return to the fleet's.
+    fn keep_anchor_for_recall(&mut self) {
+        let previous = self.component().and_then(|component| component.installed.previous.as_ref());
+        let previous = previous.and_then(|slot| self.node.rollouts.get(slot.rollout));
+        if self.rollout().manifest.may_be_recalled() && previous.is_some_and(|one| !one.has_been_done()) {
+            self.save_slots(|slots| {
+                if slots.anchor.is_some() && slots.anchor != slots.active {
+                    slots.previous = slots.anchor.clone();
+                }
+            });
+        }
+    }
+
     fn confirm(&mut self) {
+        self.keep_anchor_for_recall();
         let name = &self.node.rollouts.at(self.position).manifest.component;
         if let (Some(component), Some(active)) = (self.component(), self.active_slot()) {
             let tree = active.tree;
