@@ -557,7 +557,10 @@ impl SwarmTask {
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
 
         let connection = Connection { id, kind, direction, since: now, last_pong: now, ip };
-        self.connections.expect_crossing_dials(self.is_sparse());
+        // An order that has waited for a restart is sent as soon as one end has dialled, while the other's dial may
+        // still be repeating its first packet. Taking that for another restart would cut the order.
+        let has_order = self.usage.may_have_irreplaceable(&node, now);
+        self.connections.expect_crossing_dials(self.is_sparse() || has_order);
         let outcome = self.connections.opened(node, connection);
         if let RouteKind::Relay { via } = kind {
             self.relaying.own_circuits.insert(id, self.usage.begin(via));
