@@ -58,6 +58,11 @@ ports.http = "127.0.0.1:{WEB_BASE + number}"
     def all_run(self, version: str) -> bool:
         return set(self.versions()) == {version}
 
+    def is_on_trial(self, version: str) -> bool:
+        """Whether any machine has started it, and judges it."""
+        rollouts = [one for machine in self.machines for one in node_status(machine)["rollouts"]]
+        return any(one["version"] == version and one["my_stage"] == "trial" for one in rollouts)
+
     def active_slots(self) -> list[str]:
         return [os.readlink(machine.data / "components/web/active") for machine in self.machines]
 

@@ -49,10 +49,13 @@ async def be_down(seconds: float) -> None:
 
 
 async def cause_outage(fleet: DefaultFleet, seconds: int) -> float:
-    """It begins 3 s after the first machine has switched. Returns when it has ended."""
+    """It begins 3 s after the new version has started on the first machine. Returns when it has ended."""
     before = fleet.active_slots()
     while fleet.active_slots() == before:
         await asyncio.sleep(0.1)
+    # On a busy host a container takes longer than that to start.
+    while not await asyncio.to_thread(fleet.is_on_trial, "2"):
+        await asyncio.sleep(0.2)
     await asyncio.sleep(3)
     await be_down(seconds)
     return time.time()
