@@ -14,6 +14,8 @@ pub(super) const APART_BITS: Log = 7;
 const FORGIVEN_MAX: u8 = 2;
 /// A suspicion that nothing renews lapses after this time.
 pub(super) const SUSPICION_LASTS: Span = Span::seconds(60);
+/// An error stays suspect for so many requests. A fault of every tenth recurs among them nine times in ten.
+const REQUESTS_AFTER_ERROR: u64 = 24;
 
 #[derive(Clone, Copy, Debug)]
 struct Episode {
@@ -80,7 +82,8 @@ impl Course {
     pub(super) fn fault(&self, symptom: Symptom, now: Time) -> Option<Fault> {
         let episode = self.episode.as_ref()?;
         let has_lapsed = episode.proven_at.is_none() && now >= episode.renewed_at + SUSPICION_LASTS;
-        if has_lapsed || !episode.whole().is_suspect() {
+        let may_recur = symptom == Symptom::Errors && episode.whole().count <= REQUESTS_AFTER_ERROR;
+        if has_lapsed || !may_recur && !episode.whole().is_suspect() {
             return None;
         }
         // If the requests have ceased altogether, the last ones stand.

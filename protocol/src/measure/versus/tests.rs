@@ -144,6 +144,14 @@ fn a_handful_of_requests_convict_a_version_of_a_quiet_site() {
 }
 
 #[test]
+fn one_error_on_a_quiet_site_is_suspect_until_it_has_had_time_to_recur() {
+    let mut site = Site::after(|second| quiet(second, served(1, 0)));
+    let one_error = |second| quiet(second, if second == 6 { served(0, 1) } else { served(1, 0) });
+    assert_matches!(site.run(60, one_error), Verdict::Suspect(_));
+    assert_eq!(site.run(10, |second| quiet(second, served(1, 0))), Verdict::Sound);
+}
+
+#[test]
 fn failures_without_a_success_never_pass() {
     let mut site = Site::after(|_| of_shop(served(0, 1)));
     assert_ne!(site.run(600, |second| quiet(second, served(0, 1))), Verdict::Sound);
