@@ -98,7 +98,10 @@ impl World {
         if !self.is_clearly_worse(goal) || self.outages() > 0 {
             return None;
         }
-        for &node in &watchers {
+        // After a restart, a machine no longer knows how its callers did before.
+        let can_tell =
+            |node: &&u32| !goal.spec.worse.breaks_callers || self.machines[**node as usize].boot == 1;
+        for &node in watchers.iter().filter(can_tell) {
             let runs_it = active(&self.machines[node as usize], goal) == Some(goal.tree);
             if runs_it && !watch(node).has_alarm {
                 return Some((
