@@ -2,6 +2,7 @@
 //!
 //! Folders are walked by descriptor without following symbolic links, since a program may have planted one.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -33,7 +34,7 @@ pub(super) fn chown_folder(folder: &Path, account: &Account) -> io::Result<()> {
         if found.uid() == previous_owner { give_to(file, account) } else { Ok(()) }
     };
     // The folder itself comes last, so that an interrupted run is repeated.
-    walk(&folder, &mut hand_over, DEPTH_MAX)?;
+    walk(&folder, &|found| found.uid() != previous_owner, &mut hand_over, DEPTH_MAX)?;
     give_to(&folder, account)
 }
 
@@ -57,7 +58,9 @@ pub fn share_version(slot: &Path, account: &Account) -> io::Result<()> {
         }
         outcome => outcome,
     };
-    walk(&folder, &mut share, DEPTH_MAX)?;
+    let agent = geteuid().as_raw();
+    let is_shared = |found: &Metadata| found.uid() == agent && found.mode() & OTHERS_READ != 0;
+    walk(&folder, &is_shared, &mut share, DEPTH_MAX)?;
     if lacks_acls {
         tracing::warn!(
             "{} owns the private files in {}, and can change them: turn on ACLs for that file system.",
@@ -88,13 +91,27 @@ fn share_entry(file: &Handle, found: &Metadata, account: &Account) -> io::Result
     if is_private(mode) { acl::let_read(&path, mode, account.uid()) } else { Ok(()) }
 }
 
-/// Visits everything but links, a folder after its contents.
-fn walk(folder: &Handle, visit: Visit<'_>, depth: u32) -> io::Result<()> {
-    for name in folder.names()? {
+/// Visits everything but links, a folder after its contents. A file that `needs_nothing` is not even opened, since a
+/// version may have tens of thousands, and its start waits for this.
+fn walk(
+    folder: &Handle,
+    needs_nothing: &dyn Fn(&Metadata) -> bool,
+    visit: Visit<'_>,
+    depth: u32,
+) -> io::Result<()> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(folder.path())? {
+        let entry = entry?;
+        if !entry.metadata().is_ok_and(|found| found.is_file() && needs_nothing(&found)) {
+            names.insert(entry.file_name());
+        }
+    }
+
+    for name in names {
         let Ok(file) = folder.child(&name) else { continue };
         let found = file.metadata()?;
         if found.is_dir() && depth > 1 {
-            match walk(&file, visit, depth - 1) {
+            match walk(&file, needs_nothing, visit, depth - 1) {
                 // A version that still runs has removed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 outcome => outcome?,
