@@ -8,7 +8,7 @@
 //! - A **chunk** is a content-defined range of a file ([`chunks`]), identified by its BLAKE3 digest.
 //!   [`build_from_chunks`] assembles a tree from chunks.
 //! - A **delta** turns one tree into another ([`diff_trees`], [`apply_tree`]), or one file into another ([`diff`],
-//!   [`apply`]). [`cheapest`] picks a chain of deltas and [`apply_chain`] applies it.
+//!   [`apply`]). [`apply_chain`] applies several in one operation.
 //!
 //! The caller provides file access through [`ReadTree`], [`WriteTree`] and [`ReadAt`], and [`Scratch`] space for data
 //! that does not fit in memory.
@@ -111,10 +111,7 @@ pub use options::{Effort, Options};
 pub use patch::{Applied, PATCH_MAGIC, PATCH_VERSION, apply, diff};
 pub use progress::Progress;
 pub use reading::Reading;
-pub use route::{
-    CHAIN_MEMORY_BYTES, CHAIN_STEPS_MAX, ChainStep, Offer, Route, RouteLimits, Way, apply_chain,
-    chain_target, cheapest,
-};
+pub use route::{CHAIN_STEPS_MAX, ChainStep, apply_chain, chain_target};
 pub use scan::{ScanError, VerifyError, index_file, scan, verify};
 pub use tree::{
     ChunkRef, Entry, EntryKind, PathError, Private, TREE_MAGIC, TREE_VERSION, TREE_VERSION_PRIVATE, Tree,

@@ -40,7 +40,11 @@ pub const OWN_LABELS_MAX: usize = 32;
 /// Own labels in an audience. Comparing audiences tries all their combinations.
 pub const AUDIENCE_LABELS_MAX: usize = 8;
 /// Deltas in one chain. Each bridges a skipped version and adds work.
-pub const DELTA_CHAIN_MAX: usize = 4;
+pub const DELTA_CHAIN_MAX: usize = 32;
+/// Deltas of earlier releases in one manifest: whole chains for four platforms.
+pub const EARLIER_DELTAS_MAX: usize = 4 * DELTA_CHAIN_MAX;
+/// Their size for one platform, which is the disk space that a machine spends on them.
+pub const EARLIER_DELTA_BYTES_MAX: u64 = 256 << 20;
 /// Rollouts for one audience that are kept beside the newest that is done.
 pub const ROLLOUTS_MAX: usize = 2;
 /// Rollouts for one audience that are accepted at all, allowing for those whose ballots are still in flight.
@@ -378,6 +382,8 @@ pub const BUILDS_MAX: usize = 8;
 /// Time a trial may take beyond twice `trial_s`: the announcement, two switches and reprobing the old version.
 pub const TRIAL_EXTRA: Span = Span(ANNOUNCE_TIMEOUT.0 + 2 * SWITCH_TIMEOUT.0 + 2 * REPROBE.0);
 
+/// The fetch of a later release goes first until nothing of it has arrived for this long.
+pub const SUCCESSOR_STALL: Span = Span::seconds(60);
 /// A failed fetch or staging is tried again after this, doubling up to `STAGE_RETRY_MAX`.
 pub const STAGE_RETRY: Span = Span::seconds(5);
 /// Longest pause between two tries to stage.

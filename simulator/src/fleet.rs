@@ -44,7 +44,8 @@ pub const SOAK_PLAYED_S: u32 = 60;
 
 /// A release with its signed manifest.
 pub struct Release {
-    /// The manifest.
+    pub manifest: Arc<Manifest>,
+    /// The manifest, signed.
     pub fact: SignedFact,
     pub rollout: RolloutId,
     pub order: ReleaseOrder,
@@ -381,6 +382,7 @@ impl Fleet {
             migrates: spec.migration.is_some(),
             changes: Default::default(),
             with_clients: self.with_clients.clone(),
+            earlier_deltas: Vec::new(),
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,
@@ -391,8 +393,10 @@ impl Fleet {
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
         }
-        .for_fleet(&self.census_document);
-        let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec, plan.lane);
+        .for_fleet(&self.census_document)
+        .with_earlier_deltas(older.map(|older| &*older.manifest));
+        let manifest = Arc::new(manifest);
+        let fact = self.sign_manifest(&Statement::Manifest(Arc::clone(&manifest)), spec, plan.lane);
         let rollout = RolloutId(fact.id);
         let ignores_windows = plan.lane == Lane::Critical
             && self.policy_document.emergency().is_some_and(|role| role.outside_windows);
@@ -401,6 +405,7 @@ impl Fleet {
             schedule: if ignores_windows { start_only } else { plan.schedule.clone() },
             copy_of: None,
             roster: Roster::draw(rollout, &manifest, &self.census_document),
+            manifest,
             rollout,
             order,
             tree,

@@ -122,6 +122,7 @@ fn keepers_of_group(placement: &PlacementStatus, group: &GroupStatus) -> Vec<Nod
 fn without_deltas(manifest: &Manifest) -> Manifest {
     let mut manifest = manifest.clone();
     manifest.deltas.clear();
+    manifest.earlier_deltas.clear();
     for build in manifest.builds.iter_mut().flat_map(|builds| &mut builds.others) {
         build.deltas.clear();
     }

@@ -292,6 +292,7 @@ pub fn describe_stop_reason(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Expired => "it made no progress for too long",
         StopReason::Bundle => "another part of its bundle was stopped",
+        StopReason::Superseded => "a later release took its place, and was stopped",
         StopReason::Evidence => "enough nodes failed",
         StopReason::Comparison => "machines with it measure worse than those without",
         StopReason::Recall => "it was done, and then did worse than the version before",

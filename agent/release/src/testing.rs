@@ -130,6 +130,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         large_fleet: false,
         confines_to: Vec::new(),
         with_clients: Default::default(),
+        earlier_deltas: Vec::new(),
         labelled: None,
         placement: None,
         builds: None,

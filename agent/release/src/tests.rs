@@ -80,6 +80,7 @@ impl Fixture {
             needs_agent: AgentVersion::FIRST,
             left_out: &[],
             with_clients: &[],
+            tracked: &[],
             placement: None,
             definition: None,
             expires: 4_000_000_000,

@@ -9,9 +9,6 @@ use crate::blob::{FilesByDigest, file};
 use crate::limits::BUFFER_BYTES;
 use crate::tree::{EntryKind, Private, Tree, TreePath};
 
-/// Memory for intermediate files. The rest goes to [`Scratch`].
-pub const CHAIN_MEMORY_BYTES: u64 = 32 << 20;
-
 const EMPTY: &Vec<u8> = &Vec::new();
 
 pub(super) type Digests = BTreeSet<[u8; 32]>;

@@ -1,7 +1,10 @@
 //! Applies a chain of deltas without building the intermediate versions.
 //!
 //! All deltas are parsed first, and their plans show which files each reads. An intermediate file is built only if a
-//! later delta needs it and it is not on disk. It stays in memory or scratch space.
+//! later delta needs it and it is not on disk. It stays in memory or scratch space. Each delta is parsed again for its
+//! turn, so that a long chain holds no more trees in memory than a short one.
+
+use std::borrow::Cow;
 
 use blake3::Hash;
 
@@ -11,10 +14,10 @@ use crate::error::{ApplyError, Reason};
 use crate::limits::Limits;
 use crate::tree::Tree;
 
-use super::cache::{CHAIN_MEMORY_BYTES, CacheWriter, Digests, FileCache, VersionView};
+use super::cache::{CacheWriter, Digests, FileCache, VersionView};
 
-/// Limited because each step keeps a tree in memory.
-pub const CHAIN_STEPS_MAX: usize = 8;
+/// Limits the work that one chain may ask for.
+pub const CHAIN_STEPS_MAX: usize = 32;
 
 /// One delta of a chain.
 #[derive(Clone, Copy, Debug)]
@@ -25,114 +28,127 @@ pub struct ChainStep<'a, D: ?Sized> {
     pub limits: Limits,
 }
 
+impl<'a, D: ReadAt + ?Sized> ChainStep<'a, D> {
+    fn parse(&self, before: &Tree) -> Result<ParsedDelta<'a, D>, Reason> {
+        ParsedDelta::read(before, self.delta, &self.to, &self.limits)
+    }
+}
+
 /// Builds and returns the last delta's tree, verifying trees and files as [`apply_tree`](crate::apply_tree) does.
-/// Nothing is written until all deltas are parsed. Needs [`CHAIN_MEMORY_BYTES`] and one tree per step on top of the
-/// memory for one delta.
+///
+/// Nothing is written until all deltas are parsed. Intermediate files take up to `memory` bytes, on top of the memory for
+/// one delta. Those that do not fit go to `scratch`.
 pub fn apply_chain<D: ReadAt + ?Sized>(
     old: &Tree,
     old_files: &impl ReadTree,
     steps: &[ChainStep<'_, D>],
     new_files: &mut impl WriteTree,
-    scratch: &dyn Scratch,
-) -> Result<Tree, ApplyError> {
-    apply_within(CHAIN_MEMORY_BYTES, old, old_files, steps, new_files, scratch)
-}
-
-/// Returns the tree that [`apply_chain`] would build, without reading any old file.
-pub fn chain_target<D: ReadAt + ?Sized>(old: &Tree, steps: &[ChainStep<'_, D>]) -> Result<Tree, ApplyError> {
-    Chain::open(old, steps)?.into_last()
-}
-
-/// [`apply_chain`] with a custom memory limit for intermediate files.
-pub(super) fn apply_within<D: ReadAt + ?Sized>(
     memory: u64,
-    old: &Tree,
-    old_files: &impl ReadTree,
-    steps: &[ChainStep<'_, D>],
-    new_files: &mut impl WriteTree,
     scratch: &dyn Scratch,
 ) -> Result<Tree, ApplyError> {
-    let chain = Chain::open(old, steps)?;
+    let (last, earlier) = split_last(steps)?;
     let known = FilesByDigest::new(old);
-    let needs = chain.needed_files(&known)?;
+    let needs = needed_files(old, &known, steps)?;
+
+    let mut before = Cow::Borrowed(old);
     let mut cache = FileCache::new();
-    for (number, wanted) in needs.iter().enumerate() {
-        let (before, opened) = chain.step(number)?;
-        let view = VersionView { tree: before, old: &known, old_files, cache: &cache };
-        let mut writer = CacheWriter::new(&opened.new, wanted, scratch, cache.free_memory(memory));
-        write_groups(opened, before, &view, &mut writer, scratch, &|digest| {
+    for (step, wanted) in earlier.iter().zip(&needs) {
+        let parsed = step.parse(&before)?;
+        let view = VersionView { tree: &before, old: &known, old_files, cache: &cache };
+        let mut writer = CacheWriter::new(&parsed.new, wanted, scratch, cache.free_memory(memory));
+        write_groups(&parsed, &before, &view, &mut writer, scratch, &|digest| {
             wanted.contains(digest.as_bytes())
         })?;
         let written = writer.cache;
         cache.retain(wanted);
         cache.merge(written);
+        before = Cow::Owned(parsed.new);
     }
-    let (before, last) = chain.step(needs.len())?;
-    let view = VersionView { tree: before, old: &known, old_files, cache: &cache };
-    write_tree(last, before, &view, new_files, scratch)?;
-    chain.into_last()
+
+    let parsed = last.parse(&before)?;
+    let view = VersionView { tree: &before, old: &known, old_files, cache: &cache };
+    write_tree(&parsed, &before, &view, new_files, scratch)?;
+    Ok(parsed.new)
 }
 
-/// Each delta starts from the tree that the previous one produces.
-struct Chain<'a, D: ?Sized> {
-    old: &'a Tree,
-    opened: Vec<ParsedDelta<'a, D>>,
+/// Returns the tree that [`apply_chain`] would build, without reading any old file.
+pub fn chain_target<D: ReadAt + ?Sized>(old: &Tree, steps: &[ChainStep<'_, D>]) -> Result<Tree, ApplyError> {
+    split_last(steps)?;
+    let mut tree = Cow::Borrowed(old);
+    for step in steps {
+        tree = Cow::Owned(step.parse(&tree)?.new);
+    }
+    Ok(tree.into_owned())
 }
 
-impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
-    fn open(old: &'a Tree, steps: &[ChainStep<'a, D>]) -> Result<Self, Reason> {
-        if steps.len() > CHAIN_STEPS_MAX {
-            let found = steps.len() as u64;
-            let limit = CHAIN_STEPS_MAX as u64;
-            return Err(Reason::Limit { what: "chained deltas", found, limit });
-        }
-        let mut opened: Vec<ParsedDelta<'a, D>> = Vec::new();
-        for step in steps {
-            let before = opened.last().map_or(old, |opened| &opened.new);
-            opened.push(ParsedDelta::read(before, step.delta, &step.to, &step.limits)?);
-        }
-        Ok(Self { old, opened })
+/// Refuses a chain that is empty or too long.
+fn split_last<T>(steps: &[T]) -> Result<(&T, &[T]), Reason> {
+    if steps.len() > CHAIN_STEPS_MAX {
+        let found = steps.len() as u64;
+        return Err(Reason::Limit { what: "chained deltas", found, limit: CHAIN_STEPS_MAX as u64 });
+    }
+    steps.split_last().ok_or(Reason::Malformed("the chain is empty"))
+}
+
+/// For each intermediate tree, the files that later deltas read and that are not on disk.
+fn needed_files<D: ReadAt + ?Sized>(
+    old: &Tree,
+    known: &FilesByDigest<'_>,
+    steps: &[ChainStep<'_, D>],
+) -> Result<Vec<Digests>, Reason> {
+    if steps.len() == 1 {
+        return Ok(Vec::new());
+    }
+    let mut all_reads = Vec::new();
+    let mut before = Cow::Borrowed(old);
+    for step in steps {
+        let parsed = step.parse(&before)?;
+        all_reads.push(Reads::of(&parsed, &before, known));
+        before = Cow::Owned(parsed.new);
     }
 
-    /// A delta, and the tree before it.
-    fn step(&self, number: usize) -> Result<(&Tree, &ParsedDelta<'a, D>), Reason> {
-        let opened = self.opened.get(number).ok_or(Reason::Malformed("the chain is empty"))?;
-        let before = number.checked_sub(1).and_then(|number| self.opened.get(number));
-        Ok((before.map_or(self.old, |before| &before.new), opened))
+    let mut needs: Vec<Digests> = Vec::new();
+    for reads in all_reads.iter().skip(1).rev() {
+        needs.push(reads.needed_for(needs.last()));
     }
+    needs.reverse();
+    Ok(needs)
+}
 
-    fn into_last(mut self) -> Result<Tree, ApplyError> {
-        let last = self.opened.pop().ok_or(Reason::Malformed("the chain is empty"))?;
-        Ok(last.new)
-    }
+/// What one delta reads of the version before it, as far as that is not on disk.
+struct Reads {
+    copies: Digests,
+    groups: Vec<GroupReads>,
+}
 
-    /// For each intermediate tree, the files that later deltas read and that are not on disk. Computed backwards.
-    fn needed_files(&self, known: &FilesByDigest<'_>) -> Result<Vec<Digests>, Reason> {
-        let mut needs = Vec::new();
-        let mut wanted: Option<Digests> = None;
-        for number in (1..self.opened.len()).rev() {
-            let reads = self.files_read(number, wanted.as_ref())?;
-            let unknown = |digest: &[u8; 32]| known.get(&Hash::from_bytes(*digest)).is_none();
-            let reads: Digests = reads.into_iter().filter(unknown).collect();
-            needs.push(reads.clone());
-            wanted = Some(reads);
+struct GroupReads {
+    makes: Digests,
+    sources: Digests,
+}
+
+impl Reads {
+    fn of<D: ReadAt + ?Sized>(parsed: &ParsedDelta<'_, D>, before: &Tree, known: &FilesByDigest<'_>) -> Self {
+        let if_unknown = |digest: &Hash| known.get(digest).is_none().then_some(*digest.as_bytes());
+        let groups = parsed.plan.iter().map(|group| {
+            let sources = group.sources().iter().filter_map(|at| file(before, *at));
+            GroupReads {
+                makes: group.files(&parsed.new).map(|made| *made.digest.as_bytes()).collect(),
+                sources: sources.filter_map(|source| if_unknown(source.digest)).collect(),
+            }
+        });
+        Self {
+            copies: parsed.copies().filter_map(|copy| if_unknown(copy.digest)).collect(),
+            groups: groups.collect(),
         }
-        needs.reverse();
-        Ok(needs)
     }
 
-    /// The old files that a delta reads to produce `wanted`. `None` means all its files.
-    fn files_read(&self, number: usize, wanted: Option<&Digests>) -> Result<Digests, Reason> {
-        let (before, opened) = self.step(number)?;
-        let is_wanted = |digest: &Hash| wanted.is_none_or(|wanted| wanted.contains(digest.as_bytes()));
-        let copies = opened.copies().map(|file| file.digest);
-        let mut reads: Digests =
-            copies.filter(|digest| is_wanted(digest)).map(|digest| *digest.as_bytes()).collect();
-        for group in opened.plan.iter().filter(|group| opened.makes_any(group, &is_wanted)) {
-            reads.extend(
-                group.sources().iter().filter_map(|at| file(before, *at)).map(|old| *old.digest.as_bytes()),
-            );
+    /// The files that it reads to produce `wanted`. `None` means all its files.
+    fn needed_for(&self, wanted: Option<&Digests>) -> Digests {
+        let is_wanted = |digest: &[u8; 32]| wanted.is_none_or(|wanted| wanted.contains(digest));
+        let mut needed: Digests = self.copies.iter().copied().filter(is_wanted).collect();
+        for group in self.groups.iter().filter(|group| group.makes.iter().any(is_wanted)) {
+            needed.extend(&group.sources);
         }
-        Ok(reads)
+        needed
     }
 }

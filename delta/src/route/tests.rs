@@ -12,8 +12,7 @@ use crate::{
     ApplyError, Fault, Limits, Options, Reason, Scratch, ScratchFile, Tree, diff_trees, scan, verify,
 };
 
-use super::chain::apply_within;
-use super::{CHAIN_MEMORY_BYTES, ChainStep};
+use super::{CHAIN_STEPS_MAX, ChainStep, apply_chain};
 
 /// Counts the files created, and can simulate a full disk.
 #[derive(Default)]
@@ -63,7 +62,7 @@ impl History {
         output: &mut MemoryTree,
         scratch: &CountingScratch,
     ) -> Result<Tree, ApplyError> {
-        self.apply_within(CHAIN_MEMORY_BYTES, deltas, output, scratch)
+        self.apply_within(u64::MAX, deltas, output, scratch)
     }
 
     fn apply_within(
@@ -79,7 +78,7 @@ impl History {
             .zip(&self.versions[1..])
             .map(|(delta, (_, tree))| ChainStep { delta, to: tree.digest(), limits: Limits::default() })
             .collect();
-        apply_within(memory, tree, files, &steps, output, scratch)
+        apply_chain(tree, files, &steps, output, memory, scratch)
     }
 
     /// Applies all deltas and verifies the result.
@@ -140,15 +139,25 @@ fn a_chain_writes_no_intermediate_versions() {
 }
 
 #[test]
-fn a_chain_needs_one_to_eight_deltas() {
+fn the_longest_chain_writes_its_files_once() {
+    let mut tool = noise(1, 20_000);
+    let versions = (0..=CHAIN_STEPS_MAX).map(|number| {
+        tool[number * 500] ^= 1;
+        MemoryTree::default().with("tool", tool.clone())
+    });
+    assert_eq!(History::new(versions.collect()).check().files.get(), 0);
+}
+
+#[test]
+fn a_chain_is_neither_empty_nor_too_long() {
     let mut history = sample();
     history.versions.truncate(2);
     history.deltas.truncate(1);
     history.check();
     let mut output = MemoryTree::default();
     assert!(history.apply(&[], &mut output, &CountingScratch::default()).is_err());
-    let many = vec![history.deltas[0].clone(); 9];
-    history.versions = vec![history.versions[0].clone(); 10];
+    let many = vec![history.deltas[0].clone(); CHAIN_STEPS_MAX + 1];
+    history.versions = vec![history.versions[0].clone(); CHAIN_STEPS_MAX + 2];
     let error = history.apply(&many, &mut output, &CountingScratch::default()).unwrap_err();
     assert_matches!(error.reason, Reason::Limit { what: "chained deltas", .. });
     assert_eq!(output.created, 0);

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use super::extension::{
     BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CANARY, CHANGES, CHECK, CLOCK, CONFINES, DEFINITION,
-    DEVICES, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LATER, LEAST_AGENT, LEFT_OUT, LIMITS,
-    MIGRATES, NAMED_KEYS, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN,
-    SCHEDULE, TRAFFIC, TRIAL, UNAVAILABLE, USES, WATCH, WHOLE_WAVES, WITH_CLIENTS, min_agent_extension,
-    min_agent_of, since,
+    DEVICES, EARLIER_DELTAS, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LATER, LEAST_AGENT,
+    LEFT_OUT, LIMITS, MIGRATES, NAMED_KEYS, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS,
+    ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC, TRIAL, UNAVAILABLE, USES, WATCH, WHOLE_WAVES, WITH_CLIENTS,
+    min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
-use crate::bounds::PINS_MAX;
+use crate::bounds::{EARLIER_DELTAS_MAX, PINS_MAX};
 use crate::trust::audience::Labelled;
 use crate::trust::command::CommandKind;
+use crate::trust::earlier_deltas::DeltaLink;
 use crate::trust::manifest::Manifest;
 use crate::trust::plan::{JUDGE_BY_OLD, JUDGE_BY_RULES};
 use crate::version::AgentVersion;
@@ -65,6 +66,10 @@ fn ignorable_of_manifest(manifest: &Manifest) -> Vec<Extension> {
         (BY_OLD, plan.is_judged_by_old().then(|| codec::encode(&plan.allow_refusals))),
         (CHANGES, (!manifest.changes.is_nothing()).then(|| codec::encode(&manifest.changes))),
         (LARGE_FLEET, manifest.large_fleet.then(Vec::new)),
+        (
+            EARLIER_DELTAS,
+            (!manifest.earlier_deltas.is_empty()).then(|| codec::encode(&manifest.earlier_deltas)),
+        ),
     ];
     values
         .into_iter()
@@ -81,6 +86,12 @@ fn extend_manifest_if_legible(manifest: &mut Manifest, number: u16, value: &[u8]
     }
     if let (CHANGES, Ok(changes)) = (number, codec::decode(value)) {
         manifest.changes = changes;
+    }
+    if number == EARLIER_DELTAS
+        && let Ok(links) = codec::decode::<Vec<DeltaLink>>(value)
+        && links.len() <= EARLIER_DELTAS_MAX
+    {
+        manifest.earlier_deltas = links;
     }
     manifest.large_fleet |= number == LARGE_FLEET;
 }

@@ -47,6 +47,7 @@
 //! | 42 | manifest | [`BY_OLD`]: the plan has `judge = 3`, which its fixed form states as 2 | may be ignored |
 //! | 43 | manifest | [`CHANGES`]: it may change data | may be ignored |
 //! | 44 | manifest | [`LARGE_FLEET`]: its fleet is too large for agents that ignore this | may be ignored |
+//! | 45 | manifest | [`EARLIER_DELTAS`]: the deltas for machines that have missed releases | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
@@ -98,6 +99,7 @@ pub const RESTS: u16 = 41;
 pub const BY_OLD: u16 = 42;
 pub const CHANGES: u16 = 43;
 pub const LARGE_FLEET: u16 = 44;
+pub const EARLIER_DELTAS: u16 = 45;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

@@ -169,6 +169,8 @@ pub enum StopReason {
     Bundle,
     /// It was done, and machines have found it worse under watch. Only if its plan allows that.
     Recall,
+    /// A later release took its place, and was stopped. Only if it weighs evidence.
+    Superseded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]

@@ -90,6 +90,7 @@ impl Node {
                     BallotValue::Stop(StopReason::Comparison) => !manifest.plan.is_measured(),
                     BallotValue::Stop(StopReason::Bundle) => manifest.bundle.is_none(),
                     BallotValue::Stop(StopReason::Recall) => !manifest.may_be_recalled(),
+                    BallotValue::Stop(StopReason::Superseded) => !manifest.weighs_evidence(),
                     _ => false,
                 };
                 if self.rollouts.get(ballot.rollout).is_some_and(|rollout| is_unknown(&rollout.manifest)) {

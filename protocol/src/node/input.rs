@@ -40,6 +40,8 @@ pub enum DriverError {
     Local(String),
     /// This machine does not allow what the release asks for, or lacks what it needs. Nothing was fetched.
     Refused(String),
+    /// Nothing has failed, but chunks are fewer bytes than these deltas.
+    Dearer(String),
 }
 
 impl DriverError {
@@ -49,7 +51,8 @@ impl DriverError {
             | Self::BadBytes(w)
             | Self::NoSpace(w)
             | Self::Local(w)
-            | Self::Refused(w) => w,
+            | Self::Refused(w)
+            | Self::Dearer(w) => w,
         }
     }
 }

@@ -69,6 +69,7 @@ impl Node {
         };
         // Taken out so that it can be borrowed beside the node; it returns to the same position.
         let mut rollout = self.rollouts.remove(position);
+        rollout.timers.was_superseded |= around.blockers.superseded;
         rollout.recount(&self.registers, self.me, &around, now, out);
         if rollout.is_juror {
             self.inquire_if_due(&mut rollout, now, out);
@@ -96,7 +97,7 @@ impl Node {
         let must_finish = rollback.is_some_and(|role| tracked.has_anything_gone_back(role));
         GateBlockers {
             bound: self.is_bound_to_another(tracked, opened),
-            superseded: self.superseded(tracked),
+            superseded: self.superseded(tracked) || self.is_abandoned(tracked),
             signers_revoked: tracked.policy_check.as_ref().is_some_and(|review| !review.accepts_signers),
             outside_limits: tracked.is_limited_at(tracked.roster.count().saturating_sub(1)),
             is_rollback: rollback.is_some(),
@@ -155,6 +156,8 @@ impl Node {
             StopReason::Evidence
         } else if rollout.panel.as_ref().is_some_and(|panel| panel.says_stop()) {
             StopReason::Comparison
+        } else if self.is_abandoned(rollout) {
+            StopReason::Superseded
         } else if rollout.timers.stalled_for >= hold {
             StopReason::Expired
         } else {

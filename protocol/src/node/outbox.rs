@@ -38,6 +38,8 @@ pub struct DeltaStep {
     pub tree_bytes: u64,
     pub blob: Digest,
     pub bytes: u64,
+    /// It came with an earlier release, so nobody may have it any more.
+    pub is_earlier: bool,
 }
 
 /// A request to fetch or stage one release.

@@ -211,8 +211,12 @@ impl Node {
 
     /// The tree indexes and deltas that tracked rollouts refer to.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
-        let builds = self.rollouts.with_reserves().flat_map(|rollout| rollout.manifest.all_builds());
-        builds.flat_map(|one| one.deltas.into_iter().map(|delta| delta.blob).chain([one.tree])).collect()
+        let mut blobs = BTreeSet::new();
+        for rollout in self.rollouts.with_reserves() {
+            blobs.extend(rollout.manifest.trees());
+            blobs.extend(rollout.manifest.all_deltas().iter().map(|delta| delta.blob));
+        }
+        blobs
     }
 
     /// This node's site, as the newest census names it, and its other members that were heard within

@@ -107,6 +107,8 @@ pub(super) struct JurorTimers {
     pub(super) stalled_for: Span,
     /// It waits for something that is no stall, so `stalled_for` stands still.
     pub(super) waits: bool,
+    /// It has been held for a later release.
+    pub(super) was_superseded: bool,
     /// When the fetch last made progress.
     pub(super) received_at: Option<Time>,
     /// Since when this juror would allow more ranks than are open.
@@ -171,6 +173,7 @@ impl Rollout {
                 clock: Span(0),
                 stalled_for: Span(0),
                 waits: false,
+                was_superseded: false,
                 received_at: None,
                 awaiting_leader_since: None,
                 leader_timeout: LEADER_TIMEOUT,

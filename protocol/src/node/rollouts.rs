@@ -5,7 +5,6 @@ use super::event::Stage;
 use super::rollout::Rollout;
 use crate::facts::RolloutId;
 use crate::time::Time;
-use crate::trust::manifest::Manifest;
 use crate::trust::names::ComponentName;
 
 #[derive(Default)]
@@ -136,12 +135,6 @@ impl Rollouts {
                     && matches!(r.install.stage, Stage::Activating | Stage::Reverting)
             })
             .map(Position)
-    }
-
-    /// Earlier releases of the same component that were not stopped.
-    pub(super) fn earlier_than(&self, manifest: &Manifest) -> impl Iterator<Item = &Manifest> {
-        let all = self.of_component(&manifest.component);
-        all.filter(|r| r.manifest.order < manifest.order && !r.is_stopped()).map(|r| &*r.manifest)
     }
 
     pub(super) fn review_all_at(&mut self, now: Time) {

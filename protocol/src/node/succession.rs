@@ -197,26 +197,45 @@ impl Node {
 
     /// Higher releases that can proceed. One that leaves out old agents does not count, because this rollout must
     /// still finish for them.
-    fn successors<'a>(&'a self, rollout: &'a Rollout) -> impl Iterator<Item = &'a Select> + Clone {
+    fn successors<'a>(&'a self, rollout: &'a Rollout) -> impl Iterator<Item = &'a Rollout> + Clone {
         let manifest = &rollout.manifest;
-        let later = self.rollouts.of_component(&manifest.component).filter(move |other| {
+        self.rollouts.of_component(&manifest.component).filter(move |other| {
             other.is_for(rollout.needs)
                 && other.manifest.order.supersedes(manifest.order)
                 && !other.is_stopped()
                 && other.policy_check.as_ref().is_none_or(|review| review.outside_limits.is_none())
                 && !self.is_too_far_ahead(&other.manifest.component, other.manifest.order)
-        });
-        later.map(|other| &other.manifest.select)
+        })
+    }
+
+    /// The later releases that can proceed on this machine.
+    pub(super) fn successors_here<'a>(&'a self, rollout: &'a Rollout) -> impl Iterator<Item = &'a Rollout> {
+        self.successors(rollout).filter(|later| self.is_in(&later.manifest.select))
     }
 
     /// Whether a later release can proceed on each of its members.
     pub(super) fn superseded(&self, rollout: &Rollout) -> bool {
-        self.are_members_in(rollout, self.successors(rollout))
+        self.are_members_in(rollout, self.successors(rollout).map(|later| &later.manifest.select))
+    }
+
+    /// Whether it was held for a later release, which was then stopped. Its publisher has given it up, so it must not
+    /// resume. One that arrives after that stop was asked for, and a rollback must always be able to finish.
+    pub(super) fn is_abandoned(&self, rollout: &Rollout) -> bool {
+        if !rollout.timers.was_superseded || !rollout.manifest.weighs_evidence() || self.superseded(rollout) {
+            return false;
+        }
+        let stopped = self.rollouts.of_component(&rollout.manifest.component).filter(|later| {
+            later.manifest.order.supersedes(rollout.manifest.order)
+                && later.is_stopped()
+                && self.ruling(later) != Some(Ruling::Void)
+        });
+        let all = stopped.chain(self.successors(rollout));
+        self.are_members_in(rollout, all.map(|later| &later.manifest.select))
     }
 
     /// Whether a later release can proceed on this machine.
     pub(super) fn is_superseded_here(&self, rollout: &Rollout) -> bool {
-        self.successors(rollout).any(|audience| self.is_in(audience))
+        self.successors_here(rollout).next().is_some()
     }
 
     /// Whether what the rollout requires of another component is done where its members are.

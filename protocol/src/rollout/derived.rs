@@ -26,6 +26,7 @@ impl Stop {
             Self::Jury(StopReason::Evidence) => "enough nodes failed",
             Self::Jury(StopReason::Comparison) => "machines with it measure worse than those without",
             Self::Jury(StopReason::Recall) => "it was done, and then did worse than the version before",
+            Self::Jury(StopReason::Superseded) => "a later release took its place, and was stopped",
             Self::Jury(StopReason::Expired) => "it stood still for longer than its plan allows",
             Self::Jury(StopReason::Bundle) | Self::Bundle => "another part of its bundle was stopped",
             Self::Operator => "an operator aborted it",

@@ -10,6 +10,7 @@ use super::audience::{Labelled, names_in};
 use super::builds::Builds;
 use super::bundle::Bundle;
 use super::census::{Census, Member};
+use super::earlier_deltas::DeltaLink;
 use super::lane::Lane;
 use super::left_out::{LeftOut, MemberSet};
 use super::names::{ComponentName, is_label, is_note};
@@ -195,6 +196,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "MemberSet::is_empty")]
     pub with_clients: MemberSet,
+    /// The deltas of earlier releases that lead to one of its trees, in chains.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_deltas: Vec<DeltaLink>,
 }
 
 /// What a release may leave behind when a machine goes back from it.

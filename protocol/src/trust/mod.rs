@@ -11,6 +11,7 @@ pub mod bundle;
 pub mod census;
 pub mod command;
 pub mod directive;
+pub mod earlier_deltas;
 pub mod inventory;
 pub mod kill;
 pub mod lane;

@@ -9,12 +9,12 @@ use groundswell_protocol::facts::{Ballot, BallotValue, Failure, SkipReason, Stat
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Signing;
-use groundswell_protocol::node::{Event, Input, InputVerdict, Recipe, Via};
+use groundswell_protocol::node::{DriverError, Event, Input, InputVerdict, Recipe, Via};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement};
+use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement, RolloutId};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::plan::Rung;
+use groundswell_protocol::trust::plan::{Later, Rung};
 
 use crate::fleet::effects::Effect;
 use crate::fleet::fixtures::web;
@@ -93,7 +93,7 @@ fn a_canary_confirms_the_release_after_a_transient_failure() {
 }
 
 #[test]
-fn deltas_chain_through_the_previous_release_unless_it_was_stopped() {
+fn a_machine_takes_the_chain_that_the_manifest_lists_and_chunks_at_once_if_that_fails() {
     let mut fleet = ready(4);
     let offer = |from: &str, to: &str, bytes| DeltaOffer {
         from: tree(from),
@@ -102,22 +102,51 @@ fn deltas_chain_through_the_previous_release_unless_it_was_stopped() {
     };
     let first = Manifest { deltas: vec![offer(FIRST, "1.0", 100)], ..fleet.fixtures.manifest(1, "1.0") };
     let second = Manifest { deltas: vec![offer("1.0", "2.0", 200)], ..fleet.fixtures.manifest(2, "2.0") };
-    let third = Manifest { deltas: vec![offer("1.0", "3.0", 300)], ..fleet.fixtures.manifest(3, "3.0") };
-    let (rollout, fact) = fleet.sign(first);
-    assert_eq!(fleet.submit(0, fact), InputVerdict::Accepted);
-    let recipe = |fleet: &mut Fleet, manifest: Manifest| {
-        let (_, fact) = fleet.sign(manifest);
-        let effects = fleet.input(0, Input::Submitted(fact)).unwrap();
-        effects.list.into_iter().find_map(|effect| match effect {
+    let (rollout, fact) = fleet.sign(second.with_earlier_deltas([&first]));
+    let recipe = |fleet: &mut Fleet, input| {
+        fleet.input(0, input).unwrap().list.into_iter().find_map(|effect| match effect {
             Effect::Fetch { work, .. } => Some(work.recipe),
             _ => None,
         })
     };
-    let Some(Recipe::Deltas { from, steps }) = recipe(&mut fleet, second) else { panic!("by deltas") };
+    let Some(Recipe::Deltas { from, steps }) = recipe(&mut fleet, Input::Submitted(fact)) else {
+        panic!("by deltas")
+    };
     let over: Vec<_> = steps.iter().map(|step| (step.tree, step.bytes)).collect();
     assert_eq!((from, over), (tree(FIRST), vec![(tree("1.0"), 100), (tree("2.0"), 200)]));
-    fleet.command(0, rollout, Instruction::Stop);
-    assert_eq!(recipe(&mut fleet, third), Some(Recipe::Chunks));
+    let outcome = Err(DriverError::Unreachable("it is gone".to_owned()));
+    assert_eq!(recipe(&mut fleet, Input::Stored { rollout, outcome }), Some(Recipe::Chunks));
+}
+
+#[test]
+fn a_superseded_download_yields_and_goes_on_if_it_is_needed_after_all() {
+    let mut fleet = ready(3);
+    fleet.fetch_ms.extend((0..3).map(|node| (node, 20_000)));
+    let first = fleet.publish(0, 1, "1.0");
+    assert!(fleet.run_until(MINUTE, |f| f.all_at(first, Stage::Fetching)));
+    let second = fleet.publish(0, 2, "2.0");
+    let has_yielded = |f: &Fleet| f.all_at(first, Stage::Known) && f.all_at(second, Stage::Fetching);
+    assert!(fleet.run_until(Span::seconds(2), has_yielded));
+    fleet.command(0, second, Instruction::Stop);
+    assert!(fleet.run_until(MINUTE.times(3), |f| f.all_at(first, Stage::Confirmed)));
+}
+
+#[test]
+fn the_download_of_a_done_release_yields_only_while_a_later_one_arrives() {
+    let mut fleet = ready(5);
+    fleet.crash(4);
+    let done = fleet.publish(0, 1, "1.0");
+    assert!(fleet.run_until(MINUTE.times(10), |f| f.all_at(done, Stage::Confirmed)));
+    fleet.fetch_ms.insert(4, 10 * MINUTE.0);
+    fleet.start(4);
+    assert!(fleet.run_until(MINUTE, |f| f.stage(4, done) == Some(Stage::Fetching)));
+    let later = fleet.publish(0, 2, "2.0");
+    fleet.command(0, later, Instruction::Flow { counter: 1, pause: true });
+    assert!(fleet.run_until(Span::seconds(2), |f| f.stage(4, done) == Some(Stage::Known)));
+    assert!(
+        fleet.run_until(MINUTE.times(2), |f| f.stage(4, done) == Some(Stage::Fetching)),
+        "it has stalled"
+    );
 }
 
 #[test]
@@ -236,8 +265,31 @@ fn a_later_release_supersedes_an_earlier_one_on_all_nodes() {
     }
 }
 
+fn publish_with_evidence(fleet: &mut Fleet, sequence: u64, version: &str) -> RolloutId {
+    let mut manifest = fleet.fixtures.manifest(sequence, version);
+    manifest.plan.later = Some(Later { trial_s: 1, bake_s: 0 });
+    fleet.publish_manifest(manifest)
+}
+
 #[test]
-fn the_earlier_release_resumes_when_the_later_one_is_stopped() {
+fn a_superseded_release_stops_with_its_successor_unless_it_comes_afterwards() {
+    let mut fleet = ready(5);
+    let first = publish_with_evidence(&mut fleet, 1, "1.0");
+    let canary = fleet.rank_order(first)[0];
+    assert!(fleet.run_until(MINUTE, |f| f.stage(canary, first) == Some(Stage::Healthy)));
+    for node in 0..5 {
+        fleet.set_unhealthy(node, "3.0", true);
+    }
+    publish_with_evidence(&mut fleet, 3, "3.0");
+    assert!(fleet.await_stop(first).contains("a later release took its place"));
+    assert!(fleet.run_until(MINUTE, |f| (0..5).all(|node| runs(f, node) == Some(tree(FIRST)))));
+
+    let asked_for = publish_with_evidence(&mut fleet, 2, "2.0");
+    assert!(fleet.run_until(MINUTE.times(5), |f| f.all_at(asked_for, Stage::Confirmed)));
+}
+
+#[test]
+fn a_release_that_weighs_no_evidence_resumes_when_the_later_one_is_stopped() {
     let mut fleet = ready(5);
     let first = fleet.publish(0, 1, "1.0");
     let ranked = fleet.rank_order(first);

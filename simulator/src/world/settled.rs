@@ -65,7 +65,7 @@ impl World {
         } else {
             self.installed().into_iter().find(is_same_component)?
         };
-        // A release that this one superseded resumes when this one is stopped.
+        // A release that this one superseded may resume when this one is stopped, unless it weighs evidence.
         let done = |other: &&Release| {
             let mut those = (0..self.scenario.nodes).filter(|node| self.must_settle(*node));
             those.any(|node| self.endings.get(&(node, other.rollout)) == Some(&Ending::Done))

@@ -111,6 +111,7 @@ async fn swarm(task: &NodeTask) -> Result<(), BoxError> {
                 TransferEvent::Stored { .. } => break,
                 TransferEvent::Failed { why, .. } => return Err(why.into()),
                 TransferEvent::Corrupt { peer, .. } => println!("corrupt {}", peer.short()),
+                TransferEvent::Denied { .. } => {}
             }
         }
         report_stored();

@@ -185,12 +185,12 @@ impl Device {
         if !self.is_limited() || is_exempt(node, work.rollout) {
             return Ok(holders);
         }
-        let first_round = fetcher.first_round_bytes(work);
-        if first_round == 0 && node.imported().contains(&work.rollout) {
+        let known_bytes = fetcher.known_bytes(work);
+        if known_bytes == 0 && node.imported().contains(&work.rollout) {
             return Ok(holders);
         }
         let needed_last_time = self.budget.cancelled.get(&work.rollout).copied();
-        let needed = fetcher.bytes_left(work.rollout).or(needed_last_time).unwrap_or(first_round);
+        let needed = fetcher.bytes_left(work.rollout).or(needed_last_time).unwrap_or(known_bytes);
         self.budget.restrict(needed, holders)
     }
 

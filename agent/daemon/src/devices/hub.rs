@@ -144,7 +144,11 @@ async fn fetch_until_complete(manifest: Manifest, sources: Vec<NodeId>, content:
         holders.retain(|node| !sources.contains(node));
         holders.extend(sources.iter().filter(|node| peers.is_member(node)));
         let stager = Stager::new(content.clone(), manifest.plan.lane, holders);
-        let Err(error) = stager.fetch_all(&manifest).await else { return };
+        let Err(error) = stager.fetch_all(&manifest).await else {
+            // Nobody may have them any more, and devices can do without.
+            let _ = stager.fetch_earlier_deltas(&manifest).await;
+            return;
+        };
         tracing::warn!(
             component = %manifest.component,
             version = manifest.version,

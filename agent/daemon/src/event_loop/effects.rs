@@ -230,6 +230,7 @@ impl Agent {
             packs: self.staging.fetcher.packs.in_use(),
             paused: self.device.as_ref().map(Device::over_budget).unwrap_or_default(),
             for_devices: self.hub.trees(),
+            serves_others: self.device.is_none() && self.links.peers.is_member(&self.links.peers.own_node()),
         };
         self.retention.clean(&self.node, in_use, request, responder);
     }

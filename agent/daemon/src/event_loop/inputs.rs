@@ -134,6 +134,13 @@ impl Agent {
     // Fetching and staging
 
     pub(super) fn handle_transfer_event(&mut self, event: TransferEvent) {
+        // Other devices keep no earlier deltas, so only a hub's word counts.
+        if let TransferEvent::Denied { peers, .. } = &event
+            && let Some(check_ins) = self.node.check_in_status(self.node.now())
+            && !peers.iter().any(|peer| check_ins.hubs.contains(peer))
+        {
+            return;
+        }
         let ended = self.staging.fetcher.handle(event);
         self.report_fetches(ended);
         self.end_fetches_beyond_budget();
@@ -334,7 +341,8 @@ impl Agent {
 
         // A hub keeps the deltas for its devices, which are often cut off.
         let is_done = |rollout| self.device.is_none() && self.node.is_done(rollout);
-        let stalled = self.staging.fetcher.fail_stalled(is_done);
+        let has_link = !self.links.peers.linked().is_empty();
+        let stalled = self.staging.fetcher.fail_stalled(has_link, is_done);
         self.report_fetches(stalled);
         for component in self.components.switching() {
             self.feed(Input::Switching(component));

@@ -367,7 +367,10 @@ mod tests {
             tree,
             index_bytes: 0,
             bytes: 0,
-            recipe: Recipe::Deltas { from, steps: vec![DeltaStep { tree, tree_bytes: 0, blob, bytes: 7 }] },
+            recipe: Recipe::Deltas {
+                from,
+                steps: vec![DeltaStep { tree, tree_bytes: 0, blob, bytes: 7, is_earlier: false }],
+            },
         });
         clean(&collector, &plan);
         assert!(web.has(&from) && collector.store.is_complete(&blob));

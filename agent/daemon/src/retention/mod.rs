@@ -65,6 +65,8 @@ pub(crate) struct InUse {
     pub(crate) paused: Vec<RolloutId>,
     /// The trees that a hub keeps for devices.
     pub(crate) for_devices: Vec<Digest>,
+    /// Machines that have missed releases come here for earlier deltas. They do not come to a device or a guest.
+    pub(crate) serves_others: bool,
 }
 
 impl Retention {
@@ -109,7 +111,9 @@ impl Retention {
         request: CleanRequest,
         responder: Option<Responder<CleanReport>>,
     ) {
-        let mut plan = self.releases.retention_plan(&node.current_status());
+        let gives_way = !request.dry_run && self.schedule.take_shortage() || request.versions == Some(0);
+        let mut plan =
+            self.releases.retention_plan(&node.current_status(), in_use.serves_others && !gives_way);
         self.releases.forget_untracked(|rollout| node.standing(rollout).is_some());
         let mut referenced = node.named_blobs();
         let mut scarce = node.scarce_trees();

@@ -28,6 +28,8 @@ struct ReleaseBlobs {
     trees: Vec<Digest>,
     /// The deltas, with their sizes.
     deltas: Vec<(Digest, u64)>,
+    /// The deltas of earlier releases that it lists.
+    earlier_deltas: Vec<Digest>,
     learnt: Instant,
 }
 
@@ -96,6 +98,7 @@ impl Releases {
                 .flat_map(|build| &build.deltas)
                 .map(|delta| (delta.blob, delta.bytes))
                 .collect(),
+            earlier_deltas: manifest.earlier_deltas.iter().map(|delta| delta.blob).collect(),
             learnt: Instant::now(),
         };
         self.0.insert(RolloutId(body_id(&signed.body)), release);
@@ -111,8 +114,8 @@ impl Releases {
         self.0.retain(|rollout, _| is_tracked(*rollout));
     }
 
-    /// Works out what to keep.
-    pub(super) fn retention_plan(&self, status: &Status) -> RetentionPlan {
+    /// Works out what to keep. Unless it `keeps_earlier_deltas`, those stay only while this machine may need them.
+    pub(super) fn retention_plan(&self, status: &Status, keeps_earlier_deltas: bool) -> RetentionPlan {
         let newest = if status.rollouts.iter().any(awaits_manifest) {
             None
         } else {
@@ -121,7 +124,7 @@ impl Releases {
         let mut plan = RetentionPlan { newest, ..RetentionPlan::default() };
         keep_installed(&mut plan, status);
         self.keep_rollouts(&mut plan, status);
-        self.find_obsolete(&mut plan, status);
+        self.find_obsolete(&mut plan, status, keeps_earlier_deltas);
         plan
     }
 
@@ -146,7 +149,7 @@ impl Releases {
     }
 
     /// Lists the blobs and trees that no live release uses.
-    fn find_obsolete(&self, plan: &mut RetentionPlan, status: &Status) {
+    fn find_obsolete(&self, plan: &mut RetentionPlan, status: &Status, keeps_earlier_deltas: bool) {
         let mut live = BTreeSet::new();
         for rollout in status.rollouts.iter().filter(|rollout| !is_obsolete(rollout)) {
             let Some(release) = self.0.get(&rollout.rollout) else { continue };
@@ -155,10 +158,14 @@ impl Releases {
             } else {
                 live.extend(release.blobs());
             }
+            if keeps_earlier_deltas || matches!(rollout.my_stage, Stage::Known | Stage::Fetching) {
+                live.extend(&release.earlier_deltas);
+            }
         }
 
         for release in self.0.values() {
-            for blob in release.blobs().filter(|blob| !live.contains(blob)) {
+            let all = release.blobs().chain(release.earlier_deltas.iter().copied());
+            for blob in all.filter(|blob| !live.contains(blob)) {
                 let learnt = plan.obsolete_blobs.entry(blob).or_insert(release.learnt);
                 *learnt = release.learnt.max(*learnt);
             }
@@ -234,6 +241,7 @@ mod tests {
             component: web.component.clone(),
             trees: Vec::new(),
             deltas: vec![(small, 1), (large, LARGE_DELTA_BYTES)],
+            earlier_deltas: Vec::new(),
             learnt: Instant::now(),
         };
         let releases = Releases(BTreeMap::from([(web.rollout, blobs)]));
@@ -251,11 +259,30 @@ mod tests {
             let mut status =
                 sample::status(vec![RolloutStatus { ending, members: 1, votes: vec![vote], ..web.clone() }]);
             status.members.clear();
-            Vec::from_iter(releases.retention_plan(&status).obsolete_blobs.into_keys())
+            Vec::from_iter(releases.retention_plan(&status, true).obsolete_blobs.into_keys())
         };
         assert!(obsolete(Some(VoteState::Healthy), None).is_empty());
         assert!(obsolete(None, Some(Ending::Done)).is_empty());
         assert_eq!(obsolete(Some(VoteState::Healthy), Some(Ending::Done)), [large]);
+    }
+
+    #[test]
+    fn earlier_deltas_stay_for_others_or_until_this_machine_has_used_them() {
+        let web = sample::rollout("web", 1);
+        let blobs = ReleaseBlobs {
+            component: web.component.clone(),
+            trees: Vec::new(),
+            deltas: Vec::new(),
+            earlier_deltas: vec![Digest([1; 32])],
+            learnt: Instant::now(),
+        };
+        let releases = Releases(BTreeMap::from([(web.rollout, blobs)]));
+        let stays = |my_stage, for_others| {
+            let status = sample::status(vec![RolloutStatus { my_stage, ..web.clone() }]);
+            releases.retention_plan(&status, for_others).obsolete_blobs.is_empty()
+        };
+        assert!(stays(Stage::Confirmed, true) && stays(Stage::Known, false));
+        assert!(!stays(Stage::Confirmed, false));
     }
 
     #[test]
@@ -267,6 +294,7 @@ mod tests {
             component: first.component.clone(),
             trees: Vec::new(),
             deltas: Vec::new(),
+            earlier_deltas: Vec::new(),
             learnt,
         };
         let releases = Releases(BTreeMap::from([(first.rollout, blobs)]));
@@ -274,7 +302,7 @@ mod tests {
             let mut known = RolloutStatus { ending, ..first.clone() };
             let component = second.component.clone();
             known.gates.bundle.push(PartStatus { component, order: second.order, rollout, awaited: false });
-            releases.retention_plan(&sample::status(vec![known])).newest
+            releases.retention_plan(&sample::status(vec![known]), true).newest
         };
         assert_eq!(newest(None, None), None);
         assert_eq!(newest(Some(second.rollout), None), Some(learnt));

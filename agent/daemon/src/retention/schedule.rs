@@ -45,12 +45,13 @@ impl Shortage {
 pub(crate) struct Schedule {
     due: Instant,
     request: CleanRequest,
+    has_shortage: bool,
 }
 
 impl Schedule {
     /// Starts out scheduled: a release may have ended while no agent ran.
     pub(crate) fn at_start() -> Self {
-        Self { due: Instant::now() + CLEAN_UP_DELAY, request: CleanRequest::default() }
+        Self { due: Instant::now() + CLEAN_UP_DELAY, request: CleanRequest::default(), has_shortage: false }
     }
 
     pub(crate) fn clean_soon(&mut self) {
@@ -61,6 +62,12 @@ impl Schedule {
     pub(crate) fn make_room(&mut self, shortage: Shortage) {
         self.due = Instant::now();
         self.request = shortage.remedy();
+        self.has_shortage = true;
+    }
+
+    /// Returns whether a release has found no room since the last call.
+    pub(super) fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.has_shortage)
     }
 
     /// Schedules a clean-up if the event may have left garbage.

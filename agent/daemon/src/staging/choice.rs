@@ -112,6 +112,14 @@ impl Choices {
         });
     }
 
+    /// Whether a reason for building this release from chunks is on record.
+    pub(super) fn has_chosen_chunks(&self, work: &Work) -> bool {
+        self.0
+            .lock()
+            .iter()
+            .any(|choice| choice.rollout == work.rollout && choice.method == FetchMethod::Chunks)
+    }
+
     pub(super) fn views(&self) -> Vec<FetchChoiceView> {
         self.0.lock().clone()
     }

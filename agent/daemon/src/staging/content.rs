@@ -123,11 +123,12 @@ impl Content {
             .collect())
     }
 
-    /// Returns the tree's chunks that are in no slot, or none if its index cannot be read.
-    pub(super) fn chunks_outside_slots(&self, tree: &Digest) -> Vec<(Digest, u64)> {
-        let Ok(Some(index)) = self.store.read(tree) else { return Vec::new() };
-        let Ok(tree) = Tree::decode(&index) else { return Vec::new() };
-        chunks_of(&tree).filter(|(chunk, _)| self.slots.locate_chunk(chunk).is_none()).collect()
+    /// Returns the tree's chunks that are in no slot, each once. `None` if its index cannot be read.
+    pub(super) fn chunks_outside_slots(&self, tree: &Digest) -> Option<Vec<(Digest, u64)>> {
+        let tree = Tree::decode(&self.store.read(tree).ok()??).ok()?;
+        let mut seen = BTreeSet::new();
+        let mut is_wanted = |chunk: &Digest| seen.insert(*chunk) && self.slots.locate_chunk(chunk).is_none();
+        Some(chunks_of(&tree).filter(|(chunk, _)| is_wanted(chunk)).collect())
     }
 }
 

@@ -2,12 +2,15 @@
 //!
 //! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then the chunks that are in neither a slot
 //! nor the store. Those come in packs as far as they can. A job ends with a result for the core, or is cancelled.
+//!
+//! A chain with earlier deltas takes two rounds as well. The first gets a blob that every holder of the release has. So
+//! in the second, holders have been found, and a delta that they all deny is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_api::messages::{MissingView, SHORTAGES_SHOWN, TransferView};
+use groundswell_api::messages::{FetchMethod, MissingView, SHORTAGES_SHOWN, TransferView};
 use groundswell_network::transfer::{DownloadProgress, FetchError, Transfer, TransferEvent, Want};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -18,8 +21,9 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::LARGE_BYTES;
 use groundswell_storage::slots::FileAccess;
 use groundswell_storage::store::blobs::BlobStore;
+use groundswell_units::formatting::bytes as size;
 
-use super::choice::BandwidthMeter;
+use super::choice::{BandwidthMeter, Choices};
 use super::packs::{PACKED_BYTES_MIN, PackFetch, PackJob, Packs};
 use super::wanted::WantedBlobs;
 use super::{Content, StagingError};
@@ -28,6 +32,13 @@ use super::{Content, StagingError};
 const INDEX_BYTES_MAX: u64 = 64 << 20;
 /// How long fetching a chain of deltas may go without progress.
 const DELTA_CHAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The index shows whether chunks are cheaper than a chain. It is fetched for that if it adds at most this part.
+const INDEX_DIVISOR: u64 = 8;
+/// Packs are taken to have this part of their chunks' size.
+const PACKED_DIVISOR: u64 = 2;
+
+const EARLIER_DELTA_IS_GONE: &str = "no peer has the delta of an earlier release";
 
 /// How a job has ended.
 pub(crate) struct FetchResult {
@@ -40,12 +51,19 @@ pub(crate) struct Fetcher {
     content: Content,
     pub(crate) packs: Packs,
     jobs: BTreeMap<RolloutId, Job>,
+    pub(super) choices: Choices,
     pub(super) bandwidth: BandwidthMeter,
 }
 
 impl Fetcher {
     pub(super) fn new(content: Content, packs: Packs) -> Self {
-        Self { content, packs, jobs: BTreeMap::new(), bandwidth: BandwidthMeter::default() }
+        Self {
+            content,
+            packs,
+            jobs: BTreeMap::new(),
+            choices: Choices::default(),
+            bandwidth: BandwidthMeter::default(),
+        }
     }
 
     /// Starts a job, or updates the holders of a running one. Returns the result if the job ends at once.
@@ -81,7 +99,7 @@ impl Fetcher {
         self.cancel(work.rollout);
         let mut job = Job::new(work.clone(), access, lane, holders.to_vec(), site().map(Arc::new));
         if !job.is_in_slot(&self.content) {
-            job.start_round(first_round(work), &self.content.store);
+            job.start_round(first_round(work, &self.content.store), &self.content.store);
         }
         self.jobs.insert(work.rollout, job);
         self.advance(work.rollout)
@@ -94,9 +112,24 @@ impl Fetcher {
             TransferEvent::Failed { blob, why } => self.failed(blob, why),
             TransferEvent::Corrupt { peer, blob } => {
                 tracing::warn!(peer = peer.short(), blob = blob.short(), "A peer served corrupt data.");
-                Vec::new()
+                self.give_up_chains(blob, "a peer's copy of the delta of an earlier release is damaged")
             }
+            TransferEvent::Denied { blob, .. } => self.give_up_chains(blob, EARLIER_DELTA_IS_GONE),
         }
+    }
+
+    /// Fails every job that waits for `blob` as an earlier delta. The core then takes the next recipe.
+    fn give_up_chains(&mut self, blob: Digest, why: &str) -> Vec<FetchResult> {
+        let affected = self.rollouts_where(|job| job.awaits_earlier_delta(&blob));
+        let error = StagingError::from(DriverError::Unreachable(why.to_owned()));
+        affected.into_iter().map(|rollout| self.give_up_deltas(rollout, error.clone())).collect()
+    }
+
+    fn give_up_deltas(&mut self, rollout: RolloutId, error: StagingError) -> FetchResult {
+        if let Some(job) = self.jobs.get(&rollout) {
+            self.choices.record(&job.work, FetchMethod::Chunks, error.words().to_owned());
+        }
+        self.fail(rollout, error)
     }
 
     /// Handles blobs from a local publisher or a pack, offers them to peers, and returns the jobs that they end.
@@ -148,6 +181,9 @@ impl Fetcher {
     /// Requests the job's next blobs. Returns the result if the job has ended.
     fn advance(&mut self, rollout: RolloutId) -> Option<FetchResult> {
         let job = self.jobs.get_mut(&rollout)?;
+        if let Some(why) = job.why_chunks_are_cheaper(&self.content, &self.packs) {
+            return Some(self.give_up_deltas(rollout, DriverError::Dearer(why).into()));
+        }
         let outcome = job.prepare_round(&self.content);
         if outcome.is_ok() && !job.missing.is_empty() {
             self.request_more(rollout);
@@ -164,7 +200,7 @@ impl Fetcher {
 
     fn request_more(&mut self, rollout: RolloutId) {
         let Some(mut job) = self.jobs.remove(&rollout) else { return };
-        if job.has_index && matches!(job.packing, Packing::Undecided) {
+        if job.fetches_chunks() && matches!(job.packing, Packing::Undecided) {
             job.packing = self.choose_packing(&job);
             job.was_held_back |= matches!(job.packing, Packing::Behind(_));
         }
@@ -216,20 +252,30 @@ impl Fetcher {
 
     /// Polls progress and fails stalled delta chains: the holders of older deltas may be gone, and chunks will do. A
     /// release's own delta is with its publisher, so it times out only if it is large and the rollout `is_done`.
-    pub(crate) fn fail_stalled(&mut self, is_done: impl Fn(RolloutId) -> bool) -> Vec<FetchResult> {
+    ///
+    /// Time without a link does not count, since chunks would not come either.
+    pub(crate) fn fail_stalled(
+        &mut self,
+        has_link: bool,
+        is_done: impl Fn(RolloutId) -> bool,
+    ) -> Vec<FetchResult> {
         let now = Instant::now();
         let downloads = self.content.transfer.progress();
         for job in self.jobs.values_mut() {
             job.poll(&self.content.transfer, &downloads, now);
+            if !has_link {
+                job.last_progress_at = now;
+            }
         }
 
         let stalled = self.rollouts_where(|job| {
-            let may_be_gone = job.is_delta_chain() || (job.awaits_large_delta() && is_done(job.work.rollout));
+            let may_be_gone = job.work.recipe.has_earlier_deltas()
+                || (job.awaits_large_delta() && is_done(job.work.rollout));
             may_be_gone && now - job.last_progress_at >= DELTA_CHAIN_TIMEOUT
         });
-        let error = DriverError::Unreachable("no peer has the deltas of the earlier releases".to_owned());
+        let error = DriverError::Unreachable("nothing of its deltas arrives".to_owned());
         let mut ended: Vec<_> =
-            stalled.into_iter().map(|rollout| self.fail(rollout, error.clone().into())).collect();
+            stalled.into_iter().map(|rollout| self.give_up_deltas(rollout, error.clone().into())).collect();
         // A job may wait behind one that has been cancelled.
         ended.extend(self.resume_after_packs());
         ended
@@ -253,9 +299,8 @@ impl Fetcher {
     }
 
     /// Returns how many bytes the store lacks of the recipe's deltas, or of its index.
-    pub(crate) fn first_round_bytes(&self, work: &Work) -> u64 {
-        let lacking = first_round(work).into_iter().filter(|(blob, _)| !self.content.store.is_complete(blob));
-        lacking.map(|(_, bytes)| bytes).sum()
+    pub(crate) fn known_bytes(&self, work: &Work) -> u64 {
+        lacking_bytes(&named_blobs(work), &self.content.store)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -315,8 +360,8 @@ struct Job {
     packing: Packing,
     /// Total size of the blobs wanted in all rounds so far.
     bytes: u64,
-    /// The index has arrived, and the chunk round has begun.
-    has_index: bool,
+    /// The round of chunks, or of a chain's deltas, has begun.
+    is_in_second_round: bool,
     /// Free space was checked for this round.
     space_checked: bool,
     /// How much had arrived at the last poll.
@@ -346,7 +391,7 @@ impl Job {
             missing: WantedBlobs::default(),
             packing: Packing::Undecided,
             bytes: 0,
-            has_index: false,
+            is_in_second_round: false,
             space_checked: false,
             received_bytes: 0,
             last_progress_at: Instant::now(),
@@ -373,14 +418,43 @@ impl Job {
         self.space_checked = false;
     }
 
-    /// Goes on to the chunks once the index is here, and checks for space before the first byte of each round.
+    fn has_finished_first_round(&self) -> bool {
+        !self.is_in_second_round && self.missing.is_empty()
+    }
+
+    fn fetches_chunks(&self) -> bool {
+        self.is_in_second_round && self.work.recipe == Recipe::Chunks
+    }
+
+    fn awaits_earlier_delta(&self, blob: &Digest) -> bool {
+        let Recipe::Deltas { steps, .. } = &self.work.recipe else { return false };
+        self.missing.is_requested(blob) && steps.iter().any(|step| step.is_earlier && step.blob == *blob)
+    }
+
+    /// Compares a chain with chunks, if the first round has brought the index. A file that every release replaces is in
+    /// each delta, and only once among the chunks.
+    fn why_chunks_are_cheaper(&self, content: &Content, packs: &Packs) -> Option<String> {
+        if !self.has_finished_first_round() || !self.work.recipe.has_earlier_deltas() {
+            return None;
+        }
+        let chunk_bytes = lacking_bytes(&content.chunks_outside_slots(&self.work.tree)?, &content.store);
+        let divisor = if packs.are_of_use(&self.work, chunk_bytes) { PACKED_DIVISOR } else { 1 };
+        let delta_bytes = lacking_bytes(&named_blobs(&self.work), &content.store);
+        (chunk_bytes / divisor < delta_bytes).then(|| {
+            format!("they have {}, and the deltas from its version {}", size(chunk_bytes), size(delta_bytes))
+        })
+    }
+
+    /// Goes on to the second round once the first is over, and checks for space before the first byte of each.
     fn prepare_round(&mut self, content: &Content) -> Result<(), StagingError> {
-        let index_has_arrived =
-            self.work.recipe == Recipe::Chunks && !self.has_index && self.missing.is_empty();
-        if index_has_arrived && !self.is_in_slot(content) {
-            self.has_index = true;
-            self.start_round(content.reserve_missing_chunks(&self.work, self.access)?, &content.store);
-            self.space_checked = true;
+        if self.has_finished_first_round() && !self.is_in_slot(content) {
+            self.is_in_second_round = true;
+            if self.work.recipe == Recipe::Chunks {
+                self.start_round(content.reserve_missing_chunks(&self.work, self.access)?, &content.store);
+                self.space_checked = true;
+            } else if self.work.recipe.has_earlier_deltas() {
+                self.start_round(named_blobs(&self.work), &content.store);
+            }
         }
         if !self.missing.is_empty() && !self.space_checked {
             self.space_checked = true;
@@ -415,10 +489,6 @@ impl Job {
             && self.received_bytes == 0
     }
 
-    fn is_delta_chain(&self) -> bool {
-        matches!(&self.work.recipe, Recipe::Deltas { steps, .. } if steps.len() > 1)
-    }
-
     /// Returns the bytes received, including those of partial blobs.
     fn done_bytes(&self, downloads: &[DownloadProgress]) -> u64 {
         let complete = self.bytes.saturating_sub(self.missing.bytes());
@@ -450,10 +520,32 @@ impl Job {
 }
 
 /// Returns the blobs that a recipe begins with, and their sizes.
-fn first_round(work: &Work) -> Vec<(Digest, u64)> {
+fn first_round(work: &Work, store: &BlobStore) -> Vec<(Digest, u64)> {
+    let blobs = named_blobs(work);
+    let Recipe::Deltas { steps, .. } = &work.recipe else { return blobs };
+    if !work.recipe.has_earlier_deltas() {
+        return blobs;
+    }
+    let lacking = lacking_bytes(&blobs, store);
+    if lacking == 0 {
+        return Vec::new();
+    }
+    let is_index_cheap = store.is_complete(&work.tree) || work.index_bytes <= lacking / INDEX_DIVISOR;
+    match steps.last() {
+        Some(own) if !own.is_earlier && !is_index_cheap => vec![(own.blob, own.bytes)],
+        _ => vec![(work.tree, work.index_bytes)],
+    }
+}
+
+/// Returns the blobs that the manifest names for a recipe, and their sizes.
+fn named_blobs(work: &Work) -> Vec<(Digest, u64)> {
     match &work.recipe {
         Recipe::Present => Vec::new(),
         Recipe::Deltas { steps, .. } => steps.iter().map(|step| (step.blob, step.bytes)).collect(),
         Recipe::Chunks => vec![(work.tree, work.index_bytes)],
     }
+}
+
+fn lacking_bytes(blobs: &[(Digest, u64)], store: &BlobStore) -> u64 {
+    blobs.iter().filter(|(blob, _)| !store.is_complete(blob)).map(|(_, bytes)| bytes).sum()
 }

@@ -39,7 +39,6 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::slots::FileAccess;
 use tokio::sync::mpsc;
 
-use self::choice::Choices;
 pub(crate) use self::choice::was_built;
 pub(crate) use self::content::Content;
 pub(crate) use self::error::StagingError;
@@ -56,7 +55,6 @@ const RESULTS_MAX: usize = 256;
 pub(crate) struct Staging {
     pub(crate) content: Content,
     pub(crate) fetcher: Fetcher,
-    choices: Choices,
     /// The builds and repairs that were started. Each task holds its own work until it has finished.
     builds: Vec<Weak<Work>>,
     data: PathBuf,
@@ -97,7 +95,7 @@ impl Staging {
     ) -> (Self, mpsc::Receiver<Staged>) {
         let (results, receiver) = mpsc::channel(RESULTS_MAX);
         let fetcher = Fetcher::new(content.clone(), Packs::new(content.clone(), peers, mailbox));
-        (Self { content, fetcher, choices: Choices::default(), builds: Vec::new(), data, results }, receiver)
+        (Self { content, fetcher, builds: Vec::new(), data, results }, receiver)
     }
 
     /// Builds a tree in the background, and reports the result.
@@ -106,7 +104,7 @@ impl Staging {
         let work = self.track(work);
         let stager = Stager::new(self.content.clone(), lane, holders).with_access(access);
         let bandwidth = self.fetcher.bandwidth.speed(uplink.caps(), &uplink.schedule);
-        let choices = self.choices.clone();
+        let choices = self.fetcher.choices.clone();
         let data = self.data.clone();
         self.spawn(work.rollout, async move {
             stager.stage(&work, bandwidth, &choices).await?;
@@ -194,6 +192,6 @@ impl Staging {
 
     /// Returns how the latest version of each component was built.
     pub(crate) fn choices(&self) -> Vec<FetchChoiceView> {
-        self.choices.views()
+        self.fetcher.choices.views()
     }
 }

@@ -61,7 +61,7 @@ impl Stager {
     ) -> Result<(), StagingError> {
         let bandwidth =
             if work.bytes > RACED_BYTES_MAX { Err("it is too large to be built twice") } else { bandwidth };
-        match (&work.recipe, bandwidth) {
+        let outcome = match (&work.recipe, bandwidth) {
             (Recipe::Present, _) => self.restore(work.clone()).await,
             (Recipe::Deltas { .. }, Ok(speed)) => self.apply_or_fetch(work, speed, choices).await,
             (Recipe::Deltas { .. }, Err(why)) => {
@@ -69,10 +69,16 @@ impl Stager {
                 self.build(work, Arc::default()).await
             }
             (Recipe::Chunks, _) => {
-                choices.record(work, FetchMethod::Chunks, "no delta can be used here".to_owned());
+                if !choices.has_chosen_chunks(work) {
+                    choices.record(work, FetchMethod::Chunks, "no delta can be used here".to_owned());
+                }
                 self.build(work, Arc::default()).await
             }
+        };
+        if let (Recipe::Deltas { .. }, Err(error)) = (&work.recipe, &outcome) {
+            choices.record(work, FetchMethod::Chunks, format!("the delta has failed: {}", error.words()));
         }
+        outcome
     }
 
     /// Returns the folder of the slot that has the tree.
@@ -112,9 +118,15 @@ impl Stager {
             let content = self.content.clone();
             let tree = build.tree;
             let chunks = tokio::task::spawn_blocking(move || content.chunks_outside_slots(&tree)).await;
-            self.fetch_if_it_fits(chunks.unwrap_or_default()).await?;
+            self.fetch_if_it_fits(chunks.ok().flatten().unwrap_or_default()).await?;
         }
         first_round
+    }
+
+    /// Gets the deltas of the earlier releases, for devices that have missed those.
+    pub(crate) async fn fetch_earlier_deltas(&self, manifest: &Manifest) -> Result<(), StagingError> {
+        self.fetch_if_it_fits(manifest.earlier_deltas.iter().map(|delta| (delta.blob, delta.bytes)).collect())
+            .await
     }
 
     async fn build(&self, work: &Work, progress: Arc<BuildProgress>) -> Result<(), StagingError> {

@@ -83,6 +83,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         needs_agent: draft.needs_agent,
         left_out: &[],
         with_clients: &[],
+        tracked: &[],
         placement: None,
         definition: None,
         expires: valid_until(),

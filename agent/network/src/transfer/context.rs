@@ -168,7 +168,9 @@ impl<S: Streams> EngineContext<S> {
 
     /// Queues an event for the caller, subject to [`OUTBOX_MAX`].
     pub(super) fn report(&mut self, event: TransferEvent) {
-        if self.outbox.len() < OUTBOX_MAX || !matches!(event, TransferEvent::Corrupt { .. }) {
+        if self.outbox.len() < OUTBOX_MAX
+            || !matches!(event, TransferEvent::Corrupt { .. } | TransferEvent::Denied { .. })
+        {
             self.outbox.push_back(event);
         }
     }

@@ -136,6 +136,7 @@ async fn a_peer_that_corrupts_three_blobs_is_banned_and_all_blobs_complete() {
         match timeout(TIMEOUT, receiver.events.recv()).await.unwrap().unwrap() {
             TransferEvent::Stored { blob } => assert!(missing.remove(&blob)),
             TransferEvent::Corrupt { peer, .. } => assert_eq!(peer, id(9), "nobody else is named"),
+            TransferEvent::Denied { .. } => {}
             TransferEvent::Failed { why, .. } => panic!("{why}"),
         }
     }

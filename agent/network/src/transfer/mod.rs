@@ -95,6 +95,8 @@ pub enum TransferEvent {
     Failed { blob: Digest, why: FetchError },
     /// A peer served bytes that do not verify. The fetch goes on without it.
     Corrupt { peer: NodeId, blob: Digest },
+    /// All peers that answer have nothing of the blob. The fetch goes on, and reports again if they become more.
+    Denied { blob: Digest, peers: Vec<NodeId> },
 }
 
 /// Why a fetch ended without its blob.

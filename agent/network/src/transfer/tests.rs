@@ -129,6 +129,7 @@ impl Node {
             match timeout(TIMEOUT, self.events.recv()).await.expect("nothing happened").unwrap() {
                 TransferEvent::Stored { blob } => assert!(missing.remove(&blob)),
                 TransferEvent::Corrupt { peer, .. } => assert!(corrupt.insert(peer)),
+                TransferEvent::Denied { .. } => {}
                 TransferEvent::Failed { why, .. } => panic!("{why}"),
             }
         }

@@ -95,7 +95,8 @@ pub(super) fn describe_missing_delta(
         return None;
     }
 
-    let is_base = |tree| tree == manifest.tree || manifest.deltas.iter().any(|delta| delta.from == tree);
+    let deltas = manifest.all_deltas();
+    let is_base = |tree| tree == manifest.tree || deltas.iter().any(|delta| delta.from == tree);
     let mut without_delta = Vec::new();
     for running in audiences::done(node, &manifest.component, &manifest.select) {
         if manifest_of(running.rollout).is_some_and(|earlier| !earlier.trees().any(is_base)) {

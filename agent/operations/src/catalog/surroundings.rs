@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{RolloutId, Statement};
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -68,6 +70,15 @@ impl<'a> Surroundings<'a> {
     fn archived(&self, component: &ComponentName) -> Vec<PastRelease> {
         let Some(agent) = self.agent else { return Vec::new() };
         archive::archived(component, agent.daemon, self.fleet).map(|past| past.releases).unwrap_or_default()
+    }
+
+    /// Returns the manifests of the component's rollouts that the agent tracks, unless they were stopped.
+    pub(crate) fn tracked_manifests(&self, component: &ComponentName) -> Vec<Arc<Manifest>> {
+        let Some(Agent { daemon, node }) = self.agent else { return Vec::new() };
+        let live = rollouts_of(node, component).filter(|rollout| rollout.ending != Some(Ending::Stopped));
+        // One that has been retired meanwhile is no loss, since its successor lists its deltas.
+        let signed = live.filter_map(|one| archive::signed_release(one.rollout, daemon, self.fleet).ok()?);
+        signed.map(|release| release.manifest).collect()
     }
 
     fn rollouts(&self) -> impl Iterator<Item = &RolloutStatus> {

@@ -13,6 +13,7 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::builds::Build;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::trust::scope::Subject;
@@ -351,6 +352,7 @@ impl Export {
         let mut blobs: Vec<_> =
             builds.iter().flat_map(|build| &build.deltas).map(|delta| (delta.blob, delta.bytes)).collect();
         if self.delta {
+            blobs.extend(earlier_deltas(release, &builds, source));
             if blobs.is_empty() {
                 return Err(refused(release, "it has no delta", "leave --delta out"));
             }
@@ -384,6 +386,21 @@ impl Export {
         let is_folder = out.is_dir() || out.as_os_str().as_encoded_bytes().ends_with(b"/");
         if is_folder { out.join(name) } else { out.clone() }
     }
+}
+
+/// Returns the earlier deltas that lead to `builds`, as far as somebody still has them.
+fn earlier_deltas(release: &PastRelease, builds: &[Build], source: &Blobs<'_>) -> Vec<(Digest, u64)> {
+    let mut ends: BTreeSet<Digest> = builds.iter().map(|build| build.tree).collect();
+    ends.extend(builds.iter().flat_map(|build| &build.deltas).map(|delta| delta.from));
+    let mut found = Vec::new();
+    // Each is listed after the rest of its chain.
+    for delta in &release.manifest.earlier_deltas {
+        if ends.contains(&delta.to) && source.join(&[delta.blob]).is_some() {
+            ends.insert(delta.from);
+            found.push((delta.blob, delta.bytes));
+        }
+    }
+    found
 }
 
 /// Returns the facts of a rollout from the agent, if that tracks it, or else from its release directory.

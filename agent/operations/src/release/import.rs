@@ -19,6 +19,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::SlotRecord;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::directive::GroupId;
+use groundswell_protocol::trust::earlier_deltas::Chains;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::export::{Exported, damaged};
 use groundswell_release::platforms;
@@ -306,10 +307,10 @@ fn judge(
     let Some(build) = manifest.for_platform(platform) else {
         return Outcome::Refused(format!("has no build for {platform}"));
     };
-    let has_base = build
-        .deltas
-        .iter()
-        .any(|delta| in_file.contains(&delta.blob) && slots.iter().any(|slot| slot.tree == delta.from));
+    let mut deltas = manifest.all_deltas();
+    deltas.retain(|delta| in_file.contains(&delta.blob));
+    let bases: Vec<Digest> = slots.iter().map(|slot| slot.tree).collect();
+    let has_base = !Chains::to(build.tree, &deltas).cheapest_from(&bases).is_empty();
     match active {
         Some(active) if active.rollout == rollout => Outcome::RunsAlready,
         Some(active) if active.order >= manifest.order => {

@@ -81,6 +81,8 @@ pub struct BuildRequest<'a> {
     pub scratch_trees: &'a [ScratchTree],
     /// A release that was just built of the same files. This one offers its deltas too.
     pub same_files: Option<&'a ReleaseDirectory>,
+    /// The component's releases that the fleet still tracks. Its machines have their deltas.
+    pub tracked: &'a [Arc<Manifest>],
     /// Position in the component's release order. Defaults to the highest known sequence plus one.
     pub sequence: Option<u64>,
     /// The component's highest sequence known from another source, such as an agent.
@@ -256,10 +258,12 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         placement: request.placement.clone().map(Into::into),
         devices: Default::default(),
         large_fleet: false,
+        earlier_deltas: Vec::new(),
         confines_to: Vec::new(),
         with_clients: request.with_clients.iter().filter_map(|node| census.index_of(node)).collect(),
     };
-    let manifest = manifest.for_fleet(census);
+    let before = earlier.iter().flatten().map(ReleaseDirectory::manifest).chain(request.tracked);
+    let manifest = manifest.for_fleet(census).with_earlier_deltas(before.map(Arc::as_ref));
     devices::check(&manifest, census)?;
     write_documents(&paths, request, manifest, census_fact, &earlier)?;
     if request.scratch_trees.is_empty() {

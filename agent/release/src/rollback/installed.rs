@@ -55,6 +55,7 @@ pub(super) fn as_release(model: &PastRelease) -> PastRelease {
         index_bytes: index().len() as u64,
         bytes: STAND_IN.len() as u64,
         builds: None,
+        earlier_deltas: Vec::new(),
         requires: Vec::new(),
         select: Select::default(),
         plan,

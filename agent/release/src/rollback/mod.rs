@@ -147,7 +147,7 @@ impl Rollback<'_> {
             order: self.next_order()?,
             policy: policy.version,
             census: pinned.id,
-            // The deltas were cleaned up with the old rollout.
+            // Those that machines still have are among the earlier deltas.
             deltas: Vec::new(),
             builds: old.builds.clone().map(|mut builds| {
                 for build in &mut builds.others {
@@ -171,7 +171,8 @@ impl Rollback<'_> {
             placement: self.placement.clone().map(Into::into),
             ..old.clone()
         }
-        .for_fleet(census);
+        .for_fleet(census)
+        .with_earlier_deltas(self.leaving.iter().map(|release| release.manifest.as_ref()).chain([old]));
         limits::check(policy, &manifest, census, WHAT)?;
         manifest.check().map_err(|why| Problem::refused(WHAT, why, "build the version again"))?;
         Ok(manifest)

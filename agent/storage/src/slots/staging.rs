@@ -24,10 +24,14 @@ use super::salvage;
 use super::scratch::ScratchSpace;
 use super::sharing::{FileAccess, Sharing, turn_to_build};
 use crate::{LARGE_BYTES, RESERVE_BYTES};
+use groundswell_release::memory;
 use groundswell_release::tree_files::Directory;
 
 /// Allows 1/32 of the files' size for partly filled blocks.
 const OVERHEAD_DIVISOR: u64 = 32;
+
+/// A chain of deltas may take this part of the free memory. Other builds and the machine's services need the rest.
+const CHAIN_MEMORY_DIVISOR: u64 = 4;
 
 /// The block size assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
 const BLOCK_BYTES: u64 = 4096;
@@ -279,7 +283,9 @@ impl Component {
         let inventory = self.inventory(old).ok_or(StageError::BaseMissing(*old))?;
         let old_tree = self.base_tree(old, reuse)?;
         let old_files = Directory::open(&inventory.path).map_err(SlotError::disk("open", &inventory.path))?;
-        Ok(apply_chain(&old_tree, &old_files, chain, files, scratch)?)
+        // Versions in between that stay in memory wear no flash.
+        let memory = memory::available() / CHAIN_MEMORY_DIVISOR;
+        Ok(apply_chain(&old_tree, &old_files, chain, files, memory, scratch)?)
     }
 
     /// A chunk reader that tries local slots first, then `blobs`.

@@ -18,6 +18,7 @@ mod lost_state;
 mod machine_faults;
 mod many_devices;
 mod migration_snapshots;
+mod missed_releases;
 mod moving_state;
 mod on_call;
 mod on_call_at_scale;

@@ -30,8 +30,8 @@ fn each_machine_fetches_by_the_cheapest_recipe_for_its_base_version() {
     let mut releases: Vec<ReleaseDirectory> = Vec::new();
     let mut stayed: Vec<(usize, Option<&str>)> = Vec::new();
     for (sequence, version) in (1..).zip(BASES) {
-        let from = releases.last().map(|release| release.path().to_owned()).into_iter().collect();
-        let release = fleet.signed(&Draft { from, ..fleet.draft_with_size(version, sequence, BYTES) });
+        // Without deltas between them, no chain competes with the last release's own deltas.
+        let release = fleet.signed(&fleet.draft_with_size(version, sequence, BYTES));
         fleet.publish_to(&release, 0);
         fleet.until_installed(version, &running);
         releases.push(release);

@@ -1,73 +1,58 @@
 //! Ranks the recipes for building a tree: already present, deltas, or chunks.
-//!
-//! Earlier manifests offer deltas to intermediate trees, and a chain of those may be smaller than a direct delta.
 
-use std::collections::BTreeMap;
-
-use crate::bounds::DELTA_CHAIN_MAX;
 use crate::digest::Digest;
 use crate::node::outbox::{DeltaStep, Recipe};
-use crate::trust::manifest::{DeltaOffer, Manifest};
+use crate::trust::earlier_deltas::{Chains, DeltaLink};
+use crate::trust::manifest::Manifest;
 
-/// Recipes that start from the trees in `slots`, cheapest first. `earlier` are the component's earlier manifests.
-pub(super) fn recipes(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Vec<Recipe> {
+/// Recipes that start from the trees in `slots`: the cheapest chain, the release's own deltas by their size, and chunks.
+pub(super) fn recipes(manifest: &Manifest, slots: &[Digest]) -> Vec<Recipe> {
     if slots.contains(&manifest.tree) {
         return vec![Recipe::Present];
     }
-    let offers = manifest.deltas.iter().filter(|delta| slots.contains(&delta.from));
-    let mut direct: Vec<DeltaChain> =
-        offers.map(|delta| DeltaChain::begin(delta.from).with(manifest, delta)).collect();
-    direct.sort_by_key(|route| route.bytes);
+    let links = manifest.all_deltas();
+    let is_earlier = |link: &DeltaLink| manifest.earlier_deltas.contains(link);
+    let is_direct = |link: &&DeltaLink| link.to == manifest.tree && slots.contains(&link.from);
+    let mut own: Vec<&DeltaLink> = links.iter().filter(is_direct).filter(|link| !is_earlier(link)).collect();
+    own.sort_by_key(|link| link.bytes);
+    let mut chains: Vec<Vec<DeltaLink>> = own.into_iter().map(|link| vec![*link]).collect();
+
     // An upper bound: the real cost of chunks is unknown until the index arrives.
     let whole = manifest.index_bytes.saturating_add(manifest.bytes);
-    let least = direct.first().map_or(whole, |route| route.bytes);
-    let chain = cheapest_chain(manifest, earlier, slots).filter(|route| route.bytes < least);
-    let deltas =
-        chain.into_iter().chain(direct).map(|route| Recipe::Deltas { from: route.from, steps: route.steps });
-    deltas.chain([Recipe::Chunks]).collect()
-}
-
-#[derive(Clone)]
-struct DeltaChain {
-    from: Digest,
-    bytes: u64,
-    steps: Vec<DeltaStep>,
-}
-
-impl DeltaChain {
-    fn begin(from: Digest) -> Self {
-        Self { from, bytes: 0, steps: Vec::new() }
+    let cheapest = Chains::to(manifest.tree, &links).cheapest_from(slots);
+    let bytes = cheapest.iter().map(|link| link.bytes).fold(0, u64::saturating_add);
+    if cheapest.iter().any(is_earlier) && bytes < whole {
+        chains.insert(0, cheapest);
     }
 
-    fn with(&self, to: &Manifest, delta: &DeltaOffer) -> Self {
-        let mut steps = self.steps.clone();
-        steps.push(DeltaStep { tree: to.tree, tree_bytes: to.bytes, blob: delta.blob, bytes: delta.bytes });
-        Self { from: self.from, bytes: self.bytes.saturating_add(delta.bytes), steps }
-    }
+    let step = |link: &DeltaLink| DeltaStep {
+        tree: link.to,
+        tree_bytes: link.to_bytes,
+        blob: link.blob,
+        bytes: link.bytes,
+        is_earlier: is_earlier(link),
+    };
+    let recipe = |chain: &Vec<DeltaLink>| {
+        Some(Recipe::Deltas { from: chain.first()?.from, steps: chain.iter().map(step).collect() })
+    };
+    chains.iter().filter_map(recipe).chain([Recipe::Chunks]).collect()
 }
 
-/// The cheapest chain of two or more deltas. Each round extends the best chains by one step.
-fn cheapest_chain(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Option<DeltaChain> {
-    let mut best: BTreeMap<Digest, DeltaChain> =
-        slots.iter().map(|tree| (*tree, DeltaChain::begin(*tree))).collect();
-    for _ in 1..DELTA_CHAIN_MAX {
-        let before = best.clone();
-        for (to, delta) in earlier.iter().flat_map(|to| to.deltas.iter().map(move |delta| (*to, delta))) {
-            let Some(route) = before.get(&delta.from).map(|route| route.with(to, delta)) else { continue };
-            if best.get(&to.tree).is_none_or(|known| route.bytes < known.bytes) {
-                best.insert(to.tree, route);
-            }
-        }
+impl Recipe {
+    /// Whether it needs a delta that came with an earlier release.
+    pub fn has_earlier_deltas(&self) -> bool {
+        matches!(self, Self::Deltas { steps, .. } if steps.iter().any(|step| step.is_earlier))
     }
-    let last = manifest.deltas.iter().filter_map(|delta| Some(best.get(&delta.from)?.with(manifest, delta)));
-    last.filter(|route| route.steps.len() > 1).min_by_key(|route| route.bytes)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::bounds::{DELTA_CHAIN_MAX, EARLIER_DELTAS_MAX};
     use crate::trust::left_out::LeftOut;
-    use crate::trust::manifest::{ComponentKind, ReleaseOrder, Select};
+    use crate::trust::manifest::{ComponentKind, DeltaOffer, ReleaseOrder, Select};
     use crate::trust::names::ComponentName;
     use crate::trust::plan::Plan;
     use crate::version::AgentVersion;
@@ -77,7 +62,7 @@ mod tests {
     }
 
     fn blob(from: u8, to: u8) -> Digest {
-        Digest([from * 16 + to; 32])
+        Digest::of(&[from, to])
     }
 
     /// A release of 1,000 bytes, with deltas given as (source tree, size).
@@ -110,6 +95,7 @@ mod tests {
             migrates: false,
             changes: Default::default(),
             with_clients: Default::default(),
+            earlier_deltas: Vec::new(),
             removes: false,
             devices: crate::trust::left_out::MemberSet::default(),
             large_fleet: false,
@@ -133,7 +119,8 @@ mod tests {
                 trees.map(|tree| tree.0[0]).collect()
             }
         };
-        recipes(manifest, earlier, &slots).into_iter().map(over).collect()
+        let manifest = manifest.clone().with_earlier_deltas(earlier.iter().copied());
+        recipes(&manifest, &slots).into_iter().map(over).collect()
     }
 
     #[test]
@@ -163,27 +150,71 @@ mod tests {
 
     #[test]
     fn a_chain_lists_its_blobs_and_sizes() {
-        let second = release(2, &[(1, 30)]);
-        let third = release(3, &[(2, 50)]);
-        let step = |from: u8, to: u8, bytes| DeltaStep {
+        let third = release(3, &[(2, 50)]).with_earlier_deltas([&release(2, &[(1, 30)])]);
+        let step = |from: u8, to: u8, bytes, is_earlier| DeltaStep {
             tree: tree(to),
             tree_bytes: 1000,
             blob: blob(from, to),
             bytes,
+            is_earlier,
         };
-        let steps = vec![step(1, 2, 30), step(2, 3, 50)];
-        let found = recipes(&third, &[&second], &[tree(1)]);
-        assert_eq!(found.first(), Some(&Recipe::Deltas { from: tree(1), steps }));
+        let steps = vec![step(1, 2, 30, true), step(2, 3, 50, false)];
+        assert_eq!(recipes(&third, &[tree(1)]).first(), Some(&Recipe::Deltas { from: tree(1), steps }));
+    }
+
+    /// The last of releases that each know only the one before.
+    fn last_of_line(count: u8, delta_bytes: u64) -> Manifest {
+        let next = |before: Manifest, number: u8| {
+            release(number, &[(number - 1, delta_bytes)]).with_earlier_deltas([&before])
+        };
+        (2..=count).fold(release(1, &[]), next)
     }
 
     #[test]
-    fn chains_are_bounded_even_with_cycles() {
-        let rings = [release(2, &[(1, 0), (3, 0)]), release(3, &[(2, 0)]), release(1, &[(3, 0)])];
-        let rings: Vec<&Manifest> = rings.iter().collect();
-        assert_eq!(paths(&release(9, &[(3, 1)]), &rings, &[1]), [vec![1, 2, 3, 9], vec![]]);
-        let line: Vec<Manifest> = (2..9).map(|number| release(number, &[(number - 1, 1)])).collect();
-        let line: Vec<&Manifest> = line.iter().collect();
-        assert_eq!(paths(&release(9, &[(8, 1)]), &line, &[1]), [vec![]], "too many in turn");
-        assert_eq!(paths(&release(9, &[(8, 1)]), &line, &[5]), [vec![5, 6, 7, 8, 9], vec![]]);
+    fn each_release_passes_the_chain_on_as_far_as_the_limits_allow() {
+        let steps_from = |last: &Manifest, base: u8| match recipes(last, &[tree(base)]).first() {
+            Some(Recipe::Deltas { steps, .. }) => steps.len(),
+            _ => 0,
+        };
+        let last = last_of_line(50, 10);
+        assert_eq!([49, 48, 20, 18, 17].map(|base| steps_from(&last, base)), [1, 2, 30, DELTA_CHAIN_MAX, 0]);
+        assert_eq!(last_of_line(50, 300).earlier_deltas.len(), 3, "no more than the files themselves");
+    }
+
+    #[test]
+    fn a_rollback_has_no_delta_of_its_own_and_keeps_the_chain_to_its_version() {
+        let rollback = release(4, &[]).with_earlier_deltas([&last_of_line(5, 10)]);
+        assert_eq!(paths(&rollback, &[&rollback], &[2, 5]), [vec![2, 3, 4], vec![]]);
+        assert_eq!(paths(&release(6, &[(4, 10)]), &[&rollback], &[3]), [vec![3, 4, 6], vec![]]);
+    }
+
+    proptest! {
+        #[test]
+        fn every_chain_is_whole_and_bounded_whatever_deltas_exist(
+            graph in proptest::collection::vec(
+                (0_u8..12, proptest::collection::vec((0_u8..12, 0_u64..400), 0..4)), 1..40),
+            slots in proptest::collection::vec(0_u8..12, 0..3),
+        ) {
+            let releases: Vec<Manifest> = graph.iter().map(|(number, deltas)| release(*number, deltas)).collect();
+            let last = releases[0].clone().with_earlier_deltas(&releases);
+            prop_assert!(last.earlier_deltas.len() <= EARLIER_DELTAS_MAX);
+            prop_assert!(last.earlier_deltas.iter().map(|link| link.bytes).sum::<u64>() <= last.bytes);
+            let chains = Chains::to(last.tree, &last.all_deltas());
+            for link in &last.earlier_deltas {
+                prop_assert!(!chains.cheapest_from(&[link.from]).is_empty(), "it leads nowhere");
+            }
+
+            let slots: Vec<Digest> = slots.into_iter().map(tree).collect();
+            for recipe in recipes(&last, &slots) {
+                let Recipe::Deltas { from, steps } = recipe else { continue };
+                prop_assert!(slots.contains(&from) && steps.len() <= DELTA_CHAIN_MAX);
+                let mut at = from;
+                for step in steps {
+                    prop_assert_eq!(step.blob, blob(at.0[0], step.tree.0[0]));
+                    at = step.tree;
+                }
+                prop_assert_eq!(at, last.tree);
+            }
+        }
     }
 }

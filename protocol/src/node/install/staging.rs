@@ -5,6 +5,7 @@ use super::{Installer, Node, Participation};
 use crate::backoff::Backoff;
 use crate::bounds::{
     COMPONENTS_MAX, HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX,
+    SUCCESSOR_STALL,
 };
 use crate::digest::Digest;
 use crate::facts::health::HealthNumbers;
@@ -17,7 +18,8 @@ use crate::node::outbox::{Outbox, Recipe, Work};
 use crate::node::replicas::ReplicaStep;
 use crate::node::rollout::Rollout;
 use crate::time::Span;
-use crate::trust::manifest::Manifest;
+
+const MAKES_WAY: &str = "a later release goes first";
 
 impl<O: Outbox> Installer<'_, O> {
     pub(super) fn begin_staging(&mut self) {
@@ -80,11 +82,11 @@ impl<O: Outbox> Installer<'_, O> {
             return self.enter(Stage::Known, None, "it is fetched when its turn has come");
         }
         let slots: Vec<Digest> = component.slots().map(|slot| slot.tree).collect();
-        // The deltas of other audiences are not with this release's holders.
-        let earlier: Vec<&Manifest> =
-            self.node.rollouts.earlier_than(manifest).filter(|one| self.node.is_in(&one.select)).collect();
-        let choices = recipes(manifest, &earlier, &slots);
+        let choices = recipes(manifest, &slots);
         let Some(recipe) = choices.get(rollout.install.recipe_index % choices.len()).cloned() else { return };
+        if recipe != Recipe::Present && self.makes_way() {
+            return self.enter(Stage::Known, None, MAKES_WAY);
+        }
         let work = Work {
             rollout: rollout.id,
             component: manifest.component.clone(),
@@ -99,7 +101,7 @@ impl<O: Outbox> Installer<'_, O> {
         } else if self.node.searches_sources() {
             self.begin_search(&work);
         } else {
-            let holders = self.node.holders(rollout);
+            let holders = self.node.holders_for(rollout, &work.recipe);
             self.out.fetch(&work, &holders);
             let deadline = self.may_lack_source(&holders).then(|| self.now + NO_HOLDER_TIMEOUT);
             self.enter(Stage::Fetching, deadline, "");
@@ -144,6 +146,26 @@ impl<O: Outbox> Installer<'_, O> {
         true
     }
 
+    /// Whether a later release needs the link more. What has arrived of this one stays.
+    fn makes_way(&self) -> bool {
+        let rollout = self.rollout();
+        // Jurors open no more of it, and do not wait for this machine.
+        if !rollout.is_done() && self.node.superseded(rollout) {
+            return true;
+        }
+        // A machine that runs nothing needs the version that it may start.
+        if self.active_slot().is_none() {
+            return false;
+        }
+        self.node.successors_here(rollout).any(|later| match later.install.stage {
+            Stage::Fetching => {
+                self.now < later.timers.received_at.unwrap_or(later.timers.since) + SUCCESSOR_STALL
+            }
+            Stage::Staging | Stage::Freshening | Stage::Healthy | Stage::Confirmed => true,
+            _ => later.install.is_in_progress(),
+        })
+    }
+
     /// Whether an earlier part of its bundle is still to come here.
     fn awaits_earlier_part(&self) -> bool {
         matches!(self.node.missing_part(self.rollout(), self.now), Some((_, false)))
@@ -177,6 +199,11 @@ impl<O: Outbox> Installer<'_, O> {
         if self.stand_aside() {
             return;
         }
+        if self.makes_way() {
+            self.out.cancel(self.rollout().id);
+            self.state_mut().search = None;
+            return self.enter(Stage::Known, None, MAKES_WAY);
+        }
         if self.node.searches_sources()
             && let Some(work) = self.state().work.clone()
         {
@@ -187,7 +214,8 @@ impl<O: Outbox> Installer<'_, O> {
         if !grew && !timed_out {
             return;
         }
-        let mut holders = self.node.holders(self.rollout());
+        let Some(work) = self.state().work.clone() else { return };
+        let mut holders = self.node.holders_for(self.rollout(), &work.recipe);
         if timed_out && self.may_lack_source(&holders) {
             if holders.is_empty() {
                 let linked = self.node.links.iter().filter(|peer| !self.node.members.is_device(peer));
@@ -201,7 +229,7 @@ impl<O: Outbox> Installer<'_, O> {
             holders.truncate(HOLDERS_MAX);
             self.state_mut().deadline = Some(self.now + NO_HOLDER_TIMEOUT);
         }
-        if let Some(work) = self.state().work.clone().filter(|_| grew || !holders.is_empty()) {
+        if grew || !holders.is_empty() {
             mark!(HoldersGrew);
             self.out.fetch(&work, &holders);
         }
@@ -251,11 +279,15 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    /// Tries the next recipe after a backoff. A node that refuses the release, is out of space, or has kept failing for the
+    /// Tries the next recipe: at once after deltas, and with a backoff after the last. A node that refuses the release, is out of space, or has kept failing for the
     /// plan's `stage_s`, votes to skip, so that others are opened instead.
     fn retry_staging_later(&mut self, error: &DriverError) {
         let now = self.now;
         let message = error.words();
+        if matches!(error, DriverError::Dearer(_)) {
+            self.state_mut().recipe_index = self.state().recipe_index.wrapping_add(1);
+            return self.enter(Stage::Known, None, message);
+        }
         let is_refused = matches!(error, DriverError::Refused(_));
         if !is_refused || self.state().last_error.as_deref() != Some(message) {
             self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });
@@ -265,7 +297,12 @@ impl<O: Outbox> Installer<'_, O> {
         message.clone_into(&mut state.note);
         state.last_error = Some(message.into());
         let pause_max = if is_refused { REFUSED_RETRY_MAX } else { STAGE_RETRY_MAX };
-        let retry_at = now + Backoff::new(STAGE_RETRY, pause_max).after(state.retries);
+        let is_by_deltas =
+            state.work.as_ref().is_some_and(|work| matches!(work.recipe, Recipe::Deltas { .. }));
+        let retry_at = match error {
+            DriverError::Unreachable(_) | DriverError::BadBytes(_) if is_by_deltas => now,
+            _ => now + Backoff::new(STAGE_RETRY, pause_max).after(state.retries),
+        };
         state.retries = state.retries.saturating_add(1);
         // The earlier part may bring what is missing, and a vote to skip cannot be taken back before the trial.
         if is_refused && state.awaited_part {
@@ -293,6 +330,22 @@ impl Node {
         }
     }
 
+    /// Earlier deltas may be with machines that take no part in this release, or have not voted yet.
+    fn holders_for(&self, rollout: &Rollout, recipe: &Recipe) -> Vec<NodeId> {
+        let mut holders = self.holders(rollout);
+        if recipe.has_earlier_deltas() && !self.is_device() {
+            self.add_linked(&mut holders);
+        }
+        holders
+    }
+
+    fn add_linked(&self, holders: &mut Vec<NodeId>) {
+        let is_new = |peer: &&NodeId| !self.members.is_device(peer) && !holders.contains(peer);
+        let others: Vec<NodeId> = self.links.iter().filter(is_new).copied().collect();
+        holders.extend(others);
+        holders.truncate(HOLDERS_MAX);
+    }
+
     /// Members whose votes show that they hold the tree; where only the jury counts, the linked peers.
     /// An audience's members may all be out of reach, so after a failure the linked peers follow them: the publisher may
     /// be among those. With several builds they follow at once, since a vote does not say which one its author has.
@@ -300,9 +353,9 @@ impl Node {
         if let Some(check_ins) = &self.check_ins {
             return check_ins.holders();
         }
-        let linked = || self.links.iter().filter(|peer| !self.members.is_device(peer));
         if rollout.only_jury_counts() {
-            return linked().take(HOLDERS_MAX).copied().collect();
+            let linked = self.links.iter().filter(|peer| !self.members.is_device(peer));
+            return linked.take(HOLDERS_MAX).copied().collect();
         }
         let mut holders: Vec<NodeId> = self
             .registers
@@ -317,9 +370,7 @@ impl Node {
             .collect();
         let has_failed = rollout.install.retries > 0 && !rollout.manifest.select.is_everybody();
         if has_failed || !rollout.manifest.other_builds().is_empty() {
-            let others: Vec<NodeId> = linked().filter(|peer| !holders.contains(peer)).copied().collect();
-            holders.extend(others);
-            holders.truncate(HOLDERS_MAX);
+            self.add_linked(&mut holders);
         }
         holders
     }

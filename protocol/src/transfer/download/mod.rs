@@ -193,6 +193,20 @@ impl Download {
         self.peers.values().filter(|peer| peer.state == PeerState::Ready && peer.pieces.held() > 0).count()
     }
 
+    /// The peers that have said that they have nothing of it. Empty while any has a piece, or may yet answer.
+    pub fn deniers(&self) -> Vec<NodeId> {
+        let may_have = |peer: &Peer| match peer.state {
+            PeerState::Asked | PeerState::Backoff(_) => peer.failures == 0,
+            PeerState::Ready => peer.pieces.held() > 0 || !peer.partial_offers.is_empty(),
+            PeerState::Absent(_) => false,
+        };
+        if self.peers.values().any(may_have) {
+            return Vec::new();
+        }
+        let has_answered = |peer: &Peer| matches!(peer.state, PeerState::Ready | PeerState::Absent(_));
+        self.peers.iter().filter(|(_, peer)| has_answered(peer)).map(|(id, _)| *id).collect()
+    }
+
     pub fn peer_has_piece(&self, peer: &NodeId, piece: u32) -> bool {
         self.peers.get(peer).is_some_and(|peer| peer.pieces.contains(piece))
     }

@@ -178,6 +178,7 @@ impl Fixtures {
             uses: Vec::new(),
             bundle: None,
             with_clients: Default::default(),
+            earlier_deltas: Vec::new(),
         }
     }
 

@@ -186,6 +186,7 @@ pub fn describe_stop(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Evidence => "enough nodes failed",
         StopReason::Comparison => "machines with it measure worse than those without",
+        StopReason::Superseded => "a later release took its place, and was stopped",
         StopReason::Expired => "it stalled for too long",
         StopReason::Bundle => "another part of its bundle was stopped",
         StopReason::Recall => "it was done, and machines blame it under watch",

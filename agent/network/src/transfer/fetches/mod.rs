@@ -99,6 +99,8 @@ struct Running {
     progress_bytes: u64,
     /// When `progress_bytes` last changed.
     progress_at: Time,
+    /// How many peers the last [`TransferEvent::Denied`] has named.
+    deniers_reported: usize,
 }
 
 impl Running {
@@ -488,6 +490,7 @@ impl Fetches {
         }
         let progress_bytes = download.held_bytes();
         let running = Running {
+            deniers_reported: 0,
             download,
             partial: Arc::new(prepared.partial),
             written: held,
@@ -591,6 +594,11 @@ impl Fetches {
                 }
                 Action::Complete => {}
             }
+        }
+        let deniers = running.download.deniers();
+        if deniers.len() > running.deniers_reported && !running.download.held().is_full() {
+            running.deniers_reported = deniers.len();
+            context.report(TransferEvent::Denied { blob, peers: deniers });
         }
         let deadline = running.download.next_deadline();
         self.active.set_deadline(blob, deadline);
