@@ -4,6 +4,7 @@ use clap::{Args, value_parser};
 use groundswell_simulator::devices::{DeviceOptions, DeviceOutcome, Quality, play};
 use groundswell_simulator::report::EXIT_OK;
 use groundswell_simulator::scenario::NODES_MAX;
+use groundswell_units::formatting::bytes;
 
 use super::{print_json, print_line};
 
@@ -18,13 +19,22 @@ pub(crate) struct Devices {
     /// All devices are off until an hour after the release, and then come online within one minute.
     #[arg(long, conflicts_with = "on")]
     together: bool,
+    /// Each device is on for one hour a week.
+    #[arg(long, conflicts_with_all = ["on", "together"])]
+    weekly: bool,
+    /// How many releases are published, one each day. All before the last are good.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=365))]
+    releases: u32,
+    /// A release offers only the delta from the one before.
+    #[arg(long)]
+    no_chains: bool,
     /// Devices check in every 30 minutes instead of every 5.
     #[arg(long)]
     metered: bool,
-    /// What the release does on a device.
+    /// What the last release does on a device.
     #[arg(long, value_enum, default_value = "good")]
     release: Quality,
-    /// How long the simulation runs after the release.
+    /// How long the simulation runs after the last release.
     #[arg(long, default_value_t = 24, value_parser = value_parser!(u32).range(1..=720))]
     hours: u32,
     #[arg(long, default_value_t = 1)]
@@ -40,6 +50,9 @@ impl Devices {
             devices,
             on: on_percent,
             together: return_together,
+            weekly,
+            releases,
+            no_chains,
             metered,
             release: quality,
             hours,
@@ -50,6 +63,9 @@ impl Devices {
             devices,
             on_percent,
             return_together,
+            weekly,
+            releases,
+            has_chains: !no_chains,
             metered,
             quality,
             hours,
@@ -93,8 +109,11 @@ fn describe(outcome: &DeviceOutcome) -> String {
         .collect();
     format!(
         "waves      {waves:?}\nreached    {reached} of {devices}, and {running} have it\nmissed     {missed} of the {were_on} that were on for ten minutes\n\
-         hours      {}\nrollout    {hold}\ncheck-ins  {check_ins}, {check_ins_refused} turned away, {} B each",
+         hours      {}\nrollout    {hold}\ncheck-ins  {check_ins}, {check_ins_refused} turned away, {} B each\n\
+         updates    {}, for which {} were fetched",
         if times.is_empty() { "-".to_owned() } else { times.join(", ") },
-        outcome.check_in_bytes / (*check_ins).max(1)
+        outcome.check_in_bytes / (*check_ins).max(1),
+        outcome.updates,
+        bytes(outcome.fetched_bytes)
     )
 }

@@ -1,4 +1,4 @@
-//! A rollout to devices that come and go by daily rhythms, through three hubs.
+//! Rollouts to devices that come and go by daily or weekly rhythms, through three hubs.
 //!
 //! Each machine runs the production core. Devices have no links and no gossip, so this has an event loop of its own
 //! (`run`) in the place of `world`'s. A fetch takes a fixed time: `spread` simulates transfers.
@@ -13,6 +13,7 @@ use self::run::Run;
 
 pub const MINUTE_MS: u64 = 60_000;
 pub const HOUR_MS: u64 = 60 * MINUTE_MS;
+const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// What the release does on a device. On hubs it is always good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -36,7 +37,13 @@ pub struct DeviceOptions {
     pub on_percent: u8,
     /// All are off at first, and are switched on within one minute.
     pub return_together: bool,
+    /// Each is on for an hour a week instead.
+    pub weekly: bool,
     pub metered: bool,
+    /// One is published each day. All before the last are good, and the outcome's times are of the last.
+    pub releases: u32,
+    /// Manifests list the deltas of earlier releases.
+    pub has_chains: bool,
     pub quality: Quality,
     pub hours: u32,
     pub plan: Plan,
@@ -49,7 +56,10 @@ impl Default for DeviceOptions {
             devices: 1_000,
             on_percent: 30,
             return_together: false,
+            weekly: false,
             metered: false,
+            releases: 1,
+            has_chains: true,
             quality: Quality::Good,
             hours: 24,
             plan: Plan::default(),
@@ -84,6 +94,10 @@ pub struct DeviceOutcome {
     pub check_ins_refused: u64,
     /// Of frames and answers, without handshakes.
     pub check_in_bytes: u64,
+    /// How often a device has switched to any of the releases.
+    pub updates: u64,
+    /// The deltas and files that all devices have fetched.
+    pub fetched_bytes: u64,
 }
 
 pub fn play(options: &DeviceOptions) -> DeviceOutcome {
@@ -116,6 +130,18 @@ mod tests {
         let outcome = small(Quality::Good, 2);
         assert_reaches_the_devices(&outcome);
         assert_eq!(outcome, small(Quality::Good, 2));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn chains_halve_the_bytes_of_devices_that_are_on_once_a_week() {
+        let bytes_of_update = |has_chains| {
+            let options =
+                DeviceOptions { devices: 200, weekly: true, releases: 10, has_chains, ..Default::default() };
+            let outcome = play(&options);
+            outcome.fetched_bytes / outcome.updates
+        };
+        assert!(2 * bytes_of_update(true) < bytes_of_update(false));
     }
 
     fn assert_reaches_the_devices(outcome: &DeviceOutcome) {

@@ -1,11 +1,11 @@
-//! When a device is on: once a day, at about its own hour and for about its own time.
+//! When a device is on: once a day, at about its own hour and for about its own time; or for an hour a week.
 
 use std::ops::Range;
 
-use super::{DeviceOptions, HOUR_MS, MINUTE_MS};
+use super::{DAY_MS, DeviceOptions, HOUR_MS, MINUTE_MS};
 use crate::generator::Generator;
 
-const DAY_MS: u64 = 24 * HOUR_MS;
+const WEEK_MS: u64 = 7 * DAY_MS;
 const SHORTEST_MS: u64 = 10 * MINUTE_MS;
 
 /// In order, without overlaps, from 0 to `end`. `returns_at` is for devices that return together.
@@ -18,6 +18,13 @@ pub(super) fn sessions(
     if options.return_together || options.on_percent >= 100 {
         let start = if options.return_together { returns_at } else { 0 } + draws.below(MINUTE_MS);
         return std::iter::once(start..end).collect();
+    }
+    if options.weekly {
+        let starts = std::iter::successors(Some(draws.below(WEEK_MS)), |start| Some(start + WEEK_MS));
+        return starts
+            .take_while(|start| *start < end)
+            .map(|start| start..end.min(start + HOUR_MS))
+            .collect();
     }
     let mean = DAY_MS * u64::from(options.on_percent) / 100;
     let spread = mean.min(DAY_MS - mean).saturating_sub(SHORTEST_MS);

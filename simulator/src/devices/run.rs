@@ -6,12 +6,12 @@ use std::sync::Arc;
 use groundswell_protocol::device::message::Line;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
-use groundswell_protocol::node::{Entropy, Event, Input, Node, Record, Via};
+use groundswell_protocol::node::{Entropy, Event, Input, Node, Recipe, Record, Via, Work};
 use groundswell_protocol::recording::Effect;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::version::AgentVersion;
 
-use super::{DeviceOptions, DeviceOutcome, HOUR_MS, MINUTE_MS, Quality, rhythm};
+use super::{DAY_MS, DeviceOptions, DeviceOutcome, HOUR_MS, MINUTE_MS, Quality, rhythm};
 use crate::fleet::{Fleet, Release};
 use crate::generator::Generator;
 use crate::machine::reader::CachingReader;
@@ -36,6 +36,7 @@ enum Happening {
     Brick,
     Wake,
     Input(Box<Input<'static>>),
+    Fetched(Box<Work>),
     Frame { from: usize, via: Via, bytes: Vec<u8> },
     CheckIn { from: usize, bytes: Vec<u8> },
 }
@@ -49,7 +50,8 @@ struct Machine {
     /// Over the records that all begin with; `None` deletes.
     disk: BTreeMap<Vec<u8>, Option<Record>>,
     tree: Option<Digest>,
-    has_fetched: bool,
+    /// The deltas in its store, and the trees whose files it has fetched.
+    fetched: BTreeSet<Digest>,
     was_reached: bool,
     is_bricked: bool,
     was_on: bool,
@@ -60,6 +62,8 @@ struct Machine {
 pub(super) struct Run<'a> {
     options: &'a DeviceOptions,
     fleet: Fleet,
+    /// Those of the days before.
+    earlier: Vec<Release>,
     release: Release,
     first_records: BTreeMap<Vec<u8>, Record>,
     reader: Arc<CachingReader>,
@@ -78,21 +82,21 @@ impl<'a> Run<'a> {
         let count = HUBS + options.devices as usize;
         let labels =
             (0..count).map(|index| Group { elector: index < HUBS, ..Group::default_for(0) }).collect();
-        let mut fleet = Fleet::with_labels(
-            labels,
-            &BTreeSet::new(),
-            (Calendar::default(), None),
-            &BTreeSet::new(),
-            &root,
-        );
+        let mut calendar = Calendar::default();
+        calendar.expires += u64::from(options.releases) * DAY_MS / 1_000;
+        let mut fleet =
+            Fleet::with_labels(labels, &BTreeSet::new(), (calendar, None), &BTreeSet::new(), &root);
         let inventory = Record::Fact(fleet.mark_devices());
         let first = fleet.release(&release("1", 1), &options.plan, &[]);
         let records = fleet.initial_records(&[&first]).into_iter().chain([inventory]);
+        let first_tree = first.tree;
+        let mut earlier = daily_releases(&fleet, first, options);
         Self {
             options,
             first_records: records.map(|record| (record.key(fleet.id), record)).collect(),
-            machines: (0..count).map(|_| Machine { tree: Some(first.tree), ..Machine::default() }).collect(),
-            release: fleet.release(&release("2", 2), &options.plan, &[first]),
+            machines: (0..count).map(|_| Machine { tree: Some(first_tree), ..Machine::default() }).collect(),
+            release: earlier.pop().expect("BUG: there is no release"),
+            earlier,
             fleet,
             reader: CachingReader::new(count, None),
             draws: root.split("devices", 0),
@@ -108,18 +112,17 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn play(mut self) -> DeviceOutcome {
-        let end = PUBLISHED_AT + u64::from(self.options.hours) * HOUR_MS;
+        let published_at = self.published_at();
+        let end = published_at + u64::from(self.options.hours) * HOUR_MS;
         self.start_hubs();
-        self.at(
-            PUBLISHED_AT,
-            0,
-            None,
-            Happening::Input(Box::new(Input::Submitted(self.release.fact.clone()))),
-        );
+        let facts: Vec<_> = self.earlier.iter().chain([&self.release]).map(|one| one.fact.clone()).collect();
+        for (day, fact) in (0..).zip(facts) {
+            self.at(PUBLISHED_AT + day * DAY_MS, 0, None, Happening::Input(Box::new(Input::Submitted(fact))));
+        }
         for device in HUBS..self.machines.len() {
-            for session in rhythm::sessions(self.options, PUBLISHED_AT + HOUR_MS, end, &mut self.draws) {
+            for session in rhythm::sessions(self.options, published_at + HOUR_MS, end, &mut self.draws) {
                 self.machines[device].was_on |=
-                    session.start.max(PUBLISHED_AT) + 10 * MINUTE_MS <= session.end;
+                    session.start.max(published_at) + 10 * MINUTE_MS <= session.end;
                 let in_order = !self.draws.chance(POWER_CUTS_PERMILLE);
                 self.at(session.start, device, None, Happening::On);
                 self.at(session.end, device, None, Happening::Off { in_order });
@@ -145,6 +148,11 @@ impl<'a> Run<'a> {
             hold: hold.map(|hold| crate::report::trace::describe_hold(hold).to_owned()).unwrap_or_default(),
             ..self.outcome.clone()
         }
+    }
+
+    /// When the last release is published.
+    fn published_at(&self) -> u64 {
+        PUBLISHED_AT + self.earlier.len() as u64 * DAY_MS
     }
 
     fn start_hubs(&mut self) {
@@ -192,6 +200,7 @@ impl<'a> Run<'a> {
             }
             Happening::Wake => {}
             Happening::Input(input) => self.feed(index, *input),
+            Happening::Fetched(work) => self.finish_fetch(index, &work),
             Happening::Frame { from, via, bytes } => {
                 self.feed(index, Input::Received { from: self.fleet.nodes[from], via, frame: &bytes });
             }
@@ -238,9 +247,6 @@ impl<'a> Run<'a> {
         let now = self.now;
         let machine = &mut self.machines[index];
         let Some(node) = &mut machine.node else { return };
-        if matches!(input, Input::Stored { .. }) {
-            machine.has_fetched = true;
-        }
         let effects = node.effects_of(Time(now), input);
         if let Some(due) = node
             .next_deadline()
@@ -299,13 +305,17 @@ impl<'a> Run<'a> {
             }
             Effect::Fetch { work, .. } => {
                 // The store keeps what has arrived.
-                let takes = if self.machines[index].has_fetched { 10 } else { FETCH_MS };
-                self.answer(takes, index, Input::Stored { rollout: work.rollout, outcome: Ok(()) });
+                let is_stored =
+                    blobs_of(&work).iter().all(|(blob, _)| self.machines[index].fetched.contains(blob));
+                self.after(if is_stored { 10 } else { FETCH_MS }, index, Happening::Fetched(Box::new(work)));
             }
             Effect::Stage(work) => {
                 self.answer(SWITCH_MS, index, Input::Staged { rollout: work.rollout, outcome: Ok(()) });
             }
-            Effect::Activate { tree, .. } => self.switch(index, Some(tree)),
+            Effect::Activate { tree, .. } => {
+                self.outcome.updates += u64::from(index >= HUBS && self.machines[index].tree != Some(tree));
+                self.switch(index, Some(tree));
+            }
             Effect::Revert { tree, .. } => self.switch(index, tree),
             Effect::Probe { component, tree, .. } => {
                 let health = if self.quality_on(index) == Quality::Unhealthy {
@@ -316,18 +326,29 @@ impl<'a> Run<'a> {
                 let report = HealthReport { health, numbers: HealthNumbers::default(), note: String::new() };
                 self.answer(SWITCH_MS, index, Input::Probed { component, tree, report });
             }
-            Effect::Report(Event::Done { .. }) if index == 0 => {
+            Effect::Report(Event::Done { rollout }) if index == 0 && rollout == self.release.rollout => {
                 self.outcome.done_minute = Some(self.minute());
             }
-            Effect::Report(Event::Stopped { .. }) if index == 0 => {
+            Effect::Report(Event::Stopped { rollout, .. })
+                if index == 0 && rollout == self.release.rollout =>
+            {
                 self.outcome.stopped_minute = Some(self.minute());
             }
             _ => {}
         }
     }
 
+    fn finish_fetch(&mut self, index: usize, work: &Work) {
+        for (blob, bytes) in blobs_of(work) {
+            if self.machines[index].fetched.insert(blob) && index >= HUBS {
+                self.outcome.fetched_bytes += bytes;
+            }
+        }
+        self.feed(index, Input::Stored { rollout: work.rollout, outcome: Ok(()) });
+    }
+
     fn minute(&self) -> u64 {
-        self.now.saturating_sub(PUBLISHED_AT) / MINUTE_MS
+        self.now.saturating_sub(self.published_at()) / MINUTE_MS
     }
 
     fn switch(&mut self, index: usize, tree: Option<Digest>) {
@@ -360,5 +381,27 @@ impl<'a> Run<'a> {
             index,
             Input::Activated { component: self.fleet.component.clone(), tree, outcome: Ok(()) },
         );
+    }
+}
+
+/// Returns the releases after `first`, each with a delta from the one before.
+fn daily_releases(fleet: &Fleet, first: Release, options: &DeviceOptions) -> Vec<Release> {
+    let mut all = vec![first];
+    for sequence in 2..=u64::from(options.releases) + 1 {
+        let before = all.len() - 1;
+        if !options.has_chains {
+            Arc::make_mut(&mut all[before].manifest).deltas.clear();
+        }
+        all.push(fleet.release(&release(&sequence.to_string(), sequence), &options.plan, &all[before..]));
+    }
+    all.split_off(1)
+}
+
+/// Every chunk changes with each release, as those of a compiled program do. So a tree's chunks count as one blob.
+fn blobs_of(work: &Work) -> Vec<(Digest, u64)> {
+    match &work.recipe {
+        Recipe::Present => Vec::new(),
+        Recipe::Deltas { steps, .. } => steps.iter().map(|step| (step.blob, step.bytes)).collect(),
+        Recipe::Chunks => vec![(work.tree, work.index_bytes + work.bytes)],
     }
 }
