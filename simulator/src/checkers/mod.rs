@@ -174,6 +174,8 @@ pub struct Checkers {
     unsaved_stops: BTreeSet<u32>,
     began_from: BTreeMap<(u32, Digest), Option<Digest>>,
     anchors: BTreeMap<(u32, ComponentName), Digest>,
+    /// For a confirmed tree that may be recalled, the anchor before it.
+    recall_targets: BTreeMap<(u32, Digest), Digest>,
     /// The trial recorded on each machine's disk, as (tree, boots).
     trials: BTreeMap<(u32, ComponentName), (Digest, u8)>,
     /// Machines that abandoned a trial after too many power failures.
@@ -234,6 +236,7 @@ impl Checkers {
             unsaved_stops: BTreeSet::new(),
             began_from: BTreeMap::new(),
             anchors: BTreeMap::new(),
+            recall_targets: BTreeMap::new(),
             trials: BTreeMap::new(),
             given_up: BTreeSet::new(),
             check_may_be_cut_short: false,

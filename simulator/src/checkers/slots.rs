@@ -286,6 +286,10 @@ impl Checkers {
         }
         let began_from = current.and_then(|current| self.began_from.get(&(machine, current)).copied());
         let anchor = self.anchors.get(&(machine, component.clone())).copied();
+        let before_recall = current.and_then(|current| self.recall_targets.get(&(machine, current)).copied());
+        if tree.is_some() && tree == before_recall {
+            return;
+        }
         if began_from != Some(tree) && (tree.is_none() || anchor != tree) {
             let what =
                 format!("reverts to {tree:?}; the trial began from {began_from:?}, the anchor is {anchor:?}");
@@ -302,7 +306,12 @@ impl Checkers {
         active: Option<Digest>,
         (tree, keep): (Digest, &[Digest]),
     ) {
-        self.anchors.insert((machine, component.clone()), tree);
+        let before = self.anchors.insert((machine, component.clone()), tree).filter(|before| *before != tree);
+        if let Some(before) = before
+            && self.releases.values().any(|model| model.tree == tree && model.may_be_recalled)
+        {
+            self.recall_targets.insert((machine, tree), before);
+        }
         if active.is_some_and(|active| !keep.contains(&active)) {
             self.record_violation(now, Property::S6, Some(machine), "drops the active tree".to_owned());
         }

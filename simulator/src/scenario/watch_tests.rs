@@ -109,7 +109,7 @@ fn scenarios_with_a_watch_are_valid_and_can_be_written() {
 
 #[test]
 fn the_fleet_settles_where_it_once_did_not() {
-    for seed in [300_109, 300_241] {
+    for seed in [300_109, 300_241, 401_218] {
         let outcome = run_twice(&generate(seed, &(4..=12), RULES), seed);
         let outcome = outcome.unwrap_or_else(|parting| panic!("{parting}"));
         assert!(outcome.violations.is_empty(), "seed {seed}: {}", outcome.summary());
