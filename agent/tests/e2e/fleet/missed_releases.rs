@@ -7,12 +7,14 @@ use rustix::process::Signal;
 use super::devices::{OFTEN, noise, until_done, with_devices};
 use crate::support::{Fleet, SLEEPS, component};
 
-const TABLE_BYTES: usize = 2_000_000;
+const TABLE_BYTES: u32 = 2_000_000;
+/// Far less than the table.
+const CHAIN_BYTES_MAX: u64 = 40_000;
 
 /// Each version changes a little in every chunk.
 fn table(version: u32) -> String {
-    let mut table = noise(1, TABLE_BYTES as u32);
-    for place in (0..TABLE_BYTES).step_by(16_000) {
+    let mut table = noise(1, TABLE_BYTES);
+    for place in (0..table.len()).step_by(16_000) {
         table.replace_range(place..place + 2, &format!("{version:02}"));
     }
     table
@@ -49,7 +51,7 @@ fn with_one_behind(newest: u32, release: impl Fn(&Fleet, u32)) -> Fleet {
 }
 
 /// Starts the machine, and returns how it has built `version`, and how many bytes it has fetched.
-fn catch_up(fleet: &mut Fleet, machine: &str, version: u32) -> (FetchChoiceView, usize) {
+fn catch_up(fleet: &mut Fleet, machine: &str, version: u32) -> (FetchChoiceView, u64) {
     fleet.start(machine);
     let version = version.to_string();
     let status = fleet.until_status(machine, "the newest version", |status| {
@@ -58,14 +60,14 @@ fn catch_up(fleet: &mut Fleet, machine: &str, version: u32) -> (FetchChoiceView,
     });
     let table = fleet.read(&format!("{machine}/data/components/web/active/table"));
     assert!(table == fleet.read(&format!("web-{version}/table")), "it has other files");
-    (status.swarm.choices[0].clone(), status.counters.downloaded_bytes as usize)
+    (status.swarm.choices[0].clone(), status.counters.downloaded_bytes)
 }
 
 #[test]
 fn a_machine_that_has_missed_releases_fetches_only_their_deltas() {
     let mut fleet = with_one_behind(5, release);
     let (choice, fetched) = catch_up(&mut fleet, "c", 5);
-    assert!(choice.method == FetchMethod::Delta && fetched < TABLE_BYTES / 50, "{fetched}, {choice:?}");
+    assert!(choice.method == FetchMethod::Delta && fetched < CHAIN_BYTES_MAX, "{fetched}, {choice:?}");
 }
 
 #[test]
@@ -144,7 +146,7 @@ fn devices_get_a_chain_from_a_hub_that_does_not_run_it_and_from_a_stick() {
     fleet.ok("component clean @a");
 
     let (choice, fetched) = catch_up(&mut fleet, "k2", 4);
-    assert!(choice.method == FetchMethod::Delta && fetched < TABLE_BYTES / 50, "{fetched}, {choice:?}");
+    assert!(choice.method == FetchMethod::Delta && fetched < CHAIN_BYTES_MAX, "{fetched}, {choice:?}");
 
     fleet.ok("release export web --delta --out 4.swell @a");
     assert!(fleet.path("4.swell").metadata().unwrap().len() < 50_000);
