@@ -115,7 +115,8 @@ impl<'a> Run<'a> {
         let published_at = self.published_at();
         let end = published_at + u64::from(self.options.hours) * HOUR_MS;
         self.start_hubs();
-        let facts: Vec<_> = self.earlier.iter().chain([&self.release]).map(|one| one.fact.clone()).collect();
+        let releases = self.earlier.iter().chain([&self.release]);
+        let facts: Vec<_> = releases.map(|release| release.fact.clone()).collect();
         for (day, fact) in (0..).zip(facts) {
             self.at(PUBLISHED_AT + day * DAY_MS, 0, None, Happening::Input(Box::new(Input::Submitted(fact))));
         }

@@ -76,9 +76,14 @@ impl<'a> Surroundings<'a> {
     pub(crate) fn tracked_manifests(&self, component: &ComponentName) -> Vec<Arc<Manifest>> {
         let Some(Agent { daemon, node }) = self.agent else { return Vec::new() };
         let live = rollouts_of(node, component).filter(|rollout| rollout.ending != Some(Ending::Stopped));
-        // One that has been retired meanwhile is no loss, since its successor lists its deltas.
-        let signed = live.filter_map(|one| archive::signed_release(one.rollout, daemon, self.fleet).ok()?);
-        signed.map(|release| release.manifest).collect()
+        let mut manifests = Vec::new();
+        for rollout in live {
+            // One that has been retired meanwhile is no loss, since its successor lists its deltas.
+            if let Ok(Some(release)) = archive::signed_release(rollout.rollout, daemon, self.fleet) {
+                manifests.push(release.manifest);
+            }
+        }
+        manifests
     }
 
     fn rollouts(&self) -> impl Iterator<Item = &RolloutStatus> {
