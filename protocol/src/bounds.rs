@@ -45,6 +45,8 @@ pub const DELTA_CHAIN_MAX: usize = 32;
 pub const EARLIER_DELTAS_MAX: usize = 4 * DELTA_CHAIN_MAX;
 /// Their size for one platform, which is the disk space that a machine spends on them.
 pub const EARLIER_DELTA_BYTES_MAX: u64 = 256 << 20;
+/// Files of one manifest that travel as one blob each.
+pub const WHOLE_FILES_MAX: usize = 256;
 /// Rollouts for one audience that are kept beside the newest that is done.
 pub const ROLLOUTS_MAX: usize = 2;
 /// Rollouts for one audience that are accepted at all, allowing for those whose ballots are still in flight.
@@ -454,11 +456,13 @@ pub const OTHER_ENVIRONMENTS_AWAITED: Span = Span::seconds(3);
 /// Machines that keep a release's files without running it, beyond one for each replica.
 pub const SPARES_MIN: u64 = 8;
 pub const HEARTBEAT_EVERY: Span = Span::seconds(1);
-/// With more members than [`JURY_MAX`].
-pub const HEARTBEAT_EVERY_LARGE: Span = Span::seconds(5);
+/// For a machine whose replicas are at rest, and for all where there are more members than [`JURY_MAX`].
+pub const HEARTBEAT_EVERY_SLOW: Span = Span::seconds(5);
+/// A machine's replicas are at rest once it has had nothing new to report for this long.
+pub const REPLICAS_REST_AFTER: Span = Span::seconds(10);
 /// Between heartbeats that bring news.
 pub const HEARTBEAT_PAUSE_MIN: Span = Span::milliseconds(50);
-/// A shorter silence moves no replica.
+/// A shorter silence moves no replica. One at rest is given no more time, so it bears four seconds less.
 pub const SILENCE_TOLERATED: Span = Span::seconds(10);
 /// How long the seats of an agent that has ended in order are kept.
 pub const RESTART_GRACE: Span = Span::seconds(120);

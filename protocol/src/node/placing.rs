@@ -10,7 +10,10 @@ use super::outbox::Outbox;
 use super::record::Record;
 use super::rollout::Rollout;
 use super::writes::AfterWrite;
-use crate::bounds::{CLAIM_WITHIN, COMPONENTS_MAX, GROUPS_MAX, HEARTBEAT_EVERY, HEARTBEAT_PAUSE_MIN};
+use crate::bounds::{
+    CLAIM_WITHIN, COMPONENTS_MAX, GROUPS_MAX, HEARTBEAT_EVERY, HEARTBEAT_EVERY_SLOW, HEARTBEAT_PAUSE_MIN,
+    REPLICAS_REST_AFTER,
+};
 use crate::committee::handover::Predecessor;
 use crate::digest::{Digest, prefix_u64};
 use crate::facts::{Fact, Statement};
@@ -21,7 +24,7 @@ use crate::placement::desk::Desk;
 use crate::placement::fit::{Capacity, Offer};
 use crate::placement::grantor::{Changes, Grantor};
 use crate::placement::holder::{Phase, Replica};
-use crate::placement::message::{Heartbeat, Message, Outgoing, Report, Round};
+use crate::placement::message::{Heartbeat, Message, Outgoing, Report, Round, Verdict};
 use crate::placement::status::{GroupStatus, PlacementStatus};
 use crate::placement::usage::History;
 use crate::time::Time;
@@ -55,6 +58,8 @@ pub(super) struct Active {
     desks: Vec<Desk>,
     /// The latest heartbeat's time and reports, without their usage.
     sent: (Time, Vec<Report>),
+    /// When the documents, or what the heartbeats say, last changed.
+    changed_at: Time,
     /// Since when a reboot waits for the replicas to leave.
     pub(super) reboot_since: Option<Time>,
     pub(super) deadline: Option<Time>,
@@ -80,6 +85,13 @@ impl Active {
 
     fn has_heartbeats(&self, now: Time) -> bool {
         self.desks.iter().any(|desk| now < desk.sends_until)
+    }
+
+    /// Whether slow heartbeats will do. They are quick again as soon as one goes unanswered.
+    fn is_at_rest(&self, now: Time) -> bool {
+        now >= self.changed_at + REPLICAS_REST_AFTER
+            && self.context.groups.values().all(|group| group.is_done && !group.is_changing)
+            && self.claims().all(|claim| claim.is_at_rest(now, self.sent.0))
     }
 
     /// Each question has one answer. An offer that nobody has asked for declines an invitation.
@@ -274,6 +286,7 @@ impl Node {
             replicas,
             desks,
             sent,
+            changed_at: now,
             reboot_since,
             deadline,
         }));
@@ -395,14 +408,24 @@ impl Node {
             let has_claims =
                 reports.iter().any(|report| context.grantors_of(report.group).id == desk.context.grantors.id);
             if has_claims || desk.grantor.is_some() && !desk.context.groups.is_empty() {
-                desk.sends_until = now + context.period().times(2);
+                desk.sends_until = now + HEARTBEAT_EVERY_SLOW.times(2);
             }
         }
         let is_news =
             !reports.iter().map(|report| Report { usage: None, ..*report }).eq(active.sent.1.iter().copied());
         // A claim must succeed soon, also if a message is lost.
         let is_claiming = reports.iter().any(|report| report.seat.is_some() && !report.is_held);
-        let period = if is_claiming { HEARTBEAT_EVERY } else { context.period() };
+        let usual_period = context.period();
+        if is_news || active.desks.iter().any(|desk| desk.plans(now) != desk.told_plans) {
+            active.changed_at = now;
+        }
+        let period = if is_claiming {
+            HEARTBEAT_EVERY
+        } else if active.is_at_rest(now) {
+            HEARTBEAT_EVERY_SLOW
+        } else {
+            usual_period
+        };
         let due = active.sent.0 + if is_news { HEARTBEAT_PAUSE_MIN } else { period };
         // Answers to a heartbeat from the very moment of a claim would not count.
         let due = active.claims().map(|claim| claim.since).fold(due, Time::max);
@@ -413,7 +436,8 @@ impl Node {
         }
         let Some(active) = self.placing.active.as_deref_mut() else { return };
         let context = &active.context;
-        let heartbeat = sends.then(|| if now < due { due } else { now + period });
+        // Whether it is still at rest shows once the answers have had time to come.
+        let heartbeat = sends.then(|| if now < due { due } else { now + period.min(usual_period) });
         let replicas = active.replicas.values().filter_map(|replica| replica.deadline(context, now));
         let next = replicas.chain(heartbeat).chain(active.grantors().map(|grantor| grantor.deadline)).min();
         // Answers to itself may have made more work due.
@@ -429,10 +453,15 @@ impl Node {
         let (Some(active), Some(boot)) = (self.placing.active.as_deref_mut(), self.signer.boot()) else {
             return;
         };
+        let is_at_rest = !is_last && active.is_at_rest(now);
         let sent = now.max(Time(active.sent.0.0 + 1));
         active.sent = (sent, reports.iter().map(|report| Report { usage: None, ..*report }).collect());
         let mut outgoing = Outgoing::new();
-        for desk in active.desks.iter().filter(|desk| now < desk.sends_until) {
+        for desk in &mut active.desks {
+            desk.told_plans = desk.plans(now);
+            if now >= desk.sends_until {
+                continue;
+            }
             let grantors = &desk.context.grantors;
             let is_theirs = |report: &&Report| active.context.grantors_of(report.group).id == grantors.id;
             let heartbeat = Heartbeat {
@@ -440,9 +469,17 @@ impl Node {
                 grantors: grantors.id,
                 reports: reports.iter().filter(is_theirs).copied().collect(),
                 is_last,
-                plans: desk.grantor.as_ref().and_then(|grantor| grantor.plans(&desk.context, now)),
+                plans: desk.told_plans.clone(),
             };
-            outgoing.extend(grantors.members.iter().map(|to| (*to, Message::Heartbeat(heartbeat.clone()))));
+            let says_nothing = is_at_rest
+                && heartbeat.reports.is_empty()
+                && heartbeat.plans.as_ref().is_some_and(Vec::is_empty);
+            for to in &grantors.members {
+                let is_answered = |own: &Grantor| own.keeps_answering(&desk.context, now, to);
+                if !(says_nothing && desk.grantor.as_ref().is_some_and(is_answered)) {
+                    outgoing.push((*to, Message::Heartbeat(heartbeat.clone())));
+                }
+            }
         }
         self.send_messages(now, outgoing, out);
     }
@@ -491,6 +528,12 @@ impl Node {
             Message::Offer(offer) => active.take_offer(now, from, offer),
             Message::Answer { round, verdicts } => {
                 let is_own = Some(round.boot) == self.signer.boot() && round.sent <= active.sent.0;
+                for desk in &mut active.desks {
+                    let is_theirs = |verdict: &Verdict| desk.context.groups.contains_key(&verdict.group);
+                    if let Some(grantor) = desk.grantor.as_mut().filter(|_| verdicts.iter().any(is_theirs)) {
+                        grantor.take_answer(now, &from);
+                    }
+                }
                 for verdict in verdicts.into_iter().filter(|verdict| is_own && grants(verdict.group)) {
                     let claim = match context.groups.get(&verdict.group) {
                         Some(group) => {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::context::Context;
 use super::message::{Heartbeat, ReplicaState, Report, Round, SeatAnswer};
-use crate::bounds::{CLAIM_WITHIN, DOUBTED_FOR, FRESH_PERIODS, RESTART_GRACE};
+use crate::bounds::{CLAIM_WITHIN, DOUBTED_FOR, RESTART_GRACE};
 use crate::identity::NodeId;
 use crate::lease::LeaseTable;
 use crate::mutations::swappable;
@@ -32,7 +32,7 @@ impl Entry {
     }
 
     pub(super) fn is_fresh(&self, context: &Context, now: Time) -> bool {
-        !self.is_restarting && now < self.heard_at + context.period().times(FRESH_PERIODS)
+        !self.is_restarting && now < self.heard_at + context.silent_after(self.report.is_exclusive)
     }
 }
 

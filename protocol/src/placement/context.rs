@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::bounds::{
-    EXCLUSIVE_EXTRA, HEARTBEAT_EVERY, HEARTBEAT_EVERY_LARGE, JURY_MAX, SILENCE_TOLERATED, SPARES_MIN,
+    EXCLUSIVE_EXTRA, FRESH_PERIODS, HEARTBEAT_EVERY, HEARTBEAT_EVERY_SLOW, JURY_MAX, SILENCE_TOLERATED,
+    SPARES_MIN,
 };
 use crate::committee::handover::Predecessor;
 use crate::committee::{Committee, majority};
@@ -206,9 +207,15 @@ impl Context {
         self.census.always_on().nth(JURY_MAX).is_some()
     }
 
-    /// Between heartbeats.
+    /// Between the heartbeats of a machine that is not at rest.
     pub(crate) fn period(&self) -> Span {
-        if self.is_large() { HEARTBEAT_EVERY_LARGE } else { HEARTBEAT_EVERY }
+        if self.is_large() { HEARTBEAT_EVERY_SLOW } else { HEARTBEAT_EVERY }
+    }
+
+    /// How long after its last heartbeat a machine counts as silent. It may have been at rest, unless `is_exclusive`.
+    pub(crate) fn silent_after(&self, is_exclusive: bool) -> Span {
+        let longest_pause = if is_exclusive { self.period() } else { HEARTBEAT_EVERY_SLOW };
+        Span(longest_pause.0 + self.period().times(FRESH_PERIODS - 1).0)
     }
 
     /// How long a grantor keeps a seat after a heartbeat. A silence may begin just before one, and end just after one.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::context::{Context, Group};
 use super::grantor::Grantor;
+use super::message::Plan;
 use super::status::GroupStatus;
 use super::usage::History;
 use crate::committee::handover::{Adoptions, Predecessor};
@@ -19,6 +20,8 @@ pub(crate) struct Desk {
     pub(crate) grantor: Option<Grantor>,
     /// Heartbeats go on until then, so that giving the last seat back arrives.
     pub(crate) sends_until: Time,
+    /// What its grantor has said in the latest heartbeat.
+    pub(crate) told_plans: Option<Vec<Plan>>,
     /// The earlier grantors of its exclusive replicas, as far as they may still grant.
     predecessors: Vec<Predecessor>,
     /// Those of their members that have yet to give way.
@@ -41,7 +44,7 @@ impl Desk {
             let kept = before.and_then(|before| before.grantor);
             grantor.insert(kept.unwrap_or_else(|| Grantor::new(&context, since))).follow(&context, now);
         }
-        Self { context, grantor, sends_until, predecessors, awaited: BTreeSet::new() }
+        Self { context, grantor, sends_until, told_plans: None, predecessors, awaited: BTreeSet::new() }
     }
 
     /// Bars its grantor for as long as a predecessor may grant.
@@ -55,6 +58,10 @@ impl Desk {
         if self.awaited.is_empty() {
             self.predecessors.clear();
         }
+    }
+
+    pub(crate) fn plans(&self, now: Time) -> Option<Vec<Plan>> {
+        self.grantor.as_ref()?.plans(&self.context, now)
     }
 
     /// Only a grantor knows where the replicas are.

@@ -10,7 +10,7 @@ use super::planner::{Pass, Planner};
 use super::scaling::{Autoscaler, Load};
 use super::status::{GroupStatus, ReplicaStatus};
 use super::usage::History;
-use crate::bounds::{FRESH_PERIODS, USAGE_EVERY};
+use crate::bounds::USAGE_EVERY;
 use crate::identity::NodeId;
 use crate::time::{Span, Time, UnixSeconds};
 use crate::trust::directive::GroupId;
@@ -21,6 +21,8 @@ pub(crate) struct Grantor {
     grantors_id: u64,
     /// When each other grantor was last heard, and whether it could plan.
     peers: BTreeMap<NodeId, (Time, bool)>,
+    /// When this one last answered each other grantor that could plan.
+    answered: BTreeMap<NodeId, Time>,
     /// The planner's latest word on each group.
     plans: BTreeMap<GroupId, Plan>,
     autoscalers: BTreeMap<GroupId, Autoscaler>,
@@ -44,6 +46,7 @@ impl Grantor {
             planner: Planner::default(),
             grantors_id: context.grantors.id,
             peers: BTreeMap::new(),
+            answered: BTreeMap::new(),
             plans: BTreeMap::new(),
             autoscalers: BTreeMap::new(),
             sampled_at: since,
@@ -55,6 +58,7 @@ impl Grantor {
         if std::mem::replace(&mut self.grantors_id, context.grantors.id) != self.grantors_id {
             self.book.grantors_since = now;
             self.peers.clear();
+            self.answered.clear();
         }
         self.plans.retain(|group, _| context.groups.contains_key(group));
         self.autoscalers.retain(|group, _| context.groups.contains_key(group));
@@ -95,7 +99,7 @@ impl Grantor {
     }
 
     fn live_peers<'a>(&'a self, context: &'a Context, now: Time) -> impl Iterator<Item = (&'a NodeId, bool)> {
-        let silence = context.period().times(FRESH_PERIODS);
+        let silence = context.silent_after(false);
         self.peers
             .iter()
             .filter(move |(_, (at, _))| now < *at + silence)
@@ -136,8 +140,11 @@ impl Grantor {
         if heartbeat.grantors != self.grantors_id || !self.book.begin(now, from, &heartbeat) {
             return;
         }
-        if from != context.me && context.grantors.includes(&from) {
-            self.peers.insert(from, (now, heartbeat.plans.is_some() && !heartbeat.is_last));
+        let is_peer = from != context.me && context.grantors.includes(&from);
+        let could_plan = heartbeat.plans.is_some() && !heartbeat.is_last;
+        if is_peer {
+            self.answered.remove(&from);
+            self.peers.insert(from, (now, could_plan));
             if let Some(plans) = heartbeat.plans.filter(|_| self.rank(context, now, &from) == 0) {
                 // A planner that has just started knows no numbers yet.
                 self.plans.values_mut().for_each(|plan| plan.obstacles.clear());
@@ -159,8 +166,24 @@ impl Grantor {
                 self.deadline = self.deadline.min(now + Span(100));
             }
         }
-        if !verdicts.is_empty() {
-            out.push((from, Message::Answer { round: heartbeat.round, verdicts }));
+        if verdicts.is_empty() {
+            return;
+        }
+        if is_peer && could_plan {
+            self.answered.insert(from, now);
+        }
+        out.push((from, Message::Answer { round: heartbeat.round, verdicts }));
+    }
+
+    /// Whether answers keep showing `peer` that this grantor lives, so that it needs no empty heartbeat.
+    pub(crate) fn keeps_answering(&self, context: &Context, now: Time, peer: &NodeId) -> bool {
+        self.answered.get(peer).is_some_and(|at| now < *at + context.silent_after(false))
+    }
+
+    /// An answer shows that its grantor lives, and that it has nothing new to say.
+    pub(crate) fn take_answer(&mut self, now: Time, from: &NodeId) {
+        if let Some((heard_at, _)) = self.peers.get_mut(from) {
+            *heard_at = now;
         }
     }
 

@@ -214,6 +214,15 @@ impl Replica {
         self.situation.must_leave || now < self.vacates_until || self.phase == Phase::Ending
     }
 
+    /// Whether it serves and stays, and most grantors have renewed its seat for the heartbeat that was `sent` then.
+    ///
+    /// An exclusive replica never rests, since it stops when its lease runs out.
+    pub(crate) fn is_at_rest(&self, now: Time, sent: Time) -> bool {
+        let is_renewed = self.seat.as_ref().is_some_and(|seat| seat.granted_at >= Some(sent));
+        let Situation { state, is_exclusive, .. } = self.situation;
+        is_renewed && state == ReplicaState::Ready && !is_exclusive && !self.is_leaving(now)
+    }
+
     pub(crate) fn is_replaced(&self, context: &Context) -> bool {
         let agreeing = self.verdicts.values().filter(|(_, verdict)| verdict.is_enough).count();
         self.seat.is_none() && agreeing >= context.grantors_of(self.group).majority()

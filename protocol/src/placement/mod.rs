@@ -2,6 +2,7 @@
 //!
 //! The replicas of a component in one audience are a [`Group`] with numbered *seats*. A machine leases a seat from a
 //! majority of the few *grantors* of the audience's environments, and renews all that it has from them with one heartbeat.
+//! While nothing changes, heartbeats are five times as far apart.
 //! Grantors keep no seat on disk: after a start they first listen for as long as a lease lasts.
 //!
 //! One grantor is the *planner*. It asks machines for their [offers](fit::Offer) when a seat is free, and invites the

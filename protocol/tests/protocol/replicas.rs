@@ -11,7 +11,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::upgrades::UpgradePhase;
 use groundswell_protocol::node::{Input, InputVerdict};
 use groundswell_protocol::placement::fit::{Capacity, Obstacle};
-use groundswell_protocol::placement::message::Usage;
+use groundswell_protocol::placement::message::{Message, Usage};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
@@ -20,6 +20,7 @@ use groundswell_protocol::trust::manifest::{Changes, ComponentKind, Manifest};
 use groundswell_protocol::trust::placement::{Autoscaling, Placement, Replicas};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_protocol::wire::frame::Frame;
 
 use super::fleet::Fleet;
 use super::fleet::fixtures::{plan, web};
@@ -150,6 +151,51 @@ fn a_release_that_raises_the_number_keeps_the_replicas_that_it_adds() {
         fleet.place("web", 2, exactly(4), &[0, 1], &[2, 3]);
         fleet.advance(MINUTE);
         assert_eq!((fleet.holders("web-2"), fleet.replicas_ended()), (vec![0, 1, 2, 3], 0), "seed {seed}");
+    }
+}
+
+/// Returns a fleet of five with two replicas at rest, at some moment between two heartbeats.
+fn at_rest(phase_s: u64) -> Fleet {
+    let mut fleet = fleet(5);
+    fleet.place("web", 1, exactly(2), &[], &[1, 2]);
+    fleet.advance(Span::seconds(60 + phase_s));
+    fleet
+}
+
+#[test]
+fn replicas_at_rest_cost_a_sixth_of_the_heartbeats_and_no_grantor_misses_any() {
+    let mut fleet = at_rest(0);
+    fleet.sent = Some(Vec::new());
+    for _ in 0..60 {
+        fleet.advance(Span::seconds(1));
+        for node in 0..5 {
+            let group = &fleet.status(node).placement.groups[0];
+            assert!(
+                group.has_majority && group.replicas.iter().all(|replica| !replica.is_silent),
+                "{group:?}"
+            );
+        }
+    }
+    let sent = fleet.sent.take().unwrap();
+    let heartbeats = sent.iter().filter(|frame| matches!(frame, Frame::Placement(Message::Heartbeat(_))));
+    assert!((100..=5 * 4 * 60 / 6).contains(&heartbeats.count()));
+}
+
+#[test]
+fn a_replica_at_rest_outlasts_a_short_silence_and_is_replaced_when_its_lease_ends() {
+    for phase_s in 0..5 {
+        let mut fleet = at_rest(phase_s);
+        fleet.partition(&[&[1], &[0, 2, 3, 4]]);
+        fleet.advance(Span::milliseconds(5_900));
+        fleet.partition(&[]);
+        fleet.advance(MINUTE);
+        assert_eq!((fleet.holders("web-1"), fleet.replicas_ended()), (vec![1, 2], 0), "phase {phase_s}");
+
+        fleet.crash(1);
+        assert!(
+            fleet.run_until(Span::seconds(13), |fleet| fleet.holders("web-1").len() == 2),
+            "phase {phase_s}"
+        );
     }
 }
 
