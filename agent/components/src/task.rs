@@ -16,6 +16,7 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::beat;
 use groundswell_running::self_update::channel::Launched;
+use groundswell_running::service::lease::is_fenced;
 use groundswell_running::service::{OWN_BINARY, Supervisor, freeze};
 use groundswell_storage::visitors::is_open_to_all;
 use groundswell_units::clock::unix_ms;
@@ -50,6 +51,10 @@ use crate::{actions, before_migration, former_environment, reload};
 
 /// How long to wait between attempts at whatever is blocked, and between looks at what runs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for a component at rest. Each round of measuring still follows a look.
+const LOOK_INTERVAL_AT_REST: Duration = Duration::from_secs(4);
+/// A component can be at rest once it has had no job, and its service no change, for this long.
+const RESTS_AFTER: Duration = Duration::from_secs(60);
 
 /// What a component gets from the agent. Each part is given only what it needs of this.
 pub struct Setup {
@@ -221,6 +226,7 @@ impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut service = self.component.processes().supervisor().status();
         let mut look_at = Instant::now();
+        let mut rests_from = look_at + RESTS_AFTER;
         self.component.installed_mut().publish();
         look_for_data(self.component.installed()).await;
         loop {
@@ -234,13 +240,17 @@ impl Task {
                         reply(done, ());
                         return;
                     }
-                    Some(job) => self.handle_job(job, &mut queue).await,
+                    Some(job) => {
+                        self.handle_job(job, &mut queue).await;
+                        rests_from = Instant::now() + RESTS_AFTER;
+                    }
                     None => return,
                 },
                 Ok(()) = self.limits.changed() => self.apply_configuration().await,
                 // The pace of probes and of the drivers' looks follows from it.
                 Ok(()) = self.demand.changed() => {}
                 Ok(()) = service.changed() => {
+                    rests_from = Instant::now() + RESTS_AFTER;
                     self.component.follow_lease().await;
                     self.component.stop_if_forbidden_and_ended().await;
                     self.healer.heal(&mut self.component).await;
@@ -262,13 +272,26 @@ impl Task {
                     self.look().await;
                     self.state_watch.look_if_due(&mut self.component).await;
                     self.schedule.snapshot_if_due(&mut self.component).await;
-                    look_at = beat::next(LOOK_INTERVAL);
+                    look_at = beat::next(LOOK_INTERVAL_AT_REST);
                 }
+            }
+            if Instant::now() < rests_from || self.needs_attention() {
+                look_at = look_at.min(beat::next(LOOK_INTERVAL));
             }
             self.component.show_running();
             self.component.pace_probes();
             self.component.installed_mut().save_or_warn().await;
         }
+    }
+
+    /// Whether something is amiss or judged, or has a deadline: a lease, or the next snapshot.
+    fn needs_attention(&self) -> bool {
+        let service = self.component.processes().supervisor().current();
+        let has_lease = service.is_some_and(|service| is_fenced(&service.program.command));
+        let is_on_trial = self.demand.borrow().is_on_trial;
+        let status = self.outbox.status();
+        let is_well = status.is_healthy && status.blocked_by.is_none() && status.warning.is_none();
+        !is_well || is_on_trial || has_lease || status.has_state
     }
 
     async fn handle_job(&mut self, job: Job, queue: &mut mpsc::Receiver<Job>) {

@@ -38,6 +38,11 @@ def ticks(process: Path) -> int:
     return sum(map(int, (process / "stat").read_text().rpartition(")")[2].split()[11:15]))
 
 
+def is_at_rest() -> bool:
+    now = status()
+    return not now["attention"] and all(rollout["ending"] for rollout in now["node"]["rollouts"])
+
+
 def measure(applications: int) -> None:
     # Asking the agent would keep it busy for a while, so this reads /proc.
     process = agent_process()
@@ -54,9 +59,9 @@ def main() -> None:
     join()
     for count in range(1, 51):
         define(f"site{count}")
-        fleet.deploy(f"site{count}")
+        fleet.deploy(f"site{count}", "--detach")
         if count in (5, 50):
-            until(lambda: not status()["attention"], pause=2)
+            until(is_at_rest, pause=2)
             time.sleep(SETTLING_S)
             measure(count)
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// How long they must have been without a request.
 const QUIET_TIME: Duration = Duration::from_secs(60);
-/// It is between one look and two. Each round of measuring then still gets a report, and no route expires.
+/// It is between one look and two, unless the component is at rest. Each round of measuring then still gets a report, and no route expires.
 const REPORT_LASTS: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
