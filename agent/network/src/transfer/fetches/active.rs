@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::time::Time;
+use groundswell_protocol::transfer::PIECE_BYTES;
 use groundswell_protocol::transfer::upload::{PIECE_WEIGHT, weight};
 use groundswell_protocol::trust::lane::Lane;
 
@@ -19,6 +20,8 @@ pub(super) struct ActiveBlobs {
 struct FetchEntry {
     lane: Lane,
     weight: usize,
+    /// The size of its first piece.
+    piece_bytes: u64,
     deadline: Option<Time>,
 }
 
@@ -26,7 +29,8 @@ impl ActiveBlobs {
     pub(super) fn insert(&mut self, blob: Digest, bytes: u64, lane: Lane) {
         self.remove(&blob);
         *self.weights.entry(lane).or_default() += weight(bytes);
-        self.blobs.insert(blob, FetchEntry { lane, weight: weight(bytes), deadline: None });
+        let piece_bytes = bytes.min(PIECE_BYTES.into());
+        self.blobs.insert(blob, FetchEntry { lane, weight: weight(bytes), piece_bytes, deadline: None });
     }
 
     pub(super) fn remove(&mut self, blob: &Digest) {
@@ -80,6 +84,11 @@ impl ActiveBlobs {
 
     pub(super) fn is_empty(&self) -> bool {
         self.blobs.is_empty()
+    }
+
+    /// Returns the size of one piece from each of a lane's downloads.
+    pub(super) fn piece_bytes(&self, lane: Lane) -> u64 {
+        self.blobs.values().filter(|entry| entry.lane == lane).map(|entry| entry.piece_bytes).sum()
     }
 
     /// Returns whether a lane's downloads weigh less than `limit` large blobs.

@@ -6,6 +6,7 @@
 mod active;
 mod queue;
 mod servable;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use super::stream::Streams;
 use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
 use active::ActiveBlobs;
 use queue::{FIRST_BYTES_WAIT, NEXT_BYTES_WAIT, Queue};
+use window::Window;
 
 /// Holders remembered for a queued blob.
 const HOLDERS_MAX: usize = 64;
@@ -129,6 +131,7 @@ pub(super) struct Fetches {
     at_once: usize,
     /// How many requests each download may have in flight.
     requests_max: usize,
+    window: Window,
     shortage_grace: Span,
     /// The other live members of this node's site, sorted.
     site: Vec<NodeId>,
@@ -158,6 +161,7 @@ impl Fetches {
             at_once_max: limits.fetches_at_once.clamp(1, JOBS_MAX / 2),
             at_once: 1,
             requests_max: usize::MAX,
+            window: Window::default(),
             shortage_grace: Span(limits.shortage_grace_ms),
             site: Vec::new(),
             tree: None,
@@ -343,6 +347,10 @@ impl Fetches {
         for blob in stored {
             context.report(TransferEvent::Stored { blob });
         }
+        // The others are files that have gained chunks.
+        for blob in blobs {
+            self.recheck(*blob, context);
+        }
     }
 
     /// Passes a peer's answer to its download. Returns true for payload of a blob that is not being fetched, which is
@@ -465,6 +473,8 @@ impl Fetches {
         context: &mut EngineContext<S>,
     ) {
         let seed = self.next_number() ^ self.entropy;
+        let window = self.window.pieces(context.clock.now());
+        let is_link_full = window < self.at_once && self.fetches.len() >= window;
         let Some(fetch) = self.fetches.get_mut(&blob).filter(|fetch| fetch.number == number) else { return };
         let prepared = match outcome {
             Ok(prepared) => *prepared,
@@ -472,8 +482,10 @@ impl Fetches {
         };
         let held = prepared.held;
         let hashes = prepared.hashes;
+        // With one request at a time, a download never asks two peers for the same piece.
+        let requests_max = if is_link_full && fetch.bytes <= SMALL_BYTES_MAX { 1 } else { self.requests_max };
         let mut download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
-            .with_requests_max(self.requests_max);
+            .with_requests_max(requests_max);
         let mut peers = Vec::new();
         if let Some(tree) = &fetch.tree {
             download = download.with_site_tree(context.clock.now(), fetch.wanted_at, tree);
@@ -541,6 +553,11 @@ impl Fetches {
         if let Err(why) = outcome {
             return self.fail(blob, why, context);
         }
+        if !context.sources.store.is_complete(&blob)
+            && let Some(hashes) = self.running(&blob).and_then(|running| running.download.piece_hashes())
+        {
+            context.sources.remember(Arc::clone(hashes));
+        }
         self.fetched.insert(blob);
         self.fetched_order.push_back(blob);
         if self.fetched_order.len() > FETCHED_MAX
@@ -577,6 +594,7 @@ impl Fetches {
                 Action::StorePiece { piece, data, .. } => {
                     // Only verified bytes count, so no peer can hold lower lanes back with others.
                     self.queue.extend_lead(*lane, context.clock.now() + NEXT_BYTES_WAIT);
+                    self.window.note_arrival(context.clock.now(), data.len() as u64);
                     if let Some(tree) = &self.tree
                         && context.clock.now() < self.fed_at + tree.patience()
                     {

@@ -114,9 +114,11 @@ impl Fetches {
     /// Publishes shortages, and requeues stuck downloads so that others can run.
     pub(in crate::transfer) fn check_shortages<S: Streams>(&mut self, context: &mut EngineContext<S>) {
         let now = context.clock.now();
+        self.window.denied = 0;
         for blob in self.active.blobs() {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             let FetchState::Running(running) = &mut fetch.state else { continue };
+            self.window.denied += u64::from(!running.download.deniers().is_empty());
             let shortage = fetch.shortage.check(now, &running.download);
             let is_short = shortage.is_some();
             context.stats.set_shortage(blob, shortage);
@@ -145,7 +147,7 @@ impl Fetches {
         !self.active.is_empty()
     }
 
-    /// Restarts a fetch from what is on disk, after one of its pieces could not be read back.
+    /// Restarts a fetch from what is on disk, after one of its pieces could not be read back, or others have come as chunks.
     pub(in crate::transfer) fn recheck<S: Streams>(&mut self, blob: Digest, context: &mut EngineContext<S>) {
         let Some(fetch) = self.fetches.get_mut(&blob) else { return };
         let FetchState::Running(running) = &mut fetch.state else { return };
@@ -170,7 +172,9 @@ impl Fetches {
     /// Opens the partial blobs of as many queued fetches as the lane can take. [`Self::on_prepared`] goes on from
     /// there.
     fn start_lane<S: Streams>(&mut self, lane: Lane, context: &mut EngineContext<S>) {
+        let window_bytes = self.window.bytes(context.clock.now());
         while self.active.has_capacity(lane, self.at_once)
+            && self.active.piece_bytes(lane) < window_bytes
             && let Some(blob) = self.queue.waiting_in(lane).pop_front()
         {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
