@@ -31,7 +31,7 @@ use groundswell_release::{audiences, keys};
 
 use super::fleet_documents;
 use crate::catalog::released_files::{Blobs, Holders, chunks_of, digest_of};
-use crate::catalog::{Agent, title_of, tracked_rollout};
+use crate::catalog::{Agent, archive, title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::operation::{Operation, Plan};
@@ -91,6 +91,8 @@ struct Chosen {
     release: PastRelease,
     facts: Vec<SignedFact>,
     ending: Option<Ending>,
+    /// The trees of the releases that were completed for all of its audience.
+    former_trees: BTreeSet<Digest>,
 }
 
 /// The blobs that one release adds to the file, and where they come from.
@@ -171,7 +173,15 @@ impl Chosen {
             return Err(Problem::bad_input(what, why, "sign it with `swell release sign`"));
         };
         let tracked = holders.agent.and_then(|agent| tracked_rollout(agent.node, rollout));
-        Ok(Self { release, facts, ending: tracked.and_then(|status| status.ending) })
+        let mut former_trees = BTreeSet::new();
+        if let Some(agent) = holders.agent {
+            for past in archive::archived(&release.manifest.component, agent.daemon, fleet)?.releases {
+                if past.completed && past.manifest.select.covers(&release.manifest.select) {
+                    former_trees.extend(past.manifest.trees());
+                }
+            }
+        }
+        Ok(Self { release, facts, ending: tracked.and_then(|status| status.ending), former_trees })
     }
 }
 
@@ -329,16 +339,18 @@ impl Export {
     fn payloads<'a>(&self, chosen: &'a [Chosen], holders: Holders<'a>) -> Result<Vec<Payload<'a>>, Problem> {
         let mut listed = BTreeSet::new();
         let mut payloads = Vec::new();
-        for Chosen { release, .. } in chosen {
+        for choice in chosen {
+            let release = &choice.release;
             let source = holders.blobs(release, release.manifest.tree);
-            let mut blobs = self.blobs_of(release, &source)?;
+            let mut blobs = self.blobs_of(choice, &source)?;
             blobs.retain(|(digest, _)| listed.insert(*digest));
             payloads.push(Payload { release, source, blobs });
         }
         Ok(payloads)
     }
 
-    fn blobs_of(&self, release: &PastRelease, source: &Blobs<'_>) -> Result<Vec<(Digest, u64)>, Problem> {
+    fn blobs_of(&self, choice: &Chosen, source: &Blobs<'_>) -> Result<Vec<(Digest, u64)>, Problem> {
+        let release = &choice.release;
         let mut builds = release.manifest.all_builds();
         if !self.platforms.is_empty() {
             builds.retain(|build| build.platform.is_empty() || self.platforms.contains(&build.platform));
@@ -352,7 +364,7 @@ impl Export {
         let mut blobs: Vec<_> =
             builds.iter().flat_map(|build| &build.deltas).map(|delta| (delta.blob, delta.bytes)).collect();
         if self.delta {
-            blobs.extend(earlier_deltas(release, &builds, source));
+            blobs.extend(earlier_deltas(choice, &builds, source));
             if blobs.is_empty() {
                 return Err(refused(release, "it has no delta", "leave --delta out"));
             }
@@ -389,13 +401,17 @@ impl Export {
 }
 
 /// Returns the earlier deltas that lead to `builds`, as far as somebody still has them.
-fn earlier_deltas(release: &PastRelease, builds: &[Build], source: &Blobs<'_>) -> Vec<(Digest, u64)> {
+///
+/// A delta shows what its release added, and the file leaves the fleet. So it gets none that leads to a version which its
+/// audience was never meant to run: that of another environment, or one that was not completed.
+fn earlier_deltas(choice: &Chosen, builds: &[Build], source: &Blobs<'_>) -> Vec<(Digest, u64)> {
     let mut ends: BTreeSet<Digest> = builds.iter().map(|build| build.tree).collect();
     ends.extend(builds.iter().flat_map(|build| &build.deltas).map(|delta| delta.from));
     let mut found = Vec::new();
     // Each is listed after the rest of its chain.
-    for delta in &release.manifest.earlier_deltas {
-        if ends.contains(&delta.to) && source.join(&[delta.blob]).is_some() {
+    for delta in &choice.release.manifest.earlier_deltas {
+        let is_meant = choice.former_trees.contains(&delta.to);
+        if is_meant && ends.contains(&delta.to) && source.join(&[delta.blob]).is_some() {
             ends.insert(delta.from);
             found.push((delta.blob, delta.bytes));
         }
@@ -464,7 +480,7 @@ mod tests {
         ) {
             let (keys, fleet) = testing::small_fleet();
             let release = PastRelease::of(testing::released(&fleet, "web", &keys.release).1, &fleet).unwrap();
-            let chosen = endings.iter().map(|&ending| Chosen { release: release.clone(), facts: Vec::new(), ending });
+            let chosen = endings.iter().map(|&ending| Chosen { release: release.clone(), facts: Vec::new(), ending, former_trees: BTreeSet::new() });
             let facts =
                 ExportFacts { chosen: chosen.collect(), local: Vec::new(), connection: None, fleet, path: PathBuf::new() };
             let export = Export { releases: Vec::new(), out: None, delta: false, platforms: Vec::new(), approve };
